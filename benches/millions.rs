@@ -63,6 +63,8 @@ async fn with_keys(dir: &Path) {
     member.memory().await;
     let diff = async || assert_eq!(lines(format!("/v1/diff/many?from=rev:{revision}")), MILLION);
     row("diff of a million keys", 3, diff).await;
+    let top = async || assert_eq!(lines(format!("/v1/top/many?from=rev:{revision}")), 1);
+    row("top of a million changes and a million keys", 3, top).await;
 }
 
 async fn with_leases(dir: &Path) {

@@ -27,7 +27,7 @@ use crate::util::printable::Printable;
 use crate::util::rate_limit::RateLimit;
 
 /// The routes that are counted separately; the last one stands for all others.
-pub(super) const ROUTES: [&str; 35] = [
+pub(super) const ROUTES: [&str; 36] = [
     "/v1/keys",
     "/v1/testAndSet",
     "/v1/list",
@@ -43,6 +43,7 @@ pub(super) const ROUTES: [&str; 35] = [
     "/v1/erase",
     "/v1/retention",
     "/v1/timeline",
+    "/v1/top",
     "/v1/pulse",
     "/v1/machines",
     "/v1/leader",

@@ -28,6 +28,7 @@ mod rpc;
 mod scripts;
 mod startup_gate;
 mod store_clock;
+mod top;
 mod transactions;
 mod warnings;
 mod writes;
@@ -56,5 +57,6 @@ pub use crate::peers::{Details, MemberAction, MemberRefusal};
 pub use crate::replica::data_limit::Limits;
 pub use crate::replica::{ReadError, ReadPermit, Shutdown, Unavailable, View, WriteError};
 
+pub(crate) use crate::past::{Measure, Top, TopKeys, TopQuery};
 pub(crate) use accounts::Accounts;
 pub(crate) use redact::is_removed;

@@ -5,6 +5,7 @@
 //!              ▼
 //! log ─▶ event store ─┬─▶ watch     events from any index on, then the ring, then new ones
 //!                     ├─▶ history   events between two points in time
+//!                     ├─▶ top       the prefixes, keys and users with most changes
 //!                     └─▶ reader    the current keys, merged with the key index
 //!                          ├─▶ range_view, tree_view   the keys at a revision, or at a point in time
 //!                          ├─▶ diff                    the first and the last value of each key
@@ -55,6 +56,7 @@ mod room;
 mod serve;
 mod throttle;
 mod timeline;
+mod top;
 mod transfer;
 mod tree_view;
 mod watch;
@@ -76,5 +78,6 @@ pub use revert_key::{Conflict, ConflictReason};
 pub use revert_plan::Preview;
 pub use revert_query::{KeySelection, RevertQuery, TtlPolicy, Undone};
 pub use timeline::TimelinePart;
+pub(crate) use top::{DataReport, Measure, Top, TopKeys, TopQuery, TopReport, WritesReport};
 pub use tree_view::{Step, Traversal, TreeView};
 pub use watch::{Seen, Start, Watch};

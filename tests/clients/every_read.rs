@@ -85,6 +85,7 @@ fn reads_of_route(route: &str, Then { index, revision }: Then) -> Vec<Read> {
             .into(),
         "/v1/erase" => vec![post("/v1/erase?prefix=/d/&dry_run=true".to_owned())],
         "/v1/timeline" => vec![get("/v1/timeline?prefix=/d")],
+        "/v1/top" => vec![get("/v1/top?from=0&limit=1000"), get("/v1/top/d?depth=8&sort=bytes")],
         "/v1/quotas" | "/v1/retention" | "/v1/machines" | "/v1/leader" | "/leader" | "/version"
         | "/livez" | "/readyz" | "/metrics" => vec![get(route)],
         "/v3" => vec![

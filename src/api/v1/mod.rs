@@ -28,6 +28,7 @@ pub(super) mod request;
 mod revert;
 mod stream;
 mod subtree;
+mod top;
 mod watch;
 mod write;
 
@@ -112,6 +113,9 @@ async fn respond(client: &Client, request: &mut ApiRequest) -> Result<Response, 
         ("/v1/diff", &Method::GET | &Method::HEAD) => {
             Box::pin(past::diff(client, key?, request)).await
         }
+        ("/v1/top", &Method::GET | &Method::HEAD) => {
+            Box::pin(top::top(client, key?, request)).await
+        }
         ("/v1/commits", &Method::GET) if rest.is_empty() => {
             Box::pin(commits::commits(client, request)).await
         }
@@ -120,7 +124,9 @@ async fn respond(client: &Client, request: &mut ApiRequest) -> Result<Response, 
             Box::pin(decode::decode(client, request)).await
         }
         ("/v1/decode", _) if rest.is_empty() => Err(Problem::method("POST")),
-        ("/v1/list" | "/v1/history" | "/v1/diff", _) => key.and(Err(Problem::method("GET, HEAD"))),
+        ("/v1/list" | "/v1/history" | "/v1/diff" | "/v1/top", _) => {
+            key.and(Err(Problem::method("GET, HEAD")))
+        }
         (_, &Method::POST | &Method::PUT | &Method::DELETE)
             if let Err(problem) = refuse_precondition(request) =>
         {

@@ -257,6 +257,6 @@ pub(super) async fn send_lines(
 }
 
 /// Returns which of two points in time an error refers to.
-fn field_of(from: Option<PointInTime>, error: &PastError) -> &'static str {
+pub(super) fn field_of(from: Option<PointInTime>, error: &PastError) -> &'static str {
     if error.point_in_time().is_some_and(|point| Some(point) != from) { "To" } else { "From" }
 }

@@ -39,7 +39,7 @@ const MAX_BODY_BYTES: usize = 1 << 20;
 const MAX_TTL: u64 = 1000 * 365 * 24 * 3600;
 
 /// The names of all fields.
-const NAMES: [&str; 47] = [
+const NAMES: [&str; 49] = [
     "value",
     "raw",
     "prevValue",
@@ -87,6 +87,8 @@ const NAMES: [&str; 47] = [
     "exact",
     "all",
     "by",
+    "sort",
+    "depth",
 ];
 
 /// The fields of a request. A field in the body takes precedence over one in the query. If a name

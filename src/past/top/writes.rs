@@ -1,0 +1,84 @@
+//! Counts the changes of a span by prefix, key and user.
+
+use etcd_log::{KeyRange, LogTime};
+use etcd_projections::Position;
+
+use super::counter::{Counter, MAX_BYTES, Row, Usage, shortened};
+use super::query::TopQuery;
+use super::report::{KeyWrites, PrefixWrites, ReportedBound, UserWrites, WritesReport, share};
+use crate::past::error::PastError;
+use crate::past::reader::Reader;
+use crate::storage::events::Written;
+
+/// The work from which a span is sampled, in small changes.
+const MAX_WORK: u64 = 1 << 20;
+
+/// An end of a span.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Bound {
+    pub(super) position: Position,
+    /// The requested time. That of the position is earlier if nothing was logged for a while.
+    pub(super) time: LogTime,
+}
+
+/// Counts the changes in some ranges, which are sorted and do not overlap. It blocks on disk reads.
+pub(super) fn count(
+    reader: &Reader,
+    query: &TopQuery,
+    ranges: &[KeyRange],
+    [from, to]: [Bound; 2],
+) -> Result<WritesReport, PastError> {
+    let check = || reader.deadline.check().map_err(PastError::from);
+    let sample = reader.events.sample(&(from.position..to.position), ranges, MAX_WORK, check)?;
+    let (mut total, mut prefixes) = (Usage::default(), query.prefixes(query.sort));
+    let [mut keys, mut users] = [(); 2].map(|()| Counter::new(query.sort, MAX_BYTES));
+    for (part, weight) in &sample.parts {
+        check()?;
+        let add = |Written { key, value_bytes, by }: Written<'_>| {
+            if holds(ranges, key) {
+                let usage = Usage::of(*weight, key.len() + value_bytes);
+                total += usage;
+                prefixes.add(shortened(key), usage);
+                keys.add(shortened(key), usage);
+                // No user has an empty name.
+                users.add(by.unwrap_or_default().as_bytes(), usage);
+            }
+        };
+        reader.events.each_write::<PastError>(part, &reader.hold, add)?;
+    }
+    let limit = query.limit;
+    let (prefixes, keys, users) = (prefixes.table(limit), keys.table(limit), users.table(limit));
+    Ok(WritesReport {
+        from: reported(from),
+        to: reported(to),
+        sample: share(sample.stride),
+        exact: sample.stride == 1 && prefixes.is_exact && keys.is_exact && users.is_exact,
+        changes: total.count,
+        bytes: total.bytes,
+        prefixes: prefixes.rows.iter().map(of_prefix).collect(),
+        keys: keys.rows.iter().map(of_key).collect(),
+        users: users.rows.iter().map(of_user).collect(),
+    })
+}
+
+fn holds(ranges: &[KeyRange], key: &[u8]) -> bool {
+    let begun = ranges.partition_point(|range| range.start() <= key);
+    ranges[..begun].last().is_some_and(|range| range.holds_bytes(key))
+}
+
+fn reported(bound: Bound) -> ReportedBound {
+    ReportedBound { index: bound.position.index.0, time: bound.time.to_string() }
+}
+
+fn of_prefix(row: &Row<'_>) -> PrefixWrites {
+    PrefixWrites { prefix: row.key(), changes: row.usage.count, bytes: row.usage.bytes }
+}
+
+fn of_key(row: &Row<'_>) -> KeyWrites {
+    KeyWrites { key: row.key(), changes: row.usage.count, bytes: row.usage.bytes }
+}
+
+fn of_user(row: &Row<'_>) -> UserWrites {
+    let user = (!row.name.is_empty()).then(|| String::from_utf8_lossy(row.name).into_owned());
+    UserWrites { user, changes: row.usage.count, bytes: row.usage.bytes }
+}
