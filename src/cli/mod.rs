@@ -38,6 +38,7 @@ mod status;
 #[cfg(test)]
 mod tests;
 mod tls_args;
+mod top;
 mod trust_args;
 mod values;
 mod version;
@@ -139,6 +140,9 @@ enum Command {
     Log(LogCommand),
     /// Show the health of a cluster and of its machines
     Status(StatusArgs),
+    /// Show the prefixes, keys and users that write or hold most
+    #[command(after_help = top::HELP)]
+    Top(top::TopArgs),
     /// List or change the machines of a cluster
     #[command(subcommand, visible_alias = "member")]
     Machine(MachineCommand),
@@ -265,6 +269,7 @@ impl Cli {
             Some(Command::Role(command)) => command.run(),
             Some(Command::Status(args)) => args.run(),
             Some(Command::Token(command)) => command.run(),
+            Some(Command::Top(args)) => args.run(),
             Some(Command::User(command)) => command.run(),
         }
     }

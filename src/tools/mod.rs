@@ -25,6 +25,7 @@ mod starting;
 pub mod status;
 mod table;
 pub mod take_over;
+pub(crate) mod top;
 
 pub use at_start::AT_START;
 pub use client::{RequestError, TrustError, admin_client, admin_socket_url, client_of};

@@ -29,7 +29,7 @@ fn around_pass(keys: &[&str], ring_size: &str, check: impl Fn(&Server)) {
     check(&server);
 }
 
-fn has_erased(server: &Server) -> bool {
+pub(crate) fn has_erased(server: &Server) -> bool {
     let machines = server.get("/v1/machines?detail=true&verbose=true").body;
     serde_json::from_str::<Value>(&machines).unwrap()[0]["status"]["erasure"]["done"] != 0
 }

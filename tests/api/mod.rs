@@ -2,7 +2,7 @@
 //! subtrees, the past, idempotent writes, TLS and users.
 
 mod concurrent_restores;
-mod erased;
+pub(crate) mod erased;
 mod errors;
 mod exact_keys;
 mod health;
@@ -11,7 +11,7 @@ mod ignored_fields;
 mod large;
 mod limits;
 mod monitoring;
-mod past;
+pub(crate) mod past;
 mod past_kept;
 mod permissions;
 mod preconditions;

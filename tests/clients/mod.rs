@@ -49,5 +49,6 @@ mod served_data;
 mod snapshot_settings;
 mod snapshots;
 mod take_over;
+mod top;
 mod upgrade;
 mod watches;

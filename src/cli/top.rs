@@ -1,0 +1,101 @@
+//! The arguments of `etcd top`.
+
+use std::error::Error;
+
+use clap::{Args, ValueEnum};
+
+use super::cluster_arg::ClusterArg;
+use super::key_arg::ExactArg;
+use super::keys::run;
+use super::values::parse_limit;
+use crate::past::{Measure, TopKeys, TopQuery};
+use crate::tools::keys::{Reading, key_to_read};
+use crate::tools::{KeyName, top};
+use crate::util::point_in_time::PointInTime;
+
+pub(super) const HELP: &str = "\
+Show the last five minutes, the last hour by bytes, and some keys only:
+  etcd top
+  etcd top --from -1h --sort bytes
+  etcd top /registry/pods --depth 1
+  etcd top session: --prefix
+
+Only keys that the user may read count. Bytes are those of keys and values. The
+stored data is always that of now. A long span is sampled, and a note says so.";
+
+#[derive(Debug, Args)]
+pub(super) struct TopArgs {
+    /// Key or directory to count [default: all keys]
+    #[arg(value_name = "KEY")]
+    key: Option<String>,
+    /// Count the changes after this point in time: an
+    /// index, yesterday, "2026-12-26 02:00", or -1h30m
+    /// [default: five minutes before the end]
+    #[arg(long, alias = "since", value_name = "WHEN", allow_hyphen_values = true)]
+    #[arg(verbatim_doc_comment)]
+    from: Option<PointInTime>,
+    /// End at this point in time [default: now]
+    #[arg(long, alias = "until", value_name = "WHEN", allow_hyphen_values = true)]
+    to: Option<PointInTime>,
+    /// Order the writers by changes or bytes
+    /// [default: changes]
+    #[arg(long, value_name = "ORDER", hide_possible_values = true, verbatim_doc_comment)]
+    sort: Option<Order>,
+    /// Print this many rows of each table
+    #[arg(long, value_name = "N", value_parser = parse_limit, default_value = "10")]
+    limit: usize,
+    /// Group by this many parts after the key, each
+    /// ending with / or : [default: one or two]
+    #[arg(long, value_name = "N", value_parser = parse_depth, verbatim_doc_comment)]
+    depth: Option<usize>,
+    /// Print the response of the machine, as JSON
+    #[arg(long)]
+    json: bool,
+    /// Count all keys that begin with KEY
+    #[arg(long, requires = "key")]
+    prefix: bool,
+    #[command(flatten)]
+    exact: ExactArg,
+    #[command(flatten)]
+    cluster: ClusterArg,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Order {
+    Changes,
+    Bytes,
+}
+
+fn parse_depth(text: &str) -> Result<usize, String> {
+    let max = TopQuery::MAX_DEPTH;
+    let depth = text.parse().ok().filter(|depth| (1..=max).contains(depth));
+    depth.ok_or_else(|| format!("expected a whole number from 1 to {max}"))
+}
+
+impl TopArgs {
+    pub(super) fn run(self) -> Result<(), Box<dyn Error>> {
+        let Self { key, from, to, sort, limit, depth, json, prefix, exact, cluster } = self;
+        let name = match key.as_deref() {
+            Some("") if prefix => KeyName::all(),
+            Some(text) if prefix => KeyName::new(text, true)?,
+            key => exact.name(key)?,
+        };
+        let sort = match sort {
+            None | Some(Order::Changes) => Measure::Count,
+            Some(Order::Bytes) => Measure::Bytes,
+        };
+        let mut client = cluster.machines()?;
+        run(async |out| {
+            let keys = match name.key() {
+                // The machine leaves out what the user may not read.
+                key if key.is_top() => TopKeys::Subtree(key.clone()),
+                key if prefix => TopKeys::Prefix(key.clone()),
+                _ => {
+                    TopKeys::Subtree(key_to_read(&mut client, &name, Reading::Changes(from)).await?)
+                }
+            };
+            top::show(&mut client, &TopQuery { keys, from, to, limit, sort, depth }, json, out)
+                .await
+        })
+    }
+}
