@@ -1,11 +1,17 @@
-//! The files for Kubernetes and Docker Compose: what they must contain, and that their command lines
-//! start a cluster.
+//! The command lines for Kubernetes and Docker Compose start a cluster. The Helm chart has its own
+//! tests, in `tests/clients/suites/chart`.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use crate::support::cluster::Cluster;
 use crate::support::{Server, etcd};
 
-const STATEFUL_SET: &str = include_str!("../../ops/statefulset.yml");
+/// From the manifest of 0.6.0, of which users have copies.
+const STATEFUL_SET: &str = "
+    - --name=$(POD_NAME)
+    - --address=0.0.0.0
+    - --advertise-peer=$(POD_NAME).etcd:7001
+    - --advertise-client=$(POD_NAME).etcd:4001
+    - --join=etcd-0.etcd:7001,etcd-1.etcd:7001,etcd-2.etcd:7001";
 const COMPOSE: &str = include_str!("../../ops/compose.yml");
 
 /// Returns the arguments of the machine in a file, which stand on lines of their own.
@@ -15,15 +21,6 @@ fn arguments(file: &str) -> Vec<String> {
     let arguments: Vec<_> = flags.map(|flag| format!("--{flag}")).collect();
     assert!(!arguments.is_empty(), "no arguments in {file}");
     arguments
-}
-
-/// Returns the value of a key, which may occur only once.
-fn value<'a>(text: &'a str, key: &str) -> &'a str {
-    let lines = text.lines().map(str::trim);
-    let mut values = lines.filter_map(|line| line.strip_prefix(key)?.strip_prefix(": "));
-    let value = values.next().unwrap_or_else(|| panic!("no {key}"));
-    assert_eq!(values.next(), None, "{key}");
-    value
 }
 
 /// Starts three machines. `line` returns the arguments and the environment of each. The addresses in
@@ -65,32 +62,8 @@ fn assert_starts_a_cluster(
     }
 }
 
-/// Otherwise each pod would wait for the previous one, or would not find the others.
 #[test]
-fn pods_start_together_and_find_each_other_before_they_are_ready() {
-    let is_headless = |part: &&str| part.contains("clusterIP: None");
-    let headless = STATEFUL_SET.split("\n---\n").find(is_headless).unwrap();
-    assert_eq!(value(headless, "publishNotReadyAddresses"), "true");
-    let set = STATEFUL_SET.split("\n---\n").last().unwrap();
-    assert_eq!(value(set, "podManagementPolicy"), "Parallel");
-    assert_eq!(value(set, "serviceName"), "etcd");
-    assert!(headless.contains("\n  name: etcd\n"), "{headless}");
-    let join = arguments(set).into_iter().find(|line| line.starts_with("--join=")).unwrap();
-    assert_eq!(join.split(',').count().to_string(), value(set, "replicas"));
-}
-
-/// Otherwise `kubectl exec etcd-1 -- etcd machine remove etcd-0` would look for the machine in the
-/// directory of the image.
-#[test]
-fn commands_in_a_pod_use_the_directory_of_its_machine() {
-    let (_, variable) = STATEFUL_SET.split_once("- name: ETCD_DATA_DIR\n").unwrap();
-    assert_eq!(variable.lines().next().unwrap().trim(), "value: /data/etcd");
-    let lines = arguments(STATEFUL_SET);
-    assert!(!lines.iter().any(|line| line.starts_with("--data-dir")), "{lines:?}");
-}
-
-#[test]
-fn command_line_of_the_stateful_set_starts_a_cluster() {
+fn command_line_of_the_released_stateful_set_starts_a_cluster() {
     assert_starts_a_cluster(("etcd-", ".etcd", 0), |at| {
         let pod = format!("etcd-{at}");
         let args = arguments(STATEFUL_SET).into_iter();

@@ -1,0 +1,16 @@
+{{- /* What values.schema.json cannot check, or cannot explain. */}}
+{{- if not (regexMatch "^[a-z][-a-z0-9]{0,44}$" .Release.Name) }}
+{{- fail "the name of the release is part of host names; use a letter and up to 44 letters, digits and hyphens" }}
+{{- end }}
+{{- if and .Values.auth.enabled (not .Values.tls.enabled) }}
+{{- fail "auth.enabled requires tls.enabled: without TLS, any pod could join as a machine" }}
+{{- end }}
+{{- if and .Values.auth.users (not .Values.auth.enabled) }}
+{{- fail "auth.users requires auth.enabled" }}
+{{- end }}
+{{- if and (hasPrefix "/" .Values.restoreFrom) (not (include "etcd.hasBackupVolume" .)) }}
+{{- fail "restoreFrom names the backup volume, which requires backup.enabled without backup.s3" }}
+{{- end }}
+{{- if and .Values.restoreFrom (gt (lookup "apps/v1" "StatefulSet" .Release.Namespace .Release.Name | dig "spec" "replicas" 0 | int) 1) }}
+{{- fail "restoreFrom cannot replace the data of an installed cluster; uninstall it first, and delete its data claims" }}
+{{- end }}
