@@ -33,7 +33,7 @@ pub(crate) fn read(page: &str) -> String {
 #[test]
 fn links_in_the_documentation_are_valid() {
     let (mut links, mut errors) = (0, Vec::new());
-    for page in PAGES {
+    for page in PAGES.iter().chain(&["CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md"]) {
         let text = without_code(&read(page));
         let folder = Path::new(page).parent().unwrap();
         for link in text.split("](").skip(1).filter_map(|rest| rest.split(')').next()) {
