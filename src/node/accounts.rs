@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use etcd_log::{EventNumber, KeyPath, Right, SecretHash, UserName};
+use etcd_log::{EventNumber, KeyPath, KeyRange, Right, SecretHash, UserName};
 use etcd_projections::{Access, Denied, Permission, Quotas};
 
 use super::client::Client;
@@ -31,7 +31,7 @@ pub(crate) struct OwnAccount {
     pub(crate) is_root: bool,
     /// Whether the client may write any key.
     pub(crate) may_write: bool,
-    /// The outermost keys at which a grant begins, and that the client may read with all keys below them.
+    /// The outermost keys at which a grant begins, and below which the client may read all keys.
     pub(crate) readable: Vec<KeyPath>,
 }
 
@@ -54,7 +54,7 @@ impl Client {
             let start = str::from_utf8(range.start()).unwrap_or_default().trim_end_matches('/');
             keys.extend(KeyPath::exact(start));
         }
-        keys.retain(|key| may(Permission::ReadBelow(key.clone())));
+        keys.retain(|key| may(Permission::ReadRange(KeyRange::below(key))));
         let is_outermost = |key: &&KeyPath| !keys.iter().any(|it| it != *key && it.covers(key));
         let readable = keys.iter().filter(is_outermost).cloned().collect();
         let is_root = may(Permission::Everything);

@@ -7,6 +7,9 @@
 //!  stream  checked again before each event after permissions have changed
 //! ```
 //!
+//! A user with etcd's usual grant, on the prefix `/app/`, may not read the key `/app`. For that user, a read of the
+//! subtree `/app` becomes a read of the prefix.
+//!
 //! The writes are in `writes`.
 
 use std::net::IpAddr;
@@ -32,6 +35,7 @@ use crate::security::Principal;
 use crate::state::filter::Filter;
 use crate::state::published::{Published, StateGuard};
 use crate::state::recent_commits::Receipt;
+use crate::util::scope::Scope;
 
 /// A client of the machine. Clones are separate handles for the same principal.
 #[derive(Clone, Debug)]
@@ -123,20 +127,40 @@ impl Client {
         Ok(now)
     }
 
-    /// Returns a lasting view of the newest state, to read a key and everything below it.
-    ///
-    /// # Errors
-    ///
-    /// If no read permit is free within `timeout`, or the client may not read the key.
-    pub async fn lasting_view(&self, key: &KeyPath, timeout: Duration) -> Result<View, ReadError> {
+    /// Returns a brief view of what the client may read of a scope, in a state that is fresh enough.
+    pub(crate) async fn brief_tree(
+        &self,
+        scope: &Scope,
+        freshness: Freshness,
+        timeout: Duration,
+    ) -> Result<TreeView, ReadError> {
+        self.counters().reads.ranges.inc();
+        let now = self.node.inner.reads.state(freshness, timeout).await?;
+        Ok(self.permit_view(TreeView::of_scope(self.brief_view(&now), &self.readable(scope)))?)
+    }
+
+    /// Returns a lasting view of the same in the newest state. It waits up to `timeout` for a read permit.
+    pub(crate) async fn lasting_tree(
+        &self,
+        scope: &Scope,
+        timeout: Duration,
+    ) -> Result<TreeView, ReadError> {
         let view = self.node.inner.reads.views.lasting(timeout).await?;
-        self.permit(reading(view.tree.entry(key), key))?;
+        Ok(self.permit_view(TreeView::of_scope(view, &self.readable(scope)))?)
+    }
+
+    /// Returns a view if the client may read its key, or its prefix.
+    fn permit_view(&self, view: TreeView) -> Result<TreeView, Denied> {
+        self.permit(match view.range() {
+            Some(range) => Permission::ReadRange(range.clone()),
+            None => reading(view.entry(), view.key()),
+        })?;
         Ok(view)
     }
 
     /// Checks that the client may list a key. One with a value may have keys below it, too.
     pub(crate) fn permit_listing(&self, view: &TreeView) -> Result<(), Denied> {
-        if view.is_directory() {
+        if view.is_directory() && view.range().is_none() {
             self.permit(Permission::ReadBelow(view.key().clone()))?;
         }
         Ok(())
@@ -161,17 +185,29 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// If the machine serves no reads within `timeout`, or the client may not read all of the
-    /// prefix.
+    /// If the machine serves no reads within `timeout`, or the client may not read all keys below
+    /// the prefix.
     pub async fn watch(
         &self,
         filter: Filter,
         start: Start,
         timeout: Duration,
     ) -> Result<Watch, ReadError> {
+        let scope = Scope::Subtree(filter.prefix.clone());
+        self.watch_scope(&scope, filter, start, timeout).await
+    }
+
+    /// As [`Self::watch`], with a scope in place of the key of the filter.
+    pub(crate) async fn watch_scope(
+        &self,
+        scope: &Scope,
+        filter: Filter,
+        start: Start,
+        timeout: Duration,
+    ) -> Result<Watch, ReadError> {
         self.node.inner.reads.startup_gate.wait_until_open(timeout).await?;
-        let permit = self.permit(Permission::ReadBelow(filter.prefix.clone()))?;
-        Ok(self.node.inner.past.watch(filter, start, permit))
+        let filter = Filter { prefix: scope.directory(), ..filter };
+        Ok(self.node.inner.past.watch(filter, start, self.permit_scope(scope)?))
     }
 
     /// Returns the keys at a point in time, as `Past::view_at`.
@@ -187,11 +223,24 @@ impl Client {
         timeout: Duration,
         first: impl Fn(&TreeView) -> Result<T, PastError>,
     ) -> Result<(TreeView, T), PastError> {
-        let required = Permission::Read(key.clone());
-        let (_, now, left) = self.permit_at(required, &[Some(moment)], freshness, timeout).await?;
-        let (view, read) = self.node.inner.past.view_at((moment, now), key, left, first).await?;
-        self.permit(reading(view.entry(), key))?;
-        Ok((view, read))
+        self.scope_at(moment, &Scope::Subtree(key.clone()), freshness, timeout, first).await
+    }
+
+    /// As [`Self::view_at`], for a scope.
+    pub(crate) async fn scope_at<T>(
+        &self,
+        moment: PointInTime,
+        scope: &Scope,
+        freshness: Freshness,
+        timeout: Duration,
+        first: impl Fn(&TreeView) -> Result<T, PastError>,
+    ) -> Result<(TreeView, T), PastError> {
+        let (now, left) = self.wait_for_state(&[Some(moment)], freshness, timeout).await?;
+        let scope = self.readable(scope);
+        let of_key = || Permission::Read(scope.key().clone());
+        self.permit(scope.range().map_or_else(of_key, Permission::ReadRange))?;
+        let (view, read) = self.node.inner.past.view_at((moment, now), &scope, left, first).await?;
+        Ok((self.permit_view(view)?, read))
     }
 
     /// Waits until a view that has met damaged events can be read again.
@@ -223,9 +272,25 @@ impl Client {
         freshness: Freshness,
         timeout: Duration,
     ) -> Result<PastEvents, PastError> {
-        let moments = [query.from, query.to];
-        let permitted = self.permit_at(query.permission(), &moments, freshness, timeout).await?;
-        let (permit, now, left) = permitted;
+        self.history_of(&Scope::Subtree(query.key.clone()), query, freshness, timeout).await
+    }
+
+    /// As [`Self::history`], with a scope in place of the key of the query. A prefix is always recursive.
+    pub(crate) async fn history_of(
+        &self,
+        scope: &Scope,
+        query: HistoryQuery,
+        freshness: Freshness,
+        timeout: Duration,
+    ) -> Result<PastEvents, PastError> {
+        let (now, left) = self.wait_for_state(&[query.from, query.to], freshness, timeout).await?;
+        let (key, recursive) = (scope.directory(), query.recursive || scope.is_prefix());
+        let permit = if recursive {
+            self.permit_scope(scope)?
+        } else {
+            self.permit(Permission::Read(key.clone()))?
+        };
+        let query = HistoryQuery { key, recursive, ..query };
         self.node.inner.past.history(query, now, permit, left).await
     }
 
@@ -234,7 +299,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// As there, or if the client may not read the key and everything below it.
+    /// As there, or if the client may not read all keys below the key.
     pub async fn timeline(
         &self,
         prefix: KeyPath,
@@ -242,27 +307,27 @@ impl Client {
         freshness: Freshness,
         timeout: Duration,
     ) -> Result<Vec<TimelinePart>, PastError> {
-        let required = Permission::ReadBelow(prefix.clone());
-        let (_, left) = self.permit_by(required, freshness, timeout).await?;
-        self.node.inner.past.timeline(prefix, parts, left).await
+        let (_, left) = self.wait_for_state(&[], freshness, timeout).await?;
+        let permit = self.permit_scope(&Scope::Subtree(prefix.clone()))?;
+        self.node.inner.past.timeline(prefix, parts, permit, left).await
     }
 
-    /// Returns the changes at and below a key between two points in time.
+    /// Returns the changes in a scope between two points in time.
     ///
     /// # Errors
     ///
     /// As `Past::diff`, or if the client may not read there.
     pub async fn diff(
         &self,
-        key: KeyPath,
+        scope: &Scope,
         between: (PointInTime, Option<PointInTime>),
         freshness: Freshness,
         timeout: Duration,
     ) -> Result<Diff, PastError> {
-        let (required, moments) =
-            (Permission::ReadBelow(key.clone()), [Some(between.0), between.1]);
-        let (_, now, left) = self.permit_at(required, &moments, freshness, timeout).await?;
-        self.node.inner.past.diff(key, between, now, left).await
+        let moments = [Some(between.0), between.1];
+        let (now, left) = self.wait_for_state(&moments, freshness, timeout).await?;
+        let range = self.permit_scope(scope)?.range().cloned();
+        Ok(self.node.inner.past.diff(scope.directory(), between, now, left).await?.within(range))
     }
 
     /// Returns what a revert would change, without changing anything.
@@ -320,21 +385,28 @@ impl Client {
         Permit::of(&self.principal, &self.node.access(), required)
     }
 
-    /// Checks a permission against a state that is fresh enough, before any further work. Also
-    /// returns what remains of `timeout`.
-    async fn permit_by(
-        &self,
-        required: Permission,
-        freshness: Freshness,
-        timeout: Duration,
-    ) -> Result<(Permit, Duration), PastError> {
-        let until = Instant::now() + timeout;
-        drop(self.node.inner.reads.state(freshness, timeout).await?);
-        Ok((self.permit(required)?, until.saturating_duration_since(Instant::now())))
+    /// Checks the permission to read a scope. Its reader must omit the keys that the permit excludes.
+    pub(super) fn permit_scope(&self, scope: &Scope) -> Result<Permit, Denied> {
+        let scope = self.readable(scope);
+        let of_subtree = || Permission::ReadBelow(scope.key().clone());
+        self.permit(scope.range().map_or_else(of_subtree, Permission::ReadRange))
     }
 
-    /// As [`Self::permit_by`], for a request about points in time. Also returns the current time,
-    /// to which relative ones refer.
+    /// Returns the scope; for a subtree without its own key, if the client may read just that.
+    fn readable(&self, scope: &Scope) -> Scope {
+        let may = |required: Permission| self.permit(required).is_ok();
+        if let Scope::Subtree(key) = scope
+            && !may(Permission::Read(key.clone()))
+            && let Some(below) = Scope::below(key)
+            && below.range().map(Permission::ReadRange).is_some_and(may)
+        {
+            return below;
+        }
+        scope.clone()
+    }
+
+    /// Checks a permission against a state that is fresh enough, before any further work. Also returns what
+    /// [`Self::wait_for_state`] does.
     pub(super) async fn permit_at(
         &self,
         required: Permission,
@@ -342,11 +414,23 @@ impl Client {
         freshness: Freshness,
         timeout: Duration,
     ) -> Result<(Permit, LogTime, Duration), PastError> {
+        let (now, left) = self.wait_for_state(moments, freshness, timeout).await?;
+        Ok((self.permit(required)?, now, left))
+    }
+
+    /// Waits for a state that is fresh enough for a request about points in time. Returns the current time, to
+    /// which relative ones refer, and what remains of `timeout`.
+    pub(super) async fn wait_for_state(
+        &self,
+        moments: &[Option<PointInTime>],
+        freshness: Freshness,
+        timeout: Duration,
+    ) -> Result<(LogTime, Duration), PastError> {
         let until = Instant::now() + timeout;
         // First, so that the state read next contains everything logged up to this time.
         let now = self.node.inner.reads.current_time(moments, freshness, timeout).await?;
         let left = until.saturating_duration_since(Instant::now());
-        let (permit, left) = self.permit_by(required, freshness, left).await?;
-        Ok((permit, now, left))
+        drop(self.node.inner.reads.state(freshness, left).await?);
+        Ok((now, until.saturating_duration_since(Instant::now())))
     }
 }

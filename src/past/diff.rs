@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use etcd_log::{KeyPath, LogId, LogTime, Value};
+use etcd_log::{KeyPath, KeyRange, LogId, LogTime, Value};
 use etcd_projections::Position;
 use itertools::Itertools as _;
 
@@ -53,6 +53,8 @@ pub struct Diff {
     /// The last entry applied when the request began; none before the first.
     pub applied: Option<LogId>,
     key: KeyPath,
+    /// The part of the subtree that is returned; `None` for all of it.
+    range: Option<KeyRange>,
     reader: Reader,
     changed: ChangedKeys,
     _permit: Option<ReadPermit>,
@@ -94,10 +96,16 @@ impl Diff {
         let (applied, permit) = (view.applied, view.into_permit(0));
         let span = EventSpan { after: begin.event, upto: end.event };
         let changed = reader.changed(Subject::Subtree(&key), span)?;
-        let diff = Self { position: end, applied, key, reader, changed, _permit: permit };
+        let diff =
+            Self { position: end, applied, key, range: None, reader, changed, _permit: permit };
         // Until the response begins, an error can still be its status.
         diff.changes(None).next().transpose()?;
         Ok(diff)
+    }
+
+    /// Limits the changes to a range, if there is one.
+    pub(crate) fn within(self, range: Option<KeyRange>) -> Self {
+        Self { range, ..self }
     }
 
     /// Lets the changes be read for this long, whatever the timeout of the request is.
@@ -120,6 +128,8 @@ impl Diff {
     pub fn changes(&self, after: Option<KeyPath>) -> Items<'_, NetChange> {
         let reader = &self.reader;
         let found = reader.subtree(&self.changed, &self.key);
+        let range = self.range.as_ref();
+        let found = found.filter_ok(move |(key, _)| range.is_none_or(|range| range.holds(key)));
         let after = after.map(|key| key.as_bytes().to_vec());
         let found = found.filter_ok(move |(_, changed)| Some(&changed.key) > after.as_ref());
         let found = found.filter_map_ok(|(key, ChangedKey { first, last, .. })| {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_log::{Index, KeyPath, LogId, LogTime};
-use etcd_projections::{Permission, Position, TreeChange, TreeEvent};
+use etcd_projections::{Position, TreeChange, TreeEvent};
 
 use super::deadline::Deadline;
 use super::error::PastError;
@@ -53,14 +53,6 @@ pub struct PastEvents {
     permit: Option<Permit>,
     /// The memory of the reader.
     pub(crate) hold: Hold,
-}
-
-impl HistoryQuery {
-    /// Returns the permission that the query requires.
-    pub(crate) fn permission(&self) -> Permission {
-        let key = self.key.clone();
-        if self.recursive { Permission::ReadBelow(key) } else { Permission::Read(key) }
-    }
 }
 
 impl Past {
@@ -239,6 +231,7 @@ impl PastEvents {
         let event =
             Arc::clone(stored.event().filter(|_| self.has_refreshes || stored.change().is_some())?);
         let is_selected = is_within && (self.query.recursive || event.key == self.query.key);
-        is_selected.then_some((event, stored.origin))
+        let is_excluded = self.permit.as_ref().is_some_and(|permit| permit.excludes(&event.key));
+        (is_selected && !is_excluded).then_some((event, stored.origin))
     }
 }

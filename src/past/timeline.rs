@@ -11,6 +11,7 @@ use super::error::PastError;
 use super::handle::Past;
 use super::history::HistoryQuery;
 use super::moment::{PointInTime, Reached};
+use crate::replica::Permit;
 
 /// The maximum number of events to count one by one. Parts beyond it have no count.
 const COUNTED: u64 = 200_000;
@@ -19,7 +20,7 @@ const COUNTED: u64 = 200_000;
 pub type TimelinePart = (Position, Option<u64>);
 
 impl Past {
-    /// Divides the kept history into parts, and counts the changes at and below a key.
+    /// Divides the kept history into parts, and counts the permitted changes at and below a key.
     ///
     /// # Errors
     ///
@@ -28,6 +29,7 @@ impl Past {
         &self,
         prefix: KeyPath,
         parts: usize,
+        permit: Permit,
         timeout: Duration,
     ) -> Result<Vec<TimelinePart>, PastError> {
         let deadline = Deadline::after(timeout);
@@ -36,7 +38,7 @@ impl Past {
             let changes = ends.windows(2).map(|two| Some(two[1].event.0 - two[0].event.0));
             return Ok(ends.iter().skip(1).copied().zip(changes).collect());
         }
-        self.count(prefix, ends, deadline).await
+        self.count(prefix, ends, permit, deadline).await
     }
 
     /// Returns the positions between the parts, from the oldest to the newest.
@@ -68,10 +70,11 @@ impl Past {
         &self,
         key: KeyPath,
         ends: Vec<Position>,
+        permit: Permit,
         deadline: Deadline,
     ) -> Result<Vec<TimelinePart>, PastError> {
         let query = HistoryQuery { key, recursive: true, from: None, to: None, reverse: true };
-        let mut history = self.past_events(query, LogTime(0), deadline.left()).await?;
+        let mut history = self.history(query, LogTime(0), permit, deadline.left()).await?;
         // Each count is of the events up to the end at its place.
         let (mut counts, mut at) = (vec![0; ends.len()], ends.len() - 1);
         // Newest first, so that the oldest parts are the ones without a count.

@@ -16,6 +16,7 @@ use super::reader::{Items, Reader, Refreshes, Unread, merge};
 use crate::memory::Hold;
 use crate::replica::View;
 use crate::storage::events::{ChangedKey, ChangedKeys, Effect, EventSpan, KeyEvent, Subject};
+use crate::util::scope::Scope;
 
 /// A step of a traversal: an entry, or `None` for something that was passed.
 pub type Step<'a> = Option<(KeyPath, Cow<'a, TreeEntry>)>;
@@ -29,6 +30,8 @@ pub struct TreeView {
     /// The entry of the key: its value, if it is a directory and has one.
     entry: Option<TreeEntry>,
     is_directory: bool,
+    /// The range of a prefix, to which the files are limited; `None` for the whole subtree.
+    range: Option<KeyRange>,
 }
 
 /// What has changed since a position.
@@ -69,7 +72,7 @@ enum Kind {
 }
 
 impl Past {
-    /// Returns a key and everything below it at a point in time, from this machine's applied state. A relative
+    /// Returns the keys of a scope at a point in time, from this machine's applied state. A relative
     /// point in time refers to `now`. Also returns what `first` reads of it, which is repeated if events are missing.
     ///
     /// # Errors
@@ -78,19 +81,19 @@ impl Past {
     pub(crate) async fn view_at<T>(
         &self,
         (moment, now): (PointInTime, LogTime),
-        key: &KeyPath,
+        scope: &Scope,
         timeout: Duration,
         first: impl Fn(&TreeView) -> Result<T, PastError>,
     ) -> Result<(TreeView, T), PastError> {
         let (deadline, first) = (Deadline::after(timeout), &first);
         self.once_stored(deadline, |reader, view| async move {
-            let (past, key) = (self.clone(), key.clone());
+            let (past, key) = (self.clone(), scope.directory());
             let looking = deadline.within(move || {
                 let then =
                     past.position_at(&reader.events, moment, Reached::new(view.position, now))?;
                 TreeView::at(reader, view, key, then)
             });
-            let view = looking.await?;
+            let view = looking.await?.within(scope);
             first(&view).map(|read| (view, read))
         })
         .await
@@ -101,7 +104,22 @@ impl TreeView {
     /// Returns a key and everything below it as a view has them.
     pub fn current(now: View, key: KeyPath) -> Self {
         let (entry, is_directory) = (now.tree.entry(&key).cloned(), now.tree.is_directory(&key));
-        Self { now, key, since: None, entry, is_directory }
+        Self { now, key, since: None, entry, is_directory, range: None }
+    }
+
+    /// Returns the keys of a scope as a view has them.
+    pub(crate) fn of_scope(now: View, scope: &Scope) -> Self {
+        Self::current(now, scope.directory()).within(scope)
+    }
+
+    /// Limits the view of a scope's directory to the scope. The directory of a prefix always exists, so that
+    /// nothing reveals the keys beside the prefix. Its children are not limited.
+    fn within(mut self, scope: &Scope) -> Self {
+        let Some(range) = scope.range() else { return self };
+        let own = self.entry.take().filter(|_| range.holds(&self.key));
+        self.entry = Some(own.unwrap_or(TreeEntry::Directory));
+        (self.is_directory, self.range) = (true, Some(range));
+        self
     }
 
     /// Returns them at an earlier position.
@@ -149,6 +167,11 @@ impl TreeView {
         &self.key
     }
 
+    /// Returns the range to which the view is limited, if it is that of a prefix.
+    pub(crate) fn range(&self) -> Option<&KeyRange> {
+        self.range.as_ref()
+    }
+
     /// Returns the entry of the key; `None` if it does not exist.
     pub fn entry(&self) -> Option<&TreeEntry> {
         self.entry.as_ref()
@@ -186,15 +209,17 @@ impl TreeView {
 
     /// Returns the files below the key, in byte order.
     pub fn files(&self, how: Traversal<'_>) -> Items<'_, Step<'_>> {
-        let now = self.now.tree.files_below_from(&self.key, how.start);
+        let (directory, range) = (self.key.before_children(), self.range());
+        let first = range.and_then(|range| range.start().strip_prefix(directory.as_bytes()));
+        let start = how.start.max(first.unwrap_or_default());
+        let now = self.now.tree.files_below_from(&self.key, start);
+        let now = now.take_while(move |(key, _)| range.is_none_or(|range| range.holds(key)));
         let now = now.map(|(key, entry)| (key.clone(), entry));
         let Some(Since { reader, changed, .. }) = self.since_below() else {
             return self.unchanged(now, how);
         };
-        let mut cursor = changed.files(&KeyRange::below(&self.key));
-        if let Err(error) =
-            cursor.seek(&[self.key.before_children().as_bytes(), how.start].concat())
-        {
+        let mut cursor = changed.files(range.unwrap_or(&KeyRange::below(&self.key)));
+        if let Err(error) = cursor.seek(&[directory.as_bytes(), start].concat()) {
             return Box::new(std::iter::once(Err(reader.failed(error))));
         }
         let below = reader.keys(cursor).filter_ok(|it| it.key != self.key.as_bytes());

@@ -270,6 +270,7 @@ impl Watch {
                 is_next(event, cursor)
                     && event.index >= self.from_index
                     && self.filter.passes(event)
+                    && !self.permit.excludes(&event.key)
             };
             behind.waiting = events.filter(is_selected).collect();
             behind.read_upto = behind.read_upto.map(|_| part.reached);
@@ -314,7 +315,9 @@ impl Watch {
     }
 
     fn wants(&self, event: &TreeEvent) -> bool {
-        event.index >= self.from_index && self.filter.passes(event)
+        event.index >= self.from_index
+            && self.filter.passes(event)
+            && !self.permit.excludes(&event.key)
     }
 }
 

@@ -1,6 +1,6 @@
 //! Permits: permissions that are checked again while a long request runs.
 
-use etcd_log::{AuthenticatedCommand, Command, EventNumber, UserName};
+use etcd_log::{AuthenticatedCommand, Command, EventNumber, KeyPath, KeyRange, UserName};
 use etcd_projections::{Access, Denied, Permission};
 
 use crate::security::Principal;
@@ -24,6 +24,16 @@ impl Permit {
     ) -> Result<Self, Denied> {
         principal.permit(access, &required)?;
         Ok(Self { principal: principal.clone(), required, checked_at: access.changed() })
+    }
+
+    /// Returns the range to which the read is limited, if the permission is for one.
+    pub(crate) fn range(&self) -> Option<&KeyRange> {
+        if let Permission::ReadRange(range) = &self.required { Some(range) } else { None }
+    }
+
+    /// Returns whether a key is outside that range. A reader of the directory around it must omit the key.
+    pub(crate) fn excludes(&self, key: &KeyPath) -> bool {
+        self.range().is_some_and(|range| !range.holds(key))
     }
 
     /// Checks the permission again if any permission has changed.

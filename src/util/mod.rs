@@ -16,6 +16,7 @@ pub(crate) mod path_encoding;
 pub mod point_in_time;
 pub mod printable;
 pub(crate) mod rate_limit;
+pub mod scope;
 #[cfg(test)]
 #[path = "../../tests/support/scripts_are_tests.rs"]
 pub(crate) mod scripts_are_tests;

@@ -15,6 +15,7 @@ pub(crate) mod past;
 mod past_kept;
 mod permissions;
 mod preconditions;
+mod prefixes;
 mod quotas;
 mod refreshes;
 mod requests;

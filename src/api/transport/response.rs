@@ -48,11 +48,12 @@ const FOR_REQUESTS: HeaderValue = HeaderValue::from_static(
 
 /// The headers that they may read.
 const FOR_PAGES: HeaderValue = HeaderValue::from_static(
-    "x-etcd-index, x-etcd-event, x-etcd-time, x-etcd-next, x-etcd-replayed, x-etcd-ignored, x-etcd-permanent, x-etcd-error, x-etcd-cluster-id, x-raft-index, x-raft-term, retry-after",
+    "x-etcd-index, x-etcd-event, x-etcd-time, x-etcd-next, x-etcd-prefix, x-etcd-replayed, x-etcd-ignored, x-etcd-permanent, x-etcd-error, x-etcd-cluster-id, x-raft-index, x-raft-term, retry-after",
 );
 
 const X_ETCD_IGNORED: HeaderName = HeaderName::from_static("x-etcd-ignored");
 const X_ETCD_NEXT: HeaderName = HeaderName::from_static("x-etcd-next");
+const X_ETCD_PREFIX: HeaderName = HeaderName::from_static("x-etcd-prefix");
 const X_ETCD_REPLAYED: HeaderName = HeaderName::from_static("x-etcd-replayed");
 
 /// A response without the common headers.
@@ -226,6 +227,11 @@ impl Response {
     /// Adds the fields of a read that had no effect, if there are any.
     pub(in crate::api) fn with_ignored(self, ignored: Option<HeaderValue>) -> Self {
         self.with(X_ETCD_IGNORED, ignored)
+    }
+
+    /// Confirms that a read is limited to its `prefix=`, which earlier versions ignore.
+    pub(in crate::api) fn with_prefix(self, is_prefix: bool) -> Self {
+        self.with(X_ETCD_PREFIX, is_prefix.then(|| HeaderValue::from_static("true")))
     }
 
     /// Marks the response as that of an earlier request with the same idempotency key.

@@ -5,7 +5,6 @@
 //! other methods than GET and HEAD                        405
 //! ```
 
-use etcd_log::KeyPath;
 use etcd_projections::State;
 use hyper::header::HeaderValue;
 use hyper::{Method, Request};
@@ -19,6 +18,7 @@ use super::{admin, below, ignored};
 use crate::api::same_origin::SameOrigin;
 use crate::api::transport::response::{Body, Response};
 use crate::node::{PointInTime, TreeView, View};
+use crate::util::scope::Scope;
 
 /// Responds to a request from a fixed state.
 pub fn respond<B>(state: &State, request: &Request<B>) -> hyper::Response<Body> {
@@ -55,13 +55,15 @@ fn handle<B>(state: &State, request: &Request<B>) -> Result<Response, Problem> {
     let view = View::of(state);
     if let Some(path) = below(path, "/v1/keys") {
         let format = StreamFormat::Lines { bookmarks: false };
-        let is_deep = fields.flag("recursive")?;
+        let scope = fields.scope(request::key(path)?)?;
+        let is_deep = fields.flag("recursive")? || scope.is_prefix();
         let subtree = ListingKind::Subtree { children: fields.flag("children")?, format };
         let kind = if is_deep { subtree } else { ListingKind::Children { raw: fields.raw()? } };
-        return read(view, request::key(path)?, kind, &fields);
+        return Ok(read(view, &scope, kind, &fields)?.with_prefix(scope.is_prefix()));
     }
     if let Some(path) = below(path, "/v1/list") {
-        return read(view, request::key(path)?, ListingKind::Names, &fields);
+        let scope = Scope::Subtree(fields.exact_or(request::key(path)?)?);
+        return read(view, &scope, ListingKind::Names, &fields);
     }
     match path {
         "/v1/machines" => {
@@ -73,8 +75,13 @@ fn handle<B>(state: &State, request: &Request<B>) -> Result<Response, Problem> {
     }
 }
 
-fn read(view: View, key: KeyPath, kind: ListingKind, fields: &Fields) -> Result<Response, Problem> {
-    let view = TreeView::current(view, fields.exact_or(key)?);
+fn read(
+    view: View,
+    scope: &Scope,
+    kind: ListingKind,
+    fields: &Fields,
+) -> Result<Response, Problem> {
+    let view = TreeView::of_scope(view, scope);
     let selection = Selection::of(fields, matches!(kind, ListingKind::Subtree { .. }))?;
     kind.unlisted_in(&view).map_or_else(|| Listing { kind, selection }.complete(&view), Ok)
 }

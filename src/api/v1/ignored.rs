@@ -26,7 +26,7 @@ pub(super) fn of_read<B>(request: &Request<B>, has_body: bool) -> Option<HeaderV
         return None;
     }
     let fields = Fields::of_query(request);
-    let is_subtree = route == "/v1/keys" && is_set(&fields, "recursive");
+    let is_subtree = route == "/v1/keys" && (is_set(&fields, "recursive") || fields.has("prefix"));
     let is_sse = StreamFormat::is_requested_by(request);
     let streams = is_subtree && (is_sse || is_set(&fields, "stream"));
     let has_last_event_id = request.headers().contains_key("last-event-id");
@@ -49,7 +49,7 @@ pub(super) fn of_read<B>(request: &Request<B>, has_body: bool) -> Option<HeaderV
 pub(super) fn of_watch<B>(request: &Request<B>, fields: &Fields) -> Option<HeaderValue> {
     let has_last_event_id = || request.headers().contains_key("last-event-id");
     let has_effect = |name: &str| match name {
-        "exact" | "children" | "action" | "stream" | "timeout" => true,
+        "exact" | "prefix" | "children" | "action" | "stream" | "timeout" => true,
         "after" => !has_last_event_id(),
         "index" => !fields.has("after") && !has_last_event_id(),
         "bookmarks" => is_set(fields, "stream") && !StreamFormat::is_requested_by(request),
@@ -62,12 +62,22 @@ pub(super) fn of_watch<B>(request: &Request<B>, fields: &Fields) -> Option<Heade
 fn fields_of(route: &str) -> &'static [&'static str] {
     match route {
         "/v1/commits" => &["after", "timeout"],
-        "/v1/keys" => {
-            &["stale", "raw", "exact", "recursive", "at", "limit", "start", "min_index", "timeout"]
-        }
+        "/v1/keys" => &[
+            "stale",
+            "raw",
+            "exact",
+            "prefix",
+            "recursive",
+            "at",
+            "limit",
+            "start",
+            "min_index",
+            "timeout",
+        ],
         "/v1/list" => &["exact", "at", "limit", "start", "stale", "min_index", "timeout"],
         "/v1/history" => &[
             "exact",
+            "prefix",
             "recursive",
             "from",
             "to",
@@ -78,7 +88,7 @@ fn fields_of(route: &str) -> &'static [&'static str] {
             "min_index",
             "timeout",
         ],
-        "/v1/diff" => &["exact", "from", "to", "stale", "min_index", "timeout"],
+        "/v1/diff" => &["exact", "prefix", "from", "to", "stale", "min_index", "timeout"],
         "/v1/timeline" => &["prefix", "exact", "limit", "stale", "min_index", "timeout"],
         "/v1/top" => &[
             "exact",

@@ -18,8 +18,8 @@ use crate::api::transport::error_code::ErrorCode;
 use crate::api::transport::response::Response;
 use crate::api::transport::slow_readers::PIECE_BYTES;
 use crate::memory::Pool;
-use crate::node::Client;
-use crate::node::Freshness;
+use crate::node::{Client, Freshness, ReadError, TreeView};
+use crate::util::scope::Scope;
 
 /// The fields of a set, with or without a condition.
 const SET: [&str; 8] =
@@ -50,12 +50,13 @@ pub(super) async fn get(
     request: &ApiRequest,
 ) -> Result<Response, Problem> {
     let fields = Fields::of_query(request);
-    let key = fields.exact_or(key)?;
-    if fields.flag("recursive")? {
-        return Box::pin(subtree(client, key, request, &fields)).await;
+    let scope = fields.scope(key)?;
+    if fields.flag("recursive")? || scope.is_prefix() {
+        let response = Box::pin(subtree(client, &scope, request, &fields)).await?;
+        return Ok(response.with_prefix(scope.is_prefix()));
     }
     let kind = ListingKind::Children { raw: fields.raw()? };
-    read(client, key, request, &fields, kind).await
+    read(client, &scope, request, &fields, kind).await
 }
 
 /// Returns the names of the children of a directory.
@@ -65,35 +66,41 @@ pub(super) async fn list(
     request: &ApiRequest,
 ) -> Result<Response, Problem> {
     let fields = Fields::of_query(request);
-    read(client, fields.exact_or(key)?, request, &fields, ListingKind::Names).await
+    let scope = Scope::Subtree(fields.exact_or(key)?);
+    read(client, &scope, request, &fields, ListingKind::Names).await
 }
 
+/// Returns the value or the children of the key of a subtree.
 async fn read(
     client: &Client,
-    key: KeyPath,
+    scope: &Scope,
     request: &ApiRequest,
     fields: &Fields,
     kind: ListingKind,
 ) -> Result<Response, Problem> {
     if let Some(at) = fields.point_in_time("at", "At")? {
-        return Box::pin(past::get(client, key, at, request, fields, kind)).await;
+        return Box::pin(past::get(client, scope, at, request, fields, kind)).await;
     }
     let selection = Selection::of(fields, false)?;
     let timeout = fields.timeout()?.unwrap_or(REQUEST_TIMEOUT);
-    let (mut freshness, mut has_waited) = (fields.freshness()?, false);
+    let (key, mut freshness, mut has_waited) = (scope.key(), fields.freshness()?, false);
     let brief = loop {
         let bytes = {
-            let now = client.read_current(&key, freshness, timeout).await?;
+            let now = match client.read_current(key, freshness, timeout).await {
+                // The client may have the permission for the keys below it.
+                Err(ReadError::Denied(_)) => break None,
+                now => now?,
+            };
             let (tree, index) = (now.state.tree(), now.state.position().index);
-            let found = (tree.entry(&key), || tree.is_directory(&key));
+            let found = (tree.entry(key), || tree.is_directory(key));
             let bytes = found.0.and_then(TreeEntry::value).map_or(0, Value::len);
             if has_waited
                 || bytes <= PIECE_BYTES
                 || client.memory().room(Pool::Responses) >= bytes as u64
             {
-                match kind.unlisted(found, &key, index, || client.time(&now)) {
+                match kind.unlisted(found, key, index, || client.time(&now)) {
                     Some(response) => return Ok(response.read_from(&now)),
-                    None => break client.brief_view(&now),
+                    None => break Some(client.brief_view(&now)),
                 }
             }
             bytes
@@ -102,7 +109,11 @@ async fn read(
         // No later state is less fresh than the one that was read.
         (freshness, has_waited) = (Freshness::Stale, true);
     };
-    Box::pin(Listing { kind, selection }.respond(client, (brief, key), request, timeout)).await
+    let brief = match brief {
+        Some(brief) => TreeView::current(brief, key.clone()),
+        None => Box::pin(client.brief_tree(scope, Freshness::Stale, timeout)).await?,
+    };
+    Box::pin(Listing { kind, selection }.respond(client, (brief, scope), request, timeout)).await
 }
 
 /// Sets or deletes a key.

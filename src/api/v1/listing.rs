@@ -29,9 +29,10 @@ use super::stream::StreamFormat;
 use crate::api::transport::connection_state::ConnectionState;
 use crate::api::transport::response::{Pieces, Response, TruncatedBody};
 use crate::api::transport::slow_readers::{self, PIECE_BYTES, PieceSender, RESPONSE_TIMEOUT};
-use crate::node::{Client, Items, PastError, Step, Traversal, TreeView, View};
+use crate::node::{Client, Items, PastError, Step, Traversal, TreeView};
 use crate::util::blocking::busy;
 use crate::util::path_encoding::ENCODED;
+use crate::util::scope::Scope;
 
 /// The maximum size of a listing that is written directly.
 const SHORT_BYTES: usize = 64 << 10;
@@ -158,22 +159,25 @@ impl Selection {
 }
 
 impl Listing {
-    /// Responds with the listing of an existing directory, from a brief view if it is short enough.
+    /// Responds with the listing of a scope, from its brief view if it is short enough.
     pub(super) async fn respond(
         self,
         client: &Client,
-        (brief, key): (View, KeyPath),
+        (brief, scope): (TreeView, &Scope),
         request: &ApiRequest,
         timeout: Duration,
     ) -> Result<Response, Problem> {
-        let brief = TreeView::current(brief, key.clone());
+        if let Some(response) = self.kind.unlisted_in(&brief) {
+            let (position, applied) = brief.position();
+            return Ok(response.read_at(position, applied));
+        }
         client.permit_listing(&brief)?;
         if let Some(complete) = self.short(&brief).map_err(unread)? {
             return Ok(self.whole(complete, &brief));
         }
         // Waiting for a lasting view must not keep the old state in memory.
         drop(brief);
-        let view = TreeView::current(client.lasting_view(&key, timeout).await?, key);
+        let view = client.lasting_tree(scope, timeout).await?;
         if view.entry().is_none() {
             return Err(Problem::not_found());
         }
@@ -443,6 +447,7 @@ mod tests {
     use futures_util::FutureExt as _;
 
     use super::*;
+    use crate::node::View;
 
     /// A directory with one file after many empty directories.
     fn many_empty() -> TreeView {

@@ -25,6 +25,7 @@ use crate::node::{
     Client, Diff, HistoryQuery, NetChange, PastError, PastEvents, PointInTime, Unavailable,
 };
 use crate::util::blocking::busy;
+use crate::util::scope::Scope;
 
 /// The default and the maximum number of parts of a timeline.
 const PARTS: (usize, usize) = (100, 1000);
@@ -32,7 +33,7 @@ const PARTS: (usize, usize) = (100, 1000);
 /// Returns the value of a key, or a listing of a directory, at a point in time.
 pub(super) async fn get(
     client: &Client,
-    key: KeyPath,
+    scope: &Scope,
     at: PointInTime,
     request: &ApiRequest,
     fields: &Fields,
@@ -42,7 +43,7 @@ pub(super) async fn get(
     let timeout = fields.timeout()?.unwrap_or(REQUEST_TIMEOUT);
     let listing = Listing { kind, selection };
     let found =
-        client.view_at(at, &key, fields.freshness()?, timeout, |view| listing.short(view)).await;
+        client.scope_at(at, scope, fields.freshness()?, timeout, |view| listing.short(view)).await;
     let (view, short) = found.map_err(|error| Problem::past("At", error))?;
     let (position, applied) = view.position();
     request
@@ -58,15 +59,16 @@ pub(super) async fn get(
     }
 }
 
-/// Returns the events of a key or a subtree.
+/// Returns the events of a key, a subtree or a prefix.
 pub(super) async fn history(
     client: &Client,
     key: KeyPath,
     request: &ApiRequest,
 ) -> Result<Response, Problem> {
     let fields = Fields::of_query(request);
+    let scope = fields.scope(key)?;
     let query = HistoryQuery {
-        key: fields.exact_or(key)?,
+        key: scope.directory(),
         recursive: fields.flag("recursive")?,
         from: fields.point_in_time("from", "From")?,
         to: fields.point_in_time("to", "To")?,
@@ -75,7 +77,7 @@ pub(super) async fn history(
     let (from, timeout) = (query.from, fields.timeout()?.unwrap_or(REQUEST_TIMEOUT));
     let (by, left) = (fields.by()?, fields.limit()?.unwrap_or(usize::MAX));
     let first_by = Instant::now() + timeout;
-    let events = client.history(query, fields.freshness()?, timeout).await;
+    let events = client.history_of(&scope, query, fields.freshness()?, timeout).await;
     let events = events.map_err(|error| Problem::past(field_of(from, &error), error))?;
     let (newest, applied) = events.newest();
     let mut lines =
@@ -91,7 +93,7 @@ pub(super) async fn history(
             Response::pieces(slow_readers::spawn_writer(connection, None, hold, write))
         }
     };
-    Ok(response.read_at(newest, applied))
+    Ok(response.read_at(newest, applied).with_prefix(scope.is_prefix()))
 }
 
 /// The lines of a history, read on demand.
@@ -179,15 +181,15 @@ pub(super) async fn diff(
         fields.point_in_time("from", "From")?.ok_or(Problem::invalid("Diff: From Required"))?;
     let (to, timeout) =
         (fields.point_in_time("to", "To")?, fields.timeout()?.unwrap_or(REQUEST_TIMEOUT));
-    let compared =
-        client.diff(fields.exact_or(key)?, (from, to), fields.freshness()?, timeout).await;
+    let scope = fields.scope(key)?;
+    let compared = client.diff(&scope, (from, to), fields.freshness()?, timeout).await;
     let diff = compared.map_err(|error| Problem::past(field_of(Some(from), &error), error))?;
     let (position, applied, connection) =
         (diff.position, diff.applied, Arc::clone(&request.connection));
     let (client, hold) = (client.clone(), diff.hold());
     let write = |output| send_changes(client, diff.lasting(RESPONSE_TIMEOUT), output);
     let pieces = slow_readers::spawn_writer(connection, Some(RESPONSE_TIMEOUT), hold, write);
-    Ok(Response::pieces(pieces).read_at(position, applied))
+    Ok(Response::pieces(pieces).read_at(position, applied).with_prefix(scope.is_prefix()))
 }
 
 /// Sends the lines of a difference. After damage, it waits for the repair, and continues behind the last key.

@@ -1,5 +1,5 @@
-//! `/v1/keys/dir/?recursive=true`: all files below a directory, optionally followed by their
-//! events.
+//! `/v1/keys/dir/?recursive=true` and `/v1/keys/?prefix=a`: all files below a directory or with a
+//! prefix, optionally followed by their events.
 //!
 //! ```text
 //! the state at event 39, one line per file │ STATE, event 39 │ event 40, 41, …
@@ -16,7 +16,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use etcd_log::KeyPath;
 use futures_util::{StreamExt as _, stream};
 use hyper::Method;
 use hyper::body::Frame;
@@ -30,18 +29,19 @@ use super::stream::{EventStream, StreamFormat};
 use super::watch::{filter, format, last_event_id};
 use super::{json, past};
 use crate::api::transport::response::{Pieces, Response};
-use crate::node::{Client, Start, TreeView};
+use crate::node::{Client, Start};
 use crate::state::filter::Filter;
+use crate::util::scope::Scope;
 
-/// Returns all files below a directory, followed by their events if the request asks for a stream.
+/// Returns all files of a scope, followed by their events if the request asks for a stream.
 pub(super) async fn subtree(
     client: &Client,
-    key: KeyPath,
+    scope: &Scope,
     request: &ApiRequest,
     fields: &Fields,
 ) -> Result<Response, Problem> {
     let format = format(fields, StreamFormat::is_requested_by(request))?;
-    let filter = filter(fields, key.clone())?;
+    let filter = filter(fields, scope)?;
     let (given, selection) = (fields.timeout()?, Selection::of(fields, true)?);
     let kind = ListingKind::Subtree { children: filter.children, format };
     let listing = Listing { kind, selection };
@@ -49,32 +49,25 @@ pub(super) async fn subtree(
         if format == StreamFormat::ServerSentEvents || fields.flag("stream")? {
             return Err(Problem::invalid("At And Stream Cannot Be Combined"));
         }
-        return past::get(client, key, at, request, fields, kind).await;
+        return past::get(client, scope, at, request, fields, kind).await;
     }
     if format == StreamFormat::ServerSentEvents || fields.flag("stream")? {
-        return follow(client, listing, filter, format, request, fields).await;
+        return follow(client, listing, (scope, filter), format, request, fields).await;
     }
     let timeout = given.unwrap_or(REQUEST_TIMEOUT);
-    let brief = {
-        let now = client.read_current(&key, fields.freshness()?, timeout).await?;
-        if now.state.tree().entry(&key).is_none() {
-            return Ok(Problem::not_found().into_response().read_from(&now));
-        }
-        client.brief_view(&now)
-    };
-    listing.respond(client, (brief, key), request, timeout).await
+    let brief = client.brief_tree(scope, fields.freshness()?, timeout).await?;
+    listing.respond(client, (brief, scope), request, timeout).await
 }
 
 /// Streams a listing and the events after it.
 async fn follow(
     client: &Client,
     listing: Listing,
-    filter: Filter,
+    (scope, filter): (&Scope, Filter),
     format: StreamFormat,
     request: &ApiRequest,
     fields: &Fields,
 ) -> Result<Response, Problem> {
-    let key = filter.prefix.clone();
     if !listing.selection.is_all() {
         return Err(Problem::invalid("Stream Cannot Be Combined With Limit Or Start"));
     }
@@ -85,24 +78,21 @@ async fn follow(
     let timeout = timeout.unwrap_or(REQUEST_TIMEOUT);
     let is_sse = format == StreamFormat::ServerSentEvents;
     if let Some(number) = last_event_id(request)?.or(fields.after()?) {
-        let watch = client.watch(filter, Start::After(number), timeout).await?;
+        let watch = client.watch_scope(scope, filter, Start::After(number), timeout).await?;
         let events = EventStream::begin(watch, deadline, format).await?;
         return Ok(Response::stream(events.into_pieces(Arc::clone(&request.connection)), is_sse));
     }
-    let brief = {
-        let now = client.read_current(&key, fields.freshness()?, timeout).await?;
-        TreeView::current(client.brief_view(&now), key.clone())
-    };
+    let brief = client.brief_tree(scope, fields.freshness()?, timeout).await?;
     let ((position, applied), lines) =
         if let Some((lines, _)) = listing.short(&brief).map_err(unread)? {
             (brief.position(), once(lines))
         } else {
             drop(brief);
-            let view = TreeView::current(client.lasting_view(&key, timeout).await?, key.clone());
+            let view = client.lasting_tree(scope, timeout).await?;
             (view.position(), listing.pieces(client, view, Arc::clone(&request.connection)))
         };
-    let watch = client.watch(filter, Start::After(position.event), timeout).await?;
-    let state = format.line_at(position.event, &json::state(&key, position));
+    let watch = client.watch_scope(scope, filter, Start::After(position.event), timeout).await?;
+    let state = format.line_at(position.event, &json::state(scope.key(), position));
     let events =
         EventStream::new(watch, deadline, format).into_pieces(Arc::clone(&request.connection));
     let pieces = lines.chain(once(state)).chain(events);

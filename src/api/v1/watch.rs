@@ -26,11 +26,12 @@ use crate::api::transport::slow_readers::PIECE_BYTES;
 use crate::node::{Client, PastError, Seen, Start, Unavailable, Watch, WatchError};
 use crate::state::filter::Filter;
 use crate::util::error_chain::ErrorChain;
+use crate::util::scope::Scope;
 
-/// Returns the next event of a subtree, or a stream of its events.
+/// Returns the next event of a subtree or a prefix, or a stream of its events.
 pub(super) async fn watch(
     client: &Client,
-    prefix: KeyPath,
+    path: KeyPath,
     request: &mut ApiRequest,
 ) -> Result<Reply, Problem> {
     let waits = request.method() != Method::HEAD;
@@ -47,17 +48,21 @@ pub(super) async fn watch(
     let deadline = timeout.map(|timeout| Instant::now() + timeout);
     let streams = server_sent_events || fields.flag("stream")?;
     let format = format(&fields, server_sent_events)?;
-    let filter = filter(&fields, fields.exact_or(prefix)?)?;
+    let scope = fields.scope(path)?;
+    let (filter, is_prefix) = (filter(&fields, &scope)?, scope.is_prefix());
     let ignored = ignored::of_watch(request, &fields);
-    let mut watch = client.watch(filter, start, timeout.unwrap_or(REQUEST_TIMEOUT)).await?;
+    let mut watch =
+        client.watch_scope(&scope, filter, start, timeout.unwrap_or(REQUEST_TIMEOUT)).await?;
     let connection = Arc::clone(&request.connection);
     if streams {
         let stream = EventStream::begin(watch, deadline, format).await?;
         let response = Response::stream(stream.into_pieces(connection), server_sent_events);
-        return Ok(Reply::Response(response.with_ignored(ignored)));
+        return Ok(Reply::Response(response.with_ignored(ignored).with_prefix(is_prefix)));
     }
-    let response =
-        async move { Ok(one(&mut watch, deadline, &connection).await?.with_ignored(ignored)) };
+    let response = async move {
+        let response = one(&mut watch, deadline, &connection).await?;
+        Ok(response.with_ignored(ignored).with_prefix(is_prefix))
+    };
     Ok(Reply::Deferred(Box::pin(response)))
 }
 
@@ -124,7 +129,8 @@ fn empty(watch: &mut Watch) -> Response {
 }
 
 /// Parses which events are requested.
-pub(super) fn filter(fields: &Fields, prefix: KeyPath) -> Result<Filter, Problem> {
+pub(super) fn filter(fields: &Fields, scope: &Scope) -> Result<Filter, Problem> {
+    let prefix = scope.directory();
     Ok(Filter { prefix, children: fields.flag("children")?, actions: fields.actions()? })
 }
 

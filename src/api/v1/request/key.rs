@@ -7,6 +7,7 @@ use percent_encoding::percent_decode_str;
 
 use super::Fields;
 use crate::api::v1::problem::Problem;
+use crate::util::scope::Scope;
 
 /// The beginning of a `start=` whose rest is not normalized.
 const AS_WRITTEN: &str = "./";
@@ -28,6 +29,18 @@ impl Fields {
             }
             Some(bytes) => exact_key(bytes),
         }
+    }
+
+    /// Returns the keys of a read: those that begin with the bytes in `prefix`, or else the subtree of its key.
+    #[inline]
+    pub(in crate::api) fn scope(&self, path: KeyPath) -> Result<Scope, Problem> {
+        let Some(prefix) = self.exact_prefix()? else {
+            return self.exact_or(path).map(Scope::Subtree);
+        };
+        if !path.is_root() || self.has("exact") || self.flag("children")? {
+            return Err(Problem::invalid("Prefix Cannot Be Combined With A Key Or Children"));
+        }
+        Ok(Scope::Prefix(prefix))
     }
 
     /// Returns the key of a request that affects a whole subtree. An empty `exact` may be an unset
