@@ -334,11 +334,16 @@ impl Client {
         &mut self,
         mut connection: Connection,
         http: hyper::Request<Full<Bytes>>,
-        &Request { timeout, max_bytes, is_streamed, .. }: &Request,
+        &Request { timeout, max_bytes, is_streamed, has_prefix, .. }: &Request,
     ) -> Result<Response, Fault> {
         within(timeout, async {
             let (parts, body) = connection.send(http).await?.into_parts();
             let (status, headers, url) = (parts.status, parts.headers, self.url().to_owned());
+            if has_prefix && status.is_success() && !headers.contains_key("x-etcd-prefix") {
+                let why = "runs an earlier version, which cannot read a prefix: upgrade it";
+                let (status, body) = (StatusCode::NOT_IMPLEMENTED, format!("{url} {why}").into());
+                return Ok(Response { status, headers, body, url, unread: None });
+            }
             if is_streamed && status == StatusCode::OK {
                 let unread = Some(Unread { body, timeout, _connection: connection });
                 return Ok(Response { status, headers, body: Bytes::new(), url, unread });

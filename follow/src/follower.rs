@@ -41,6 +41,8 @@ pub enum Start {
 pub struct Follower {
     client: Client,
     prefix: KeyPath,
+    /// Whether the prefix is any beginning of keys, and not the key of a subtree.
+    is_bytes: bool,
     start: Start,
     cluster: Option<ClusterId>,
     silence: Duration,
@@ -64,7 +66,13 @@ impl Follower {
     /// Follows only this key and the keys below it. The event numbers then have gaps, so missing
     /// events cannot be detected. This holds for `/` too, since clients of etcd v3 write keys such as `foo`.
     pub fn prefix(self, prefix: KeyPath) -> Self {
-        Self { prefix, ..self }
+        Self { prefix, is_bytes: false, ..self }
+    }
+
+    /// Follows only the keys that begin with these bytes, such as `session:`. The event numbers have gaps, as with
+    /// [`Self::prefix`]. Machines of version 0.6 or earlier count as unavailable.
+    pub fn byte_prefix(self, prefix: KeyPath) -> Self {
+        Self { is_bytes: !prefix.is_top(), prefix, ..self }
     }
 
     /// Sets the position at which the stream starts.
@@ -134,7 +142,7 @@ impl Follower {
             Start::After(number) => Some(number),
             Start::Now => None,
         };
-        Following::new(self.prefix.clone(), after)
+        Following::new(self.prefix.clone(), self.is_bytes, after)
     }
 }
 
@@ -144,6 +152,7 @@ impl From<Client> for Follower {
         Self {
             client,
             prefix: KeyPath::top(),
+            is_bytes: false,
             start: Start::default(),
             cluster: None,
             silence: SILENCE,

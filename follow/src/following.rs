@@ -22,6 +22,8 @@ use crate::resuming::{Route, Source, Step};
 /// The events of a prefix, and the position in them.
 pub(crate) struct Following {
     prefix: KeyPath,
+    /// Whether the prefix is any beginning of keys, and not the key of a subtree.
+    is_bytes: bool,
     /// The last event that was returned or skipped; `None` until a machine has reported its newest
     /// event.
     after: Option<EventNumber>,
@@ -58,8 +60,8 @@ impl Route for Following {
 }
 
 impl Following {
-    pub(crate) fn new(prefix: KeyPath, after: Option<EventNumber>) -> Self {
-        Self { prefix, after, has_opened: false, messages: Messages::default() }
+    pub(crate) fn new(prefix: KeyPath, is_bytes: bool, after: Option<EventNumber>) -> Self {
+        Self { prefix, is_bytes, after, has_opened: false, messages: Messages::default() }
     }
 
     /// Reads the current keys. The next event is the one after them.
@@ -99,7 +101,7 @@ impl Following {
         (name, value): (&str, &str),
     ) -> Result<Lines, Fault> {
         let request = |prefix: &KeyPath| {
-            let request = Request::for_key(Method::GET, route, prefix).query("stream", true);
+            let request = self.request(Method::GET, route, prefix).query("stream", true);
             request.query(name, value).header(ACCEPT, HeaderValue::from_static("text/event-stream"))
         };
         let lines = match source.open(request(&self.prefix)).await {
@@ -115,10 +117,18 @@ impl Following {
         Ok(lines)
     }
 
+    fn request(&self, method: Method, route: &str, prefix: &KeyPath) -> Request {
+        if self.is_bytes {
+            Request::for_prefix(method, route, prefix)
+        } else {
+            Request::for_key(method, route, prefix)
+        }
+    }
+
     /// Requests the number of the newest event.
     async fn newest(&self, source: &mut Source) -> Result<EventNumber, Fault> {
         let prefix = if self.follows_all() { &KeyPath::root() } else { &self.prefix };
-        let request = |method| Request::for_key(method, "/v1/watch", prefix).query("timeout", 0);
+        let request = |method| self.request(method, "/v1/watch", prefix).query("timeout", 0);
         match source.send(request(Method::HEAD)).await {
             Ok(response) => {
                 let missing = "the response does not say where to continue";
@@ -154,7 +164,12 @@ impl Following {
         if event.number != id {
             return Err(Fault::Unreadable(format!("event {} was sent as {id}", event.number)));
         }
-        if !self.prefix.covers(&event.key) {
+        let is_requested = if self.is_bytes {
+            event.key.as_bytes().starts_with(self.prefix.as_bytes())
+        } else {
+            self.prefix.covers(&event.key)
+        };
+        if !is_requested {
             return Err(Fault::Unreadable(format!("{} was not requested", event.key)));
         }
         let expected = self.after.unwrap_or_default().next();

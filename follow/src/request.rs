@@ -36,6 +36,8 @@ pub struct Request {
     pub(crate) max_bytes: usize,
     pub(crate) is_idempotent: bool,
     pub(crate) is_streamed: bool,
+    /// Whether the response must confirm that it is limited to a prefix.
+    pub(crate) has_prefix: bool,
 }
 
 impl Request {
@@ -51,6 +53,7 @@ impl Request {
             retry_for: Duration::from_secs(10),
             max_bytes: MAX_RESPONSE_BYTES,
             is_streamed: false,
+            has_prefix: false,
         }
     }
 
@@ -61,6 +64,12 @@ impl Request {
             return Self::new(method, format!("{route}/")).query("exact", key);
         }
         Self::new(method, format!("{route}{}", percent_encode(key.escaped().as_bytes(), ENCODED)))
+    }
+
+    /// Creates a read of all keys that begin with these bytes. A machine of version 0.6 or earlier would return other
+    /// keys, so its response is replaced by one with the status 501.
+    pub fn for_prefix(method: Method, route: &str, prefix: &KeyPath) -> Self {
+        Self { has_prefix: true, ..Self::new(method, format!("{route}/")).query("prefix", prefix) }
     }
 
     /// Adds a field to the query.

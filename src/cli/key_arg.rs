@@ -1,4 +1,4 @@
-//! The flag `--exact`, which decides how the key of a command is read.
+//! The flags `--exact` and `--prefix`, which decide how the key of a command is read.
 
 use clap::Args;
 use clap::error::ErrorKind;
@@ -27,6 +27,37 @@ impl ExactArg {
             return Err(invalid("the key is empty; name a key, / or --all"));
         }
         self.name(key)
+    }
+}
+
+/// How the key of a command is read, if it may be a prefix.
+#[derive(Clone, Copy, Debug, Args)]
+pub(super) struct PrefixArg {
+    /// Select all keys that begin with KEY, as it
+    /// is written: session: finds session:123
+    #[arg(long, verbatim_doc_comment)]
+    pub(super) prefix: bool,
+    #[command(flatten)]
+    exact: ExactArg,
+}
+
+impl PrefixArg {
+    /// Returns the name of a key or a prefix; without one, that of all keys.
+    pub(super) fn name(self, key: Option<&str>) -> Result<KeyName, clap::Error> {
+        match key {
+            Some(key) if self.prefix => {
+                KeyName::prefix(key).map_err(|error| invalid(&error.to_string()))
+            }
+            _ => self.exact.name(key),
+        }
+    }
+
+    /// The same for a deletion. An empty prefix, as from an unset variable, does not mean all keys.
+    pub(super) fn name_to_delete(self, key: &str) -> Result<KeyName, clap::Error> {
+        if self.prefix && key.is_empty() {
+            return Err(invalid("the prefix is empty, and would delete all keys; name one"));
+        }
+        self.name(Some(key))
     }
 }
 

@@ -1,4 +1,4 @@
-//! The arguments of the commands for keys: `etcd get`, `set`, `delete`, `list`, `history` and `diff`.
+//! The arguments of the commands for keys: `etcd get`, `set`, `delete` and `list`.
 
 use std::error::Error;
 use std::ffi::OsString;
@@ -10,21 +10,21 @@ use std::path::{Path, PathBuf};
 use anstream::{AutoStream, ColorChoice};
 use clap::error::ErrorKind;
 use clap::{Args, Subcommand};
-use etcd_log::UserName;
 use rustix::fs::{FileType, fstat};
 
 use super::cluster_arg::ClusterArg;
-use super::key_arg::ExactArg;
+use super::history::{DiffArgs, HistoryArgs};
+use super::key_arg::{ExactArg, PrefixArg};
 use super::lock::LockArgs;
 use super::output::is_closed_pipe;
 use super::register::RegisterArgs;
 use super::revert::RevertArgs;
 use super::secrets_arg::SecretsArg;
-use super::values::{parse_limit, parse_ttl};
+use super::values::parse_ttl;
 use super::watch::WatchArgs;
+use super::when::revision;
 use crate::tools::keys::{self, Condition, Format, KeyError, ListQuery, Reading, Report};
-use crate::tools::log::{DiffQuery, HistoryQuery, OutputStyle, remote};
-use crate::tools::warn_of_unknown_key;
+use crate::tools::log::OutputStyle;
 use crate::util::point_in_time::PointInTime;
 use crate::util::task;
 
@@ -40,6 +40,9 @@ Print a value, also one of ten minutes ago, and store one in a file:
   etcd get /app/port
   etcd get /app/port --at -10m
   etcd get /app/logo --raw > logo.png
+
+Print all keys with a prefix, each followed by its value:
+  etcd get session: --prefix
 
 Exit status: 4 if the key does not exist, 6 if no machine responds.")]
     Get(GetArgs),
@@ -59,13 +62,14 @@ no machine responds.")]
     Set(SetArgs),
     /// Delete a key, or a directory with all keys below it
     #[command(after_help = "\
-Delete a key, and a directory:
+Delete a key, a directory, and all keys with a prefix:
   etcd delete /app/port
   etcd delete /app --recursive
+  etcd del session: --prefix
 
 Exit status: 4 if the key does not exist, 5 if a condition fails, 6 if no
 machine responds.")]
-    #[command(visible_alias = "rm")]
+    #[command(visible_alias = "rm", alias = "del")]
     Delete(DeleteArgs),
     /// List the keys in a directory
     #[command(after_help = "\
@@ -107,14 +111,17 @@ pub(super) struct GetArgs {
     #[arg(value_name = "KEY")]
     key: String,
     #[command(flatten)]
-    exact: ExactArg,
+    how: PrefixArg,
     /// Read the key at this point in time: an index,
     /// yesterday, "2026-12-26 02:00", or -1h30m
     #[arg(long, value_name = "WHEN", allow_hyphen_values = true, verbatim_doc_comment)]
     at: Option<PointInTime>,
+    /// Read the key at this revision of etcd v3
+    #[arg(long, value_name = "N", conflicts_with = "at")]
+    rev: Option<u64>,
     /// Print only the bytes of the value, without a
     /// newline
-    #[arg(long, conflicts_with = "json", verbatim_doc_comment)]
+    #[arg(long, conflicts_with_all = ["json", "prefix"], verbatim_doc_comment)]
     raw: bool,
     /// Print the response of the machine, as JSON
     #[arg(long)]
@@ -167,12 +174,13 @@ pub(super) struct DeleteArgs {
     #[arg(value_name = "KEY")]
     key: String,
     #[command(flatten)]
-    exact: ExactArg,
+    how: PrefixArg,
     /// Delete a directory and all keys below it
     #[arg(short = 'r', long)]
     recursive: bool,
     /// Delete the key only if it has this value
-    #[arg(long, value_name = "VALUE", allow_hyphen_values = true, conflicts_with = "recursive")]
+    #[arg(long, value_name = "VALUE", allow_hyphen_values = true)]
+    #[arg(conflicts_with_all = ["recursive", "prefix"])]
     if_value: Option<String>,
     /// Print the response of the machine, as JSON
     #[arg(long)]
@@ -187,7 +195,7 @@ pub(super) struct ListArgs {
     #[arg(value_name = "KEY")]
     key: Option<String>,
     #[command(flatten)]
-    exact: ExactArg,
+    how: PrefixArg,
     /// List all keys below the directory
     #[arg(short = 'r', long)]
     recursive: bool,
@@ -198,69 +206,12 @@ pub(super) struct ListArgs {
     /// yesterday, "2026-12-26 02:00", or -1h30m
     #[arg(long, value_name = "WHEN", allow_hyphen_values = true, verbatim_doc_comment)]
     at: Option<PointInTime>,
+    /// List the keys at this revision of etcd v3
+    #[arg(long, value_name = "N", conflicts_with = "at")]
+    rev: Option<u64>,
     /// Print keys and values as lines of JSON
     #[arg(long)]
     json: bool,
-    #[command(flatten)]
-    cluster: ClusterArg,
-}
-
-#[derive(Debug, Args)]
-pub(super) struct HistoryArgs {
-    /// Key to show [default: all keys]
-    #[arg(value_name = "KEY")]
-    key: Option<String>,
-    #[command(flatten)]
-    exact: ExactArg,
-    /// Include changes below the key, which is the default
-    #[arg(short = 'r', long, hide = true)]
-    recursive: bool,
-    /// Start at this point in time: an index,
-    /// yesterday, "2026-12-26 02:00", or -1h30m
-    #[arg(long, alias = "since", value_name = "WHEN", allow_hyphen_values = true)]
-    #[arg(verbatim_doc_comment)]
-    from: Option<PointInTime>,
-    /// End at this point in time
-    #[arg(long, alias = "until", value_name = "WHEN", allow_hyphen_values = true)]
-    to: Option<PointInTime>,
-    /// Print only the changes of this user
-    #[arg(long, value_name = "USER")]
-    by: Option<UserName>,
-    /// Print the newest change first
-    #[arg(long)]
-    reverse: bool,
-    /// Print at most this many changes
-    #[arg(long, value_name = "N", value_parser = parse_limit)]
-    limit: Option<usize>,
-    /// Print lines of JSON, as the API does
-    #[arg(long)]
-    json: bool,
-    #[command(flatten)]
-    secrets: SecretsArg,
-    #[command(flatten)]
-    cluster: ClusterArg,
-}
-
-#[derive(Debug, Args)]
-pub(super) struct DiffArgs {
-    /// Key or directory to compare [default: all keys]
-    #[arg(value_name = "KEY")]
-    key: Option<String>,
-    #[command(flatten)]
-    exact: ExactArg,
-    /// First point in time: an index,
-    /// yesterday, "2026-12-26 02:00", or -1h30m
-    #[arg(long, alias = "since", value_name = "WHEN", allow_hyphen_values = true)]
-    #[arg(verbatim_doc_comment)]
-    from: PointInTime,
-    /// Second point in time [default: now]
-    #[arg(long, alias = "until", value_name = "WHEN", allow_hyphen_values = true)]
-    to: Option<PointInTime>,
-    /// Print lines of JSON, as the API does
-    #[arg(long)]
-    json: bool,
-    #[command(flatten)]
-    secrets: SecretsArg,
     #[command(flatten)]
     cluster: ClusterArg,
 }
@@ -284,7 +235,7 @@ impl KeyCommand {
 
 impl GetArgs {
     fn run(self) -> Result<(), Box<dyn Error>> {
-        let Self { key, exact, at, raw, json, decode, secrets, cluster } = self;
+        let Self { key, how, at, rev, raw, json, decode, secrets, cluster } = self;
         let format = match (raw, json) {
             (true, _) => Format::Raw,
             (_, true) => Format::Json,
@@ -292,10 +243,15 @@ impl GetArgs {
             _ if io::stdout().is_terminal() => Format::Terminal,
             _ => Format::Line,
         };
-        let (name, mut client) = (exact.name(Some(&key))?, cluster.machines()?);
+        let (name, mut client) = (how.name(Some(&key))?, cluster.machines()?);
+        let at = at.or(revision(rev));
         run(async |out| {
-            let key = keys::key_to_read(&mut client, &name, Reading::State(at)).await?;
-            keys::get(&mut client, &key, at, format, out).await
+            let scope = keys::scope_to_read(&mut client, &name, Reading::State(at)).await?;
+            if how.prefix {
+                keys::get_all(&mut client, &scope, at, format, out).await
+            } else {
+                keys::get(&mut client, scope.key(), at, format, out).await
+            }
         })
     }
 }
@@ -360,9 +316,12 @@ fn is_stdin_a_device() -> bool {
 
 impl DeleteArgs {
     fn run(self) -> Result<(), Box<dyn Error>> {
-        let Self { key, exact, recursive, if_value, json, cluster } = self;
-        let (name, mut client) = (exact.name(Some(&key))?, cluster.machines()?);
+        let Self { key, how, recursive, if_value, json, cluster } = self;
+        let (name, mut client) = (how.name_to_delete(&key)?, cluster.machines()?);
         run(async |out| {
+            if name.scope().is_prefix() {
+                return keys::delete_prefix(&mut client, name.key(), (report(json), out)).await;
+            }
             keys::check_write(&mut client, &name, None).await?;
             let (previous, report) = (if_value.as_deref(), (report(json), out));
             keys::delete(&mut client, name.key(), recursive, previous, report).await
@@ -372,42 +331,12 @@ impl DeleteArgs {
 
 impl ListArgs {
     fn run(self) -> Result<(), Box<dyn Error>> {
-        let Self { key, exact, recursive, values, at, json, cluster } = self;
-        let (name, mut client) = (exact.name(key.as_deref())?, cluster.machines()?);
+        let Self { key, how, recursive, values, at, rev, json, cluster } = self;
+        let (name, mut client) = (how.name(key.as_deref())?, cluster.machines()?);
+        let (recursive, at) = (recursive || how.prefix, at.or(revision(rev)));
         run(async |out| {
-            let key = keys::key_to_read(&mut client, &name, Reading::State(at)).await?;
-            keys::list(&mut client, &ListQuery { key, recursive, values, json, at }, out).await
-        })
-    }
-}
-
-impl HistoryArgs {
-    fn run(self) -> Result<(), Box<dyn Error>> {
-        let Self { key, exact, recursive: _, from, to, by, reverse, limit, json, secrets, cluster } =
-            self;
-        let (name, mut client) = (exact.name(key.as_deref())?, cluster.machines()?);
-        let (recursive, style) = (true, secrets.apply(style()));
-        run(async |out| {
-            let key = keys::key_to_read(&mut client, &name, Reading::Changes(from)).await?;
-            let query = HistoryQuery { key, recursive, from, to, by, reverse, limit, json, style };
-            keys::history(&mut client, &query, out).await
-        })
-    }
-}
-
-impl DiffArgs {
-    fn run(self) -> Result<(), Box<dyn Error>> {
-        let Self { key, exact, from, to, json, secrets, cluster } = self;
-        let (name, mut client) = (exact.name(key.as_deref())?, cluster.machines()?);
-        run(async |out| {
-            let key = keys::key_to_read(&mut client, &name, Reading::Changes(Some(from))).await?;
-            let query = DiffQuery { from, to, key, json, style: secrets.apply(style()) };
-            if !remote::diff(&mut client, &query, out).await?
-                && keys::never_existed(&mut client, &query.key).await?
-            {
-                warn_of_unknown_key(&query.key);
-            }
-            Ok(())
+            let scope = keys::scope_to_read(&mut client, &name, Reading::State(at)).await?;
+            keys::list(&mut client, &ListQuery { scope, recursive, values, json, at }, out).await
         })
     }
 }

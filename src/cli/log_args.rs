@@ -21,6 +21,7 @@ use crate::tools::log::{
 };
 use crate::tools::{KeyName, admin_client, warn_of_unknown_key};
 use crate::util::point_in_time::PointInTime;
+use crate::util::scope::Scope;
 use crate::util::task;
 
 /// The location of a log.
@@ -144,8 +145,10 @@ impl ShowArgs {
             self;
         let (name, selection) = filter.selection()?;
         let selection = Selection { from, to, machine, leader, json, style, ..selection };
-        let with =
-            |key: KeyPath| Selection { key: (!key.is_top()).then_some(key), ..selection.clone() };
+        let with = |key: KeyPath| Selection {
+            scope: (!key.is_top()).then_some(Scope::Subtree(key)),
+            ..selection.clone()
+        };
         let following = if follow { Following::AfterPast } else { Following::No };
         let ask = async |mut client: Client, out: &mut dyn io::Write| {
             let key = key_to_read(&mut client, &name, from).await?;
@@ -195,8 +198,8 @@ impl TailArgs {
         Ok(wait(async {
             // If no machine responds yet, this command waits for one.
             let key = key_to_read(&mut client, &name, None).await;
-            let key = Some(key.unwrap_or_else(|_| name.key().clone()));
-            let selection = Selection { key, json: self.json, style, ..selection };
+            let scope = Some(key.map_or_else(|_| name.scope().clone(), Scope::Subtree));
+            let selection = Selection { scope, json: self.json, style, ..selection };
             remote::show(&mut client, &selection, Following::FromNow, out).await
         })?)
     }
@@ -241,16 +244,16 @@ impl HistoryArgs {
     ) -> Result<(), Box<dyn Error>> {
         let Self { key, exact, place, recursive, span, by, reverse, limit, json, secrets } = self;
         let (name, SpanArgs { from, to }) = (exact.name(key.as_deref())?, span);
-        let (key, recursive) = (name.key().clone(), recursive || key.is_none());
+        let (scope, recursive) = (name.scope().clone(), recursive || key.is_none());
         let style = secrets.apply(style);
-        let query = HistoryQuery { key, recursive, from, to, by, reverse, limit, json, style };
+        let query = HistoryQuery { scope, recursive, from, to, by, reverse, limit, json, style };
         let ask = async |mut client: Client, out: &mut dyn io::Write| {
             let key = key_to_read(&mut client, &name, from).await?;
-            let query = HistoryQuery { key, ..query.clone() };
+            let query = HistoryQuery { scope: Scope::Subtree(key), ..query.clone() };
             if !remote::history(&mut client, &query, out).await?
-                && keys::never_existed(&mut client, &query.key).await?
+                && keys::never_existed(&mut client, query.scope.key()).await?
             {
-                warn_of_unknown_key(&query.key);
+                warn_of_unknown_key(query.scope.key());
             }
             Ok(())
         };
@@ -261,9 +264,9 @@ impl HistoryArgs {
         if let Some(machine) = running_machine(&log) {
             return Ok(wait(ask(machine, out))?);
         }
-        let query = HistoryQuery { key: log::key_to_read(&log, &name)?, ..query };
-        if !log::history(&log, &query, out)? && log::never_existed(&log, &query.key)? {
-            warn_of_unknown_key(&query.key);
+        let query = HistoryQuery { scope: Scope::Subtree(log::key_to_read(&log, &name)?), ..query };
+        if !log::history(&log, &query, out)? && log::never_existed(&log, query.scope.key())? {
+            warn_of_unknown_key(query.scope.key());
         }
         Ok(())
     }
@@ -305,7 +308,8 @@ impl DiffArgs {
     ) -> Result<(), Box<dyn Error>> {
         let Self { from, to, place, key, exact, json, secrets } = self;
         let name = exact.name(key.as_deref())?;
-        let query = |key| DiffQuery { from, to, key, json, style: secrets.apply(style) };
+        let style = secrets.apply(style);
+        let query = |key| DiffQuery { from, to, scope: Scope::Subtree(key), json, style };
         let ask = async |mut client: Client, out: &mut dyn io::Write| {
             let key = key_to_read(&mut client, &name, Some(from)).await?;
             remote::diff(&mut client, &query(key), out).await.map(drop)

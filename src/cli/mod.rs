@@ -14,6 +14,7 @@ mod environment;
 mod erase;
 mod etcd_settings;
 mod help;
+mod history;
 mod home_dir;
 mod import;
 mod joining;

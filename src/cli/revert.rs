@@ -16,6 +16,7 @@ use crate::tools::keys;
 use crate::tools::log::DiffQuery;
 use crate::util::key_pattern::KeyPattern;
 use crate::util::point_in_time::PointInTime;
+use crate::util::scope::Scope;
 
 /// Examples, and the exit statuses.
 pub(super) const HELP: &str = "\
@@ -130,7 +131,7 @@ impl RevertArgs {
         let shown = DiffQuery {
             from,
             to,
-            key: query.keys.scope(),
+            scope: Scope::Subtree(query.keys.scope()),
             json,
             style: self.secrets.apply(style()),
         };

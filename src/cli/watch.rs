@@ -5,15 +5,16 @@ use std::ffi::OsString;
 
 use clap::Args;
 use etcd_follow::{Client, ClientError};
-use etcd_log::KeyPath;
 
 use super::cluster_arg::ClusterArg;
-use super::key_arg::ExactArg;
+use super::key_arg::PrefixArg;
 use super::keys::{run, style};
+use super::when::revision;
 use crate::tools::KeyName;
 use crate::tools::keys::{self, CommandStatus, KeyError, Reading};
 use crate::tools::log::{Following, Selection, remote};
 use crate::util::point_in_time::PointInTime;
+use crate::util::scope::Scope;
 
 /// Examples, and the environment of the command.
 pub(super) const HELP: &str = "\
@@ -38,12 +39,16 @@ pub(super) struct WatchArgs {
     #[arg(value_name = "KEY", verbatim_doc_comment)]
     key: Option<String>,
     #[command(flatten)]
-    exact: ExactArg,
+    how: PrefixArg,
     /// Begin with the changes since this point in time:
     /// an index, a date and time, or -1h30m
     #[arg(long, alias = "since", value_name = "WHEN", allow_hyphen_values = true)]
     #[arg(verbatim_doc_comment, conflicts_with = "exec")]
     from: Option<PointInTime>,
+    /// Begin with this revision of etcd v3, which may
+    /// be in the future
+    #[arg(long, value_name = "N", conflicts_with_all = ["from", "exec"], verbatim_doc_comment)]
+    rev: Option<u64>,
     /// Print lines of JSON, as the API does
     #[arg(long, conflicts_with = "exec")]
     json: bool,
@@ -58,16 +63,20 @@ pub(super) struct WatchArgs {
 
 impl WatchArgs {
     pub(super) fn run(self) -> Result<(), Box<dyn Error>> {
-        let Self { key, exact, from, json, cluster, mut exec } = self;
-        let (name, mut client) = (exact.name(key.as_deref())?, cluster.machines()?);
+        let Self { key, how, from, rev, json, cluster, mut exec } = self;
+        let (name, mut client) = (how.name(key.as_deref())?, cluster.machines()?);
         if exec.is_empty() {
+            let from = from.or(revision(rev));
             let following = from.map_or(Following::FromNow, |_| Following::AfterPast);
             return run(async |out| {
-                let key = key_to_watch(&mut client, &name, from).await?;
-                remote::check(&mut client, &key).await?;
+                let scope = scope_to_watch(&mut client, &name, from).await?;
+                remote::check(&mut client, &scope).await?;
+                if let Some(first) = revision(rev) {
+                    keys::wait_until_reached(&mut client, &scope, first).await;
+                }
                 let selection = Selection {
                     from,
-                    key: Some(key),
+                    scope: Some(scope),
                     json,
                     style: style(),
                     ..Selection::default()
@@ -80,24 +89,24 @@ impl WatchArgs {
         }
         let mut status = 0;
         run(async |_| {
-            let key = key_to_watch(&mut client, &name, None).await?;
-            status = keys::exec(&mut client, &key, &exec).await?;
+            let scope = scope_to_watch(&mut client, &name, None).await?;
+            status = keys::exec(&mut client, &scope, &exec).await?;
             Ok(())
         })?;
         CommandStatus::check(status)
     }
 }
 
-/// Returns the key that a name means. A watch can begin without a leader, so then it is the path.
-async fn key_to_watch(
+/// Returns the keys that a name means. A watch can begin without a leader, so then it is the path.
+async fn scope_to_watch(
     client: &mut Client,
     name: &KeyName,
     from: Option<PointInTime>,
-) -> Result<KeyPath, KeyError> {
-    match keys::key_to_read(client, name, Reading::Changes(from)).await {
+) -> Result<Scope, KeyError> {
+    match keys::scope_to_read(client, name, Reading::Changes(from)).await {
         Err(ClientError::Refused { status, .. }) if status.is_server_error() => {
-            Ok(name.key().clone())
+            Ok(name.scope().clone())
         }
-        key => Ok(key?),
+        scope => Ok(scope?),
     }
 }

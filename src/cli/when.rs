@@ -23,7 +23,7 @@ use chrono::{
 };
 use clap::builder::{StringValueParser, TypedValueParser, ValueParserFactory};
 use clap::{Arg, Command};
-use etcd_log::LogTime;
+use etcd_log::{LogTime, Revision};
 
 use crate::util::point_in_time::PointInTime;
 
@@ -65,6 +65,11 @@ impl TypedValueParser for WhenParser {
     ) -> Result<PointInTime, clap::Error> {
         StringValueParser::new().try_map(|text| point(text.trim())).parse_ref(command, arg, value)
     }
+}
+
+/// Returns the point in time of `--rev`. As in etcdctl, revision 0 is like no flag.
+pub(super) fn revision(rev: Option<u64>) -> Option<PointInTime> {
+    rev.filter(|rev| *rev > 0).map(|rev| PointInTime::Revision(Revision(rev)))
 }
 
 fn point(text: &str) -> Result<PointInTime, WhenError> {

@@ -12,6 +12,7 @@ use super::starting;
 use crate::storage::data_dir::admin_socket_path;
 use crate::tls::TlsFileError;
 use crate::util::error_chain::ErrorChain;
+use crate::util::scope::Scope;
 
 /// The timeout for a response that may take long, as when the cluster has to elect a leader first.
 pub(super) const LONG_TIMEOUT: Duration = Duration::from_secs(15);
@@ -103,9 +104,21 @@ pub fn admin_client(dir: &Path) -> Client {
     client_of(vec![admin_socket_url(dir)])
 }
 
-/// Returns a follower of the same machines, which logs its faults.
-pub(super) fn follower(client: &Client) -> Follower {
+/// Returns the request that reads a scope at a route.
+pub(super) fn read_request(route: &str, scope: &Scope) -> Request {
+    match scope {
+        Scope::Subtree(key) => Request::for_key(Method::GET, route, key),
+        Scope::Prefix(prefix) => Request::for_prefix(Method::GET, route, prefix),
+    }
+}
+
+/// Returns a follower of a scope on the same machines, which logs its faults.
+pub(super) fn follower(client: &Client, scope: &Scope) -> Follower {
     let follower = Follower::from(client.clone());
+    let follower = match scope.clone() {
+        Scope::Subtree(key) => follower.prefix(key),
+        Scope::Prefix(prefix) => follower.byte_prefix(prefix),
+    };
     follower.on_fault(|url, fault| tracing::warn!("{url}: {}", ErrorChain(fault)))
 }
 

@@ -7,6 +7,7 @@
 //! service/           /service        service/, service
 //! /a//b              /a/b            /a//b
 //! service, --exact   service
+//! s:, --prefix       all keys that begin with s:
 //! nothing            all keys
 //! ```
 //!
@@ -16,18 +17,19 @@
 use etcd_log::{InvalidKey, KeyPath};
 
 use crate::util::printable::Printable;
+use crate::util::scope::Scope;
 
 /// A key as a user writes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyName {
-    key: KeyPath,
+    scope: Scope,
     literals: Vec<KeyPath>,
 }
 
 impl KeyName {
     /// Returns the name of all keys.
     pub fn all() -> Self {
-        Self { key: KeyPath::top(), literals: Vec::new() }
+        Self { scope: Scope::Subtree(KeyPath::top()), literals: Vec::new() }
     }
 
     /// Takes a text as it is if `is_exact`, and otherwise as a path.
@@ -38,19 +40,37 @@ impl KeyName {
     pub fn new(text: &str, is_exact: bool) -> Result<Self, InvalidKey> {
         if is_exact {
             let key = KeyPath::from_escaped(text).ok_or_else(|| InvalidKey(text.to_owned()))?;
-            return Ok(Self { key, literals: Vec::new() });
+            return Ok(Self { scope: Scope::Subtree(key), literals: Vec::new() });
         }
         // Listings show a directory with a slash at its end.
         let texts = [Some(text), text.strip_suffix('/')].into_iter().flatten();
         let literals = texts.filter_map(KeyPath::from_escaped);
         let key = KeyPath::clean_escaped(text)?;
         let literals = literals.filter(|literal| !literal.is_clean() && *literal != key).collect();
-        Ok(Self { key, literals })
+        Ok(Self { scope: Scope::Subtree(key), literals })
+    }
+
+    /// Takes a text as it is, as the beginning of keys. An empty one names all keys.
+    ///
+    /// # Errors
+    ///
+    /// If it is longer than any key.
+    pub fn prefix(text: &str) -> Result<Self, InvalidKey> {
+        if text.is_empty() {
+            return Ok(Self::all());
+        }
+        let prefix = KeyPath::from_escaped(text).ok_or_else(|| InvalidKey(text.to_owned()))?;
+        Ok(Self { scope: Scope::Prefix(prefix), literals: Vec::new() })
+    }
+
+    /// Returns the keys that the name means by default.
+    pub fn scope(&self) -> &Scope {
+        &self.scope
     }
 
     /// Returns the key that the name means by default.
     pub fn key(&self) -> &KeyPath {
-        &self.key
+        self.scope.key()
     }
 
     /// Returns the other keys that it can mean, the most likely one first.
@@ -60,13 +80,13 @@ impl KeyName {
 
     /// Logs that a read uses a literal key.
     pub(super) fn warn_of_fallback(&self, literal: &KeyPath) {
-        let (key, literal) = (Printable(&self.key), Printable(literal));
+        let (key, literal) = (Printable(self.key()), Printable(literal));
         tracing::warn!("{key} does not exist; reading the key {literal}, as with --exact");
     }
 
     /// Logs that a command does not use a literal key.
     pub(super) fn warn_of_other_key(&self, literal: &KeyPath) {
-        let (key, literal) = (Printable(&self.key), Printable(literal));
+        let (key, literal) = (Printable(self.key()), Printable(literal));
         tracing::warn!(
             "this applies to {key}, not to the key {literal}; use --exact {literal} for that one"
         );

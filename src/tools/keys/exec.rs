@@ -16,7 +16,7 @@ use std::process::{ExitStatus, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_follow::{Client, Events, Lines, Method, Request, Start};
+use etcd_follow::{Client, Events, Lines, Start};
 use etcd_log::{EventNumber, Index, KeyPath, decode_value};
 use etcd_projections::Event;
 use serde::Deserialize;
@@ -27,10 +27,11 @@ use super::changes::{Changes, KeyChange};
 use super::error::KeyError;
 use super::process::{Running, Signals, command, status_after};
 use super::read::is_hidden;
-use crate::tools::client::{follower, lines};
+use crate::tools::client::{follower, lines, read_request};
 use crate::util::error_chain::ErrorChain;
 use crate::util::os::unnamed_file;
 use crate::util::printable::Printable;
+use crate::util::scope::Scope;
 
 /// The maximum number of keys, and of bytes in their values, that a command is run for at the start.
 const MAX_AT_START: (usize, usize) = (100_000, 256 << 20);
@@ -47,26 +48,26 @@ enum Update {
     Event(Arc<Event>),
 }
 
-/// All updates of a key and the keys below it, without a gap.
+/// All updates of the keys of a scope, without a gap.
 struct Updates<'a> {
     client: &'a mut Client,
-    key: &'a KeyPath,
+    scope: &'a Scope,
     /// The events after the state that was read; `None` if a state has to be read first.
     events: Option<Events>,
     /// Whether a state was read before.
     has_begun: bool,
 }
 
-/// Runs a command with the value of a key, or of each key below it, at once and after each change.
+/// Runs a command with the value of each key of a scope, at once and after each change.
 /// Returns the exit status after a signal.
 ///
 /// # Errors
 ///
 /// If no machine responds at the start, if the cluster rejects the request, or if the command cannot
 /// be started.
-pub async fn exec(client: &mut Client, key: &KeyPath, words: &[OsString]) -> Result<u8, KeyError> {
+pub async fn exec(client: &mut Client, scope: &Scope, words: &[OsString]) -> Result<u8, KeyError> {
     let mut signals = Signals::receive()?;
-    let mut updates = Updates { client, key, events: None, has_begun: false };
+    let mut updates = Updates { client, scope, events: None, has_begun: false };
     let mut changes = Changes::default();
     let mut running: Option<Running> = None;
     // How the watch ends, as soon as no command runs.
@@ -153,7 +154,7 @@ impl Updates<'_> {
         loop {
             if let Some(events) = &mut self.events {
                 match events.next().await {
-                    Some(Ok(event)) if is_hidden(self.key, &event.key) => continue,
+                    Some(Ok(event)) if is_hidden(self.scope.key(), &event.key) => continue,
                     Some(Ok(event)) => return Ok(Update::Event(event)),
                     Some(Err(error)) => {
                         tracing::warn!("{}; reading all keys again", ErrorChain(&error));
@@ -174,11 +175,11 @@ impl Updates<'_> {
 
     /// Reads all keys, and starts to follow the events after that.
     async fn read_state(&mut self) -> Result<Update, KeyError> {
-        let request = Request::for_key(Method::GET, "/v1/keys", self.key).query("recursive", true);
+        let request = read_request("/v1/keys", self.scope).query("recursive", true);
         let mut lines =
             lines(self.client, request.query("stream", true).query("timeout", 0)).await?;
-        let (state, event, index) = read_all(self.key, &mut lines).await?;
-        let follower = follower(self.client).prefix(self.key.clone());
+        let (state, event, index) = read_all(self.scope.key(), &mut lines).await?;
+        let follower = follower(self.client, self.scope);
         let follower = follower.start(Start::After(event)).cluster(lines.cluster());
         self.events = Some(follower.events());
         self.has_begun = true;

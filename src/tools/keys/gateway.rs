@@ -1,7 +1,7 @@
-//! Calls of the JSON gateway of etcd v3, for what the v1 API cannot do: count the keys of a range,
+//! Calls of the JSON gateway of etcd v3, for what the v1 API cannot do: count or delete the keys of a range,
 //! give a key both a value and keys below it, and take part in the locks of other clients.
 //!
-//! The gateway has no idempotency keys, so only calls that may take effect twice are made. It writes
+//! The gateway has no idempotency keys, so a call is only retried if it may take effect twice. It writes
 //! numbers as strings, and omits zeros.
 
 use std::num::NonZeroU64;
@@ -9,8 +9,10 @@ use std::num::NonZeroU64;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use etcd_follow::{Client, ClientError, Method, Request, Response};
-use etcd_log::KeyPath;
+use etcd_log::{KeyPath, KeyRange};
 use serde_json::{Value, json};
+
+use crate::tools::client::LONG_TIMEOUT;
 
 /// The JSON of a response, or a refusal with its reason as the body.
 pub(super) type Called = Result<Value, Response>;
@@ -44,6 +46,29 @@ pub(super) async fn count(client: &mut Client, start: &str, end: &str) -> Option
     let range = json!({"key": start, "range_end": end, "count_only": true, "serializable": true});
     let counted = read(client.send_once(&request("kv/range", &range)).await.ok()?).ok()?;
     counted["count"].as_str().unwrap_or("0").parse().ok()
+}
+
+/// Deletes the keys of a range with one command. It is sent once: a second one would delete keys that were written
+/// after the first.
+pub(super) async fn delete(client: &mut Client, range: &KeyRange) -> Result<Called, ClientError> {
+    // A read finds a machine that has a leader, and needs no permission for that.
+    let read_root = Request::for_key(Method::GET, "/v1/list", &KeyPath::root()).query("limit", 1);
+    let ready = client.send(read_root).await?;
+    if ready.status.is_server_error() {
+        return Ok(Err(ready));
+    }
+    let end = STANDARD.encode(range.end().unwrap_or(&[0]));
+    let range = json!({"key": STANDARD.encode(range.start()), "range_end": end});
+    let request = request("kv/deleterange", &range).timeout(LONG_TIMEOUT);
+    let source = match client.send_once(&request).await.map(read) {
+        // The gateway reports an unknown outcome like an unavailable machine.
+        Ok(Err(refusal)) if matches!(refusal.status.as_u16(), 503 | 504) => {
+            refusal.message().into()
+        }
+        Ok(called) => return Ok(called),
+        Err(fault) => fault.into_cause(),
+    };
+    Err(ClientError::OutcomeUnknown { url: client.url().to_owned(), source })
 }
 
 /// Sets a key, whatever is above or below it. With a `ttl`, it gets a lease of its own. Returns

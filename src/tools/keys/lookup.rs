@@ -3,20 +3,27 @@
 //! Each question reads one key or one event. An absolute path needs none. What the user may not read
 //! counts as absent.
 
+use std::time::Duration;
+
 use etcd_follow::{Client, ClientError, Method, Request, Response, StatusCode};
 use etcd_log::KeyPath;
 use serde::Deserialize;
 
 use super::gateway;
-use crate::tools::client::lines;
+use crate::tools::client::{lines, read_request};
 use crate::tools::key_name::{KeyName, warn_of_keys_outside_root};
 use crate::util::point_in_time::PointInTime;
+use crate::util::printable::Printable;
+use crate::util::scope::Scope;
 
 /// The `timeout=` of a search in the history, in seconds. It must not delay a write for long.
 const HISTORY_SECONDS: u64 = 3;
 
 /// How many keys outside `/`, and how many bytes of them, are read to count those of the past.
 const MAX_COUNTED: (u64, usize) = (10_000, 16 << 20);
+
+/// The pause between two questions whether a revision is reached.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The bounds of the keys before and after those that begin with a slash.
 const OUTSIDE_ROOT: [(&str, &str); 2] = [("\0", "/"), ("0", "\0")];
@@ -54,6 +61,47 @@ pub async fn key_to_read(
         count_outside_root(client, reading).await;
     }
     Ok(key.clone())
+}
+
+/// As [`key_to_read`], for a name that may be a prefix.
+///
+/// # Errors
+///
+/// As there.
+pub async fn scope_to_read(
+    client: &mut Client,
+    name: &KeyName,
+    reading: Reading,
+) -> Result<Scope, ClientError> {
+    if name.scope().is_prefix() {
+        return Ok(name.scope().clone());
+    }
+    key_to_read(client, name, reading).await.map(Scope::Subtree)
+}
+
+/// Logs a warning for a prefix without keys, if there are keys with a slash before it. `etcd set` adds that slash.
+pub(super) async fn check_unused_prefix(client: &mut Client, prefix: &KeyPath) {
+    let Some(path) = KeyPath::from_bytes(&[b"/", prefix.as_bytes()].concat()) else { return };
+    let request = Request::for_prefix(Method::GET, "/v1/keys", &path).query("limit", 1);
+    if client.send_once(&request).await.is_ok_and(|response| has_lines(&response)) {
+        let (prefix, path) = (Printable(prefix), Printable(&path));
+        tracing::warn!("no key begins with {prefix}, but some begin with {path}");
+    }
+}
+
+/// Waits until the cluster has reached a point in time, also while no machine responds. Other errors are left to
+/// the request that follows.
+pub async fn wait_until_reached(client: &mut Client, scope: &Scope, at: PointInTime) {
+    let request = read_request("/v1/history", scope).query("recursive", true).query("limit", 1);
+    let request = request.query("from", at).query("to", at);
+    loop {
+        match client.send(request.clone()).await {
+            Ok(response) if response.code() == "not-reached" => {}
+            Err(ClientError::Unreachable { .. }) => {}
+            Ok(_) | Err(_) => return,
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
 }
 
 /// Returns the literal key that a read uses in place of the path, if there is one.

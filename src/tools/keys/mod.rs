@@ -24,8 +24,11 @@ mod write;
 pub use error::{CommandStatus, KeyError};
 pub use exec::exec;
 pub use lock::{Lock, lock};
-pub use lookup::{Reading, check_write, key_to_read, meant_literal, never_existed};
-pub use read::{Format, ListQuery, get, history, list};
+pub use lookup::{
+    Reading, check_write, key_to_read, meant_literal, never_existed, scope_to_read,
+    wait_until_reached,
+};
+pub use read::{Format, ListQuery, get, get_all, history, list};
 pub use register::{Registration, register};
 pub use revert::{preview_revert, revert};
-pub use write::{Condition, Report, delete, refresh, set};
+pub use write::{Condition, Report, delete, delete_prefix, refresh, set};

@@ -9,12 +9,14 @@ use etcd_projections::{TreeEntry, is_reserved};
 use serde::Deserialize;
 
 use super::error::KeyError;
+use super::lookup::check_unused_prefix;
 use crate::api::v1::json;
 use crate::decode::{Decoded, MAX_OUTPUT_BYTES, Secrets};
-use crate::tools::client::lines;
+use crate::tools::client::{lines, read_request};
 use crate::tools::log::{HistoryQuery, remote, write_json_lines};
 use crate::util::point_in_time::PointInTime;
 use crate::util::printable::{Printable, is_printable};
+use crate::util::scope::Scope;
 
 /// The format of a value or a listing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,9 +37,9 @@ pub enum Format {
 /// What to list.
 #[derive(Clone, Debug)]
 pub struct ListQuery {
-    /// The directory; the one above the root for all keys.
-    pub key: KeyPath,
-    /// Whether to list all keys below it, not only its children.
+    /// The directory or the prefix; the directory above the root for all keys.
+    pub scope: Scope,
+    /// Whether to list all keys below it, not only its children. A prefix is always listed so.
     pub recursive: bool,
     /// Whether to print the values after the keys.
     pub values: bool,
@@ -69,9 +71,9 @@ pub async fn get(
     format: Format,
     out: &mut dyn Write,
 ) -> Result<(), KeyError> {
-    let mut nodes = nodes(client, key, at, false).await?;
-    let json = format == Format::Json;
-    let query = ListQuery { key: key.clone(), recursive: false, values: false, json, at };
+    let (scope, json) = (Scope::Subtree(key.clone()), format == Format::Json);
+    let query = ListQuery { scope, recursive: false, values: false, json, at };
+    let mut nodes = nodes(client, &query.scope, at, false).await?;
     if nodes.is_array().await? {
         return write_children(nodes, &query, out).await;
     }
@@ -80,7 +82,39 @@ pub async fn get(
         return write_node(&line, &query, out);
     }
     let node: ListedKey = serde_json::from_slice(&line)?;
-    let value = Value::from_encoded(node.value.unwrap_or_default());
+    Ok(write_value(node.value, format, out)?)
+}
+
+/// Prints all keys of a scope as etcdctl does: each on a line, followed by its value.
+///
+/// # Errors
+///
+/// As [`get`]; a prefix may have no keys.
+pub async fn get_all(
+    client: &mut Client,
+    scope: &Scope,
+    at: Option<PointInTime>,
+    format: Format,
+    out: &mut dyn Write,
+) -> Result<(), KeyError> {
+    each_key(client, scope, at, |line| {
+        let ListedKey { key, value, .. } =
+            serde_json::from_slice(line).map_err(|error| ending(line, error))?;
+        if is_hidden(scope.key(), &key) {
+            return Ok(());
+        }
+        if format == Format::Json {
+            return Ok(write_json_lines(out, line)?);
+        }
+        writeln!(out, "{}", Printable(key))?;
+        Ok(write_value(value, format, out)?)
+    })
+    .await
+}
+
+/// Writes a value of a response.
+fn write_value(encoded: Option<String>, format: Format, out: &mut dyn Write) -> io::Result<()> {
+    let value = Value::from_encoded(encoded.unwrap_or_default());
     match format {
         Format::Raw => out.write_all(value.as_bytes())?,
         Format::Terminal => writeln!(out, "{}", for_terminal(value.as_bytes()))?,
@@ -107,12 +141,13 @@ pub async fn list(
     query: &ListQuery,
     out: &mut dyn Write,
 ) -> Result<(), KeyError> {
-    if query.recursive {
-        return list_subtree(client, query, out).await;
+    if query.recursive || query.scope.is_prefix() {
+        // As JSON, this is the input of an import.
+        return each_key(client, &query.scope, query.at, |line| write_node(line, query, out)).await;
     }
-    let root = query.key.is_top().then(KeyPath::root);
-    for directory in root.iter().chain([&query.key]) {
-        let mut nodes = nodes(client, directory, query.at, false).await?;
+    let root = query.scope.key().is_top().then(KeyPath::root);
+    for directory in root.iter().chain([query.scope.key()]) {
+        let mut nodes = nodes(client, &Scope::Subtree(directory.clone()), query.at, false).await?;
         if nodes.is_array().await? {
             write_children(nodes, query, out).await?;
         } else if let Some(value) = nodes.next().await? {
@@ -123,15 +158,20 @@ pub async fn list(
     Ok(())
 }
 
-/// Prints a key and all keys below it. As JSON, this is the input of an import.
-async fn list_subtree(
+/// Passes the line of each key of a scope to a function.
+async fn each_key(
     client: &mut Client,
-    query: &ListQuery,
-    out: &mut dyn Write,
+    scope: &Scope,
+    at: Option<PointInTime>,
+    mut each: impl FnMut(&[u8]) -> Result<(), KeyError>,
 ) -> Result<(), KeyError> {
-    let mut nodes = nodes(client, &query.key, query.at, true).await?;
+    let (mut nodes, mut is_empty) = (nodes(client, scope, at, true).await?, true);
     while let Some(line) = nodes.next().await? {
-        write_node(&line, query, out)?;
+        each(&line)?;
+        is_empty = false;
+    }
+    if is_empty && scope.is_prefix() {
+        check_unused_prefix(client, scope.key()).await;
     }
     Ok(())
 }
@@ -177,13 +217,13 @@ async fn list_below_value(
 ///
 /// # Errors
 ///
-/// If the key has no history at all, if no machine responds, or if the output cannot be written.
+/// If a key other than a prefix has no history at all, if no machine responds, or if the output cannot be written.
 pub async fn history(
     client: &mut Client,
     query: &HistoryQuery,
     out: &mut dyn Write,
 ) -> Result<(), KeyError> {
-    if remote::history(client, query, out).await? {
+    if remote::history(client, query, out).await? || query.scope.is_prefix() {
         return Ok(());
     }
     // The key may have changed at other times.
@@ -191,17 +231,17 @@ pub async fn history(
     if remote::history(client, &any, &mut io::sink()).await? {
         return Ok(());
     }
-    Err(KeyError::NoHistory(query.key.clone()))
+    Err(KeyError::NoHistory(query.scope.key().clone()))
 }
 
-/// Requests a key.
+/// Requests a key, or all keys of a scope.
 async fn nodes(
     client: &mut Client,
-    key: &KeyPath,
+    scope: &Scope,
     at: Option<PointInTime>,
     recursive: bool,
 ) -> Result<Lines, KeyError> {
-    let mut request = Request::for_key(Method::GET, "/v1/keys", key).query_some("at", at);
+    let (key, mut request) = (scope.key(), read_request("/v1/keys", scope).query_some("at", at));
     if recursive {
         // Without their expirations, a copy would keep locks and registrations for ever.
         request = request.query("recursive", true).query("leases", true);
@@ -229,7 +269,7 @@ fn write_node(json: &[u8], query: &ListQuery, out: &mut dyn Write) -> Result<(),
     let ListedKey { key, value, .. } =
         serde_json::from_slice(json).map_err(|error| ending(json, error))?;
     // The children of the root are listed in its place.
-    if is_hidden(&query.key, &key) || (key.is_root() && value.is_none()) {
+    if is_hidden(query.scope.key(), &key) || (key.is_root() && value.is_none()) {
         return Ok(());
     }
     if query.json {

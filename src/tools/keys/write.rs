@@ -4,10 +4,12 @@ use std::borrow::Cow;
 use std::io::Write;
 
 use etcd_follow::{Client, Method, Request, Response};
-use etcd_log::{KeyPath, decode_value, encode_value};
+use etcd_log::{KeyPath, KeyRange, decode_value, encode_value};
 use serde::Deserialize;
 
 use super::error::KeyError;
+use super::gateway;
+use super::lookup::check_unused_prefix;
 use crate::tools::log::write_json_lines;
 use crate::util::printable::Printable;
 
@@ -152,6 +154,33 @@ pub async fn delete(
         return Err(KeyError::Refused(why));
     }
     write_report(&response, key, (report, out), |it| format!("deleted, index {}", it.index))
+}
+
+/// Deletes all keys that begin with a prefix, atomically. There may be none.
+///
+/// # Errors
+///
+/// If the cluster rejects the write, or if no machine responds.
+pub async fn delete_prefix(
+    client: &mut Client,
+    prefix: &KeyPath,
+    (report, out): (Report, &mut dyn Write),
+) -> Result<(), KeyError> {
+    let called = gateway::delete(client, &KeyRange::with_prefix(prefix)).await?;
+    let response = called.map_err(|refusal| KeyError::of_response(&refusal, prefix))?;
+    let count = response["deleted"].as_str().unwrap_or("0");
+    if count == "0" {
+        check_unused_prefix(client, prefix).await;
+    }
+    match report {
+        Report::Nothing => {}
+        Report::Json => write_json_lines(out, response.to_string().as_bytes())?,
+        Report::Text => {
+            let keys = if count == "1" { "key" } else { "keys" };
+            writeln!(out, "deleted {count} {keys} with the prefix {}", Printable(prefix))?;
+        }
+    }
+    Ok(())
 }
 
 /// Reports the response to a write.

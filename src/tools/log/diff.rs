@@ -12,7 +12,6 @@
 use std::collections::HashSet;
 use std::io::Write;
 
-use etcd_log::KeyPath;
 use etcd_projections::{KeyChange, TreeChange};
 
 use super::ToolError;
@@ -27,6 +26,7 @@ use crate::api::v1::json;
 use crate::past::NetChange;
 use crate::util::point_in_time::{Bound, PointInTime};
 use crate::util::printable::Printable;
+use crate::util::scope::Scope;
 
 /// The arguments of `diff`.
 #[derive(Clone, Debug)]
@@ -35,8 +35,8 @@ pub struct DiffQuery {
     pub from: PointInTime,
     /// The later point in time; `None` for the end of the log.
     pub to: Option<PointInTime>,
-    /// The subtree to compare.
-    pub key: KeyPath,
+    /// The keys to compare.
+    pub scope: Scope,
     /// Whether to print JSON lines, in the format of the API, instead of text.
     pub json: bool,
     /// The style of text.
@@ -62,7 +62,7 @@ pub fn diff(log: &LogPath, query: &DiffQuery, out: &mut dyn Write) -> Result<(),
     while let Some(entry) = walk.next(to)? {
         let events = entry.commits.iter().flat_map(|it| &it.changes).map(KeyChange::event);
         for event in
-            events.filter(|it| it.change != TreeChange::DeleteDir && query.key.covers(&it.key))
+            events.filter(|it| it.change != TreeChange::DeleteDir && query.scope.covers(&it.key))
         {
             if event.change.value().or(then.value(&event.key)).is_some() {
                 written.insert(event.key.clone());
@@ -115,5 +115,5 @@ pub(super) fn write_change(
     let change = ValueChange::new(from.as_ref(), to.as_ref(), query.style);
     let (new, old) = (change.new_text(), change.old_text());
     writeln!(out, "{style}{sign} {}{new}{old}{style:#}", Printable(key))?;
-    Ok(change.write_details(4, *key == query.key, out)?)
+    Ok(change.write_details(4, key == query.scope.key(), out)?)
 }

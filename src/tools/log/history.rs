@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::io::Write;
 use std::sync::Arc;
 
-use etcd_log::{KeyPath, Payload, UserName};
+use etcd_log::{Payload, UserName};
 use etcd_projections::{KeyChange, TreeEvent};
 
 use super::ToolError;
@@ -16,13 +16,14 @@ use super::text::{write_decoded_event, write_event, write_lines};
 use crate::api::v1::json;
 use crate::storage::events::{Origin, Record};
 use crate::util::point_in_time::PointInTime;
+use crate::util::scope::Scope;
 
 /// The arguments of `history`.
 #[derive(Clone, Debug)]
 pub struct HistoryQuery {
-    /// The key.
-    pub key: KeyPath,
-    /// Whether to include the subtree below the key.
+    /// The key or the prefix.
+    pub scope: Scope,
+    /// Whether to include all keys of the scope, and not only its own.
     pub recursive: bool,
     /// The start of the range.
     pub from: Option<PointInTime>,
@@ -43,7 +44,7 @@ pub struct HistoryQuery {
 impl HistoryQuery {
     /// Returns whether an event has the key and the user of the query.
     pub(super) fn matches(&self, TreeEvent { key, by, .. }: &TreeEvent) -> bool {
-        let has_key = if self.recursive { self.key.covers(key) } else { self.key == *key };
+        let has_key = if self.recursive { self.scope.covers(key) } else { self.scope.key() == key };
         has_key && (self.by.is_none() || self.by == *by)
     }
 
@@ -57,7 +58,7 @@ impl HistoryQuery {
         if self.json {
             return self.write(event, origin, out);
         }
-        write_decoded_event(out, event, origin, self.style, self.key == event.key)
+        write_decoded_event(out, event, origin, self.style, *self.scope.key() == event.key)
     }
 
     /// Writes an event in the requested format, on one line.
@@ -135,7 +136,7 @@ impl Newest {
 
 #[cfg(test)]
 mod tests {
-    use etcd_log::{EventNumber, Index, LogTime};
+    use etcd_log::{EventNumber, Index, KeyPath, LogTime};
     use etcd_projections::TreeChange;
 
     use super::*;

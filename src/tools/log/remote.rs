@@ -12,7 +12,7 @@
 
 use std::io::Write;
 
-use etcd_follow::{Client, ClientError, FollowError, Lines, Method, Request, Start, read_event};
+use etcd_follow::{Client, ClientError, FollowError, Lines, Request, Start, read_event};
 use etcd_log::{ClusterId, Erased, EventNumber, KeyPath, Value};
 use etcd_projections::{TreeChange, TreeEvent};
 use serde::Deserialize;
@@ -25,7 +25,8 @@ use super::history::HistoryQuery;
 use super::show::Selection;
 use crate::past::NetChange;
 use crate::storage::events::Origin;
-use crate::tools::client::{SERVER_TIMEOUT_SECONDS, follower, lines};
+use crate::tools::client::{SERVER_TIMEOUT_SECONDS, follower, lines, read_request};
+use crate::util::scope::Scope;
 
 /// Whether to follow new events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,14 +51,14 @@ pub async fn show(
     out: &mut dyn Write,
 ) -> Result<(), ToolError> {
     let query = query_of(selection);
-    let follower = follower(client).prefix(query.key.clone());
+    let follower = follower(client, &query.scope);
     let follower = match following {
         Following::No => return show_past(client, selection, None, out).await.map(drop),
         Following::FromNow => follower.start(Start::Now),
         Following::AfterPast => {
             // Following starts after the newest event that either request returns, so events
             // that occur meanwhile are shown once.
-            let newest = newest(client, &query.key).await?;
+            let newest = newest(client, &query.scope).await?;
             let (last, cluster) = show_past(client, selection, Some(newest), out).await?;
             follower.start(Start::After(last)).cluster(cluster)
         }
@@ -99,8 +100,8 @@ async fn show_past(
 
 /// Returns the number of the newest event, and its cluster. This only needs the permission to read
 /// the key: a stream of its events that ends immediately, with a bookmark.
-async fn newest(client: &mut Client, key: &KeyPath) -> Result<(EventNumber, ClusterId), ToolError> {
-    let request = Request::for_key(Method::GET, "/v1/watch", key).query("stream", true);
+async fn newest(client: &mut Client, scope: &Scope) -> Result<(EventNumber, ClusterId), ToolError> {
+    let request = read_request("/v1/watch", scope).query("stream", true);
     let mut lines = lines(client, request.query("bookmarks", true).query("timeout", 0)).await?;
     let mut newest = 0;
     while let Some(line) = lines.next().await? {
@@ -110,13 +111,13 @@ async fn newest(client: &mut Client, key: &KeyPath) -> Result<(EventNumber, Clus
     Ok((EventNumber(newest), lines.cluster()))
 }
 
-/// Checks that a machine responds, and that its events at a key can be read.
+/// Checks that a machine responds, and that its events in a scope can be read.
 ///
 /// # Errors
 ///
 /// If not.
-pub async fn check(client: &mut Client, key: &KeyPath) -> Result<(), ToolError> {
-    newest(client, key).await.map(drop)
+pub async fn check(client: &mut Client, scope: &Scope) -> Result<(), ToolError> {
+    newest(client, scope).await.map(drop)
 }
 
 /// Prints the events at a key. Returns whether there are any.
@@ -153,7 +154,7 @@ pub async fn diff(
     query: &DiffQuery,
     out: &mut dyn Write,
 ) -> Result<bool, ToolError> {
-    let request = Request::for_key(Method::GET, "/v1/diff", &query.key).query("from", query.from);
+    let request = read_request("/v1/diff", &query.scope).query("from", query.from);
     let request = request.query_some("to", query.to).query("timeout", SERVER_TIMEOUT_SECONDS);
     let mut lines = lines(client, request).await?;
     let mut has_changes = false;
@@ -186,7 +187,7 @@ pub(in crate::tools) fn write_net_change(
 /// Returns a query for the events that a selection may show.
 fn query_of(selection: &Selection) -> HistoryQuery {
     HistoryQuery {
-        key: selection.key.clone().unwrap_or_else(KeyPath::top),
+        scope: selection.scope.clone().unwrap_or_else(|| Scope::Subtree(KeyPath::top())),
         recursive: true,
         from: selection.from,
         to: selection.to,
@@ -230,8 +231,8 @@ struct DiffLine {
 }
 
 fn history_request(query: &HistoryQuery) -> Request {
-    let HistoryQuery { key, recursive, from, to, by, reverse, limit, .. } = query;
-    Request::for_key(Method::GET, "/v1/history", key)
+    let HistoryQuery { scope, recursive, from, to, by, reverse, limit, .. } = query;
+    read_request("/v1/history", scope)
         .query("recursive", recursive)
         .query("reverse", reverse)
         .query_some("from", *from)
@@ -372,9 +373,9 @@ mod tests {
     #[test]
     fn requests_contain_a_timeout() {
         assert!(SERVER_TIMEOUT_SECONDS + 2 < LONG_TIMEOUT.as_secs());
-        let key = KeyPath::clean("/a b").unwrap();
+        let scope = Some(Scope::Subtree(KeyPath::clean("/a b").unwrap()));
         let from = Some(PointInTime::Index(Index(3)));
-        let query = query_of(&Selection { key: Some(key), from, ..Selection::default() });
+        let query = query_of(&Selection { scope, from, ..Selection::default() });
         let request = format!("{:?}", history_request(&query));
         let fields = "recursive=true&reverse=false&from=3&timeout=12";
         assert_eq!(request, format!("Request(GET /v1/history/a%20b?{fields})"));

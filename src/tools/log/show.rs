@@ -25,6 +25,7 @@ use super::text::{CommandText, EventText, ResultText, write_json};
 use super::walk::AppliedEntry;
 use crate::storage::events::{Origin, Record};
 use crate::util::point_in_time::PointInTime;
+use crate::util::scope::Scope;
 
 /// The arguments of `show`.
 #[derive(Clone, Debug, Default)]
@@ -33,8 +34,8 @@ pub struct Selection {
     pub from: Option<PointInTime>,
     /// The end of the range. An index includes the expiries that follow its command.
     pub to: Option<PointInTime>,
-    /// Show only this subtree.
-    pub key: Option<KeyPath>,
+    /// Show only these keys.
+    pub scope: Option<Scope>,
     /// Show only these actions; all, if the list is empty.
     pub actions: Vec<Action>,
     /// Show only the commands of this user.
@@ -56,17 +57,17 @@ impl Selection {
         action: Option<Action>,
         by: Option<&UserName>,
     ) -> bool {
-        let is_below = |requested: &KeyPath| key.is_some_and(|key| requested.covers(key));
+        let has_key = |scope: &Scope| key.is_some_and(|key| scope.covers(key));
         let is_of = |action| self.actions.contains(&action);
         self.by.as_ref().is_none_or(|requested| Some(requested) == by)
-            && self.key.as_ref().is_none_or(is_below)
+            && self.scope.as_ref().is_none_or(has_key)
             && (self.actions.is_empty() || action.is_some_and(is_of))
     }
 
     /// Returns whether to show entries without commands too.
     fn shows_all(&self) -> bool {
         let is_narrowed =
-            [self.from.is_some(), self.to.is_some(), self.key.is_some(), self.by.is_some()];
+            [self.from.is_some(), self.to.is_some(), self.scope.is_some(), self.by.is_some()];
         !is_narrowed.contains(&true)
             && self.actions.is_empty()
             && !self.selects_proposer()

@@ -1,0 +1,132 @@
+//! The arguments of `etcd history` and `etcd diff`.
+
+use std::error::Error;
+
+use clap::Args;
+use etcd_log::UserName;
+
+use super::cluster_arg::ClusterArg;
+use super::key_arg::PrefixArg;
+use super::keys::{run, style};
+use super::secrets_arg::SecretsArg;
+use super::values::parse_limit;
+use super::when::revision;
+use crate::tools::keys::{self, Reading};
+use crate::tools::log::{DiffQuery, HistoryQuery, remote};
+use crate::tools::warn_of_unknown_key;
+use crate::util::point_in_time::PointInTime;
+use crate::util::scope::Scope;
+
+#[derive(Debug, Args)]
+pub(super) struct HistoryArgs {
+    /// Key to show [default: all keys]
+    #[arg(value_name = "KEY")]
+    key: Option<String>,
+    #[command(flatten)]
+    how: PrefixArg,
+    /// Include changes below the key, which is the default
+    #[arg(short = 'r', long, hide = true)]
+    recursive: bool,
+    /// Start at this point in time: an index,
+    /// yesterday, "2026-12-26 02:00", or -1h30m
+    #[arg(long, alias = "since", value_name = "WHEN", allow_hyphen_values = true)]
+    #[arg(verbatim_doc_comment)]
+    from: Option<PointInTime>,
+    /// Start at this revision of etcd v3
+    #[arg(long, value_name = "N", conflicts_with = "from")]
+    rev: Option<u64>,
+    /// End at this point in time
+    #[arg(long, alias = "until", value_name = "WHEN", allow_hyphen_values = true)]
+    to: Option<PointInTime>,
+    /// Print only the changes of this user
+    #[arg(long, value_name = "USER")]
+    by: Option<UserName>,
+    /// Print the newest change first
+    #[arg(long)]
+    reverse: bool,
+    /// Print at most this many changes
+    #[arg(long, value_name = "N", value_parser = parse_limit)]
+    limit: Option<usize>,
+    /// Print lines of JSON, as the API does
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    secrets: SecretsArg,
+    #[command(flatten)]
+    cluster: ClusterArg,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct DiffArgs {
+    /// Key or directory to compare [default: all keys]
+    #[arg(value_name = "KEY")]
+    key: Option<String>,
+    #[command(flatten)]
+    how: PrefixArg,
+    /// First point in time: an index,
+    /// yesterday, "2026-12-26 02:00", or -1h30m
+    #[arg(long, alias = "since", value_name = "WHEN", allow_hyphen_values = true)]
+    #[arg(verbatim_doc_comment, required_unless_present = "rev")]
+    from: Option<PointInTime>,
+    /// Take this revision of etcd v3 as the first
+    #[arg(long, value_name = "N", conflicts_with = "from")]
+    rev: Option<u64>,
+    /// Second point in time [default: now]
+    #[arg(long, alias = "until", value_name = "WHEN", allow_hyphen_values = true)]
+    to: Option<PointInTime>,
+    /// Print lines of JSON, as the API does
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    secrets: SecretsArg,
+    #[command(flatten)]
+    cluster: ClusterArg,
+}
+
+impl HistoryArgs {
+    pub(super) fn run(self) -> Result<(), Box<dyn Error>> {
+        let Self {
+            key,
+            how,
+            recursive: _,
+            from,
+            rev,
+            to,
+            by,
+            reverse,
+            limit,
+            json,
+            secrets,
+            cluster,
+        } = self;
+        let (name, mut client) = (how.name(key.as_deref())?, cluster.machines()?);
+        let (recursive, from, style) = (true, from.or(revision(rev)), secrets.apply(style()));
+        run(async |out| {
+            let scope = keys::scope_to_read(&mut client, &name, Reading::Changes(from)).await?;
+            let query =
+                HistoryQuery { scope, recursive, from, to, by, reverse, limit, json, style };
+            keys::history(&mut client, &query, out).await
+        })
+    }
+}
+
+impl DiffArgs {
+    pub(super) fn run(self) -> Result<(), Box<dyn Error>> {
+        let Self { key, how, from, rev, to, json, secrets, cluster } = self;
+        // Revision 0 is the newest.
+        let from = from.or(revision(rev)).unwrap_or(PointInTime::Ago(0));
+        let (name, mut client) = (how.name(key.as_deref())?, cluster.machines()?);
+        run(async |out| {
+            let scope =
+                keys::scope_to_read(&mut client, &name, Reading::Changes(Some(from))).await?;
+            let query = DiffQuery { from, to, scope, json, style: secrets.apply(style()) };
+            if !remote::diff(&mut client, &query, out).await?
+                && let Scope::Subtree(key) = &query.scope
+                && keys::never_existed(&mut client, key).await?
+            {
+                warn_of_unknown_key(key);
+            }
+            Ok(())
+        })
+    }
+}
