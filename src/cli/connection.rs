@@ -30,7 +30,7 @@ const REQUIRED: [(&str, &str); 3] =
     [("cert-file", "key-file"), ("cert-file", "ca-file"), ("key-file", "cert-file")];
 
 /// The flags of the subcommand that a command line runs.
-struct Given {
+pub(super) struct Given {
     command: Command,
     /// The position after the names of the subcommands.
     start: usize,
@@ -38,6 +38,8 @@ struct Given {
     flags: Vec<Arg>,
     /// The value of `--user`.
     user: Option<OsString>,
+    /// The values of `--endpoints`.
+    pub(super) endpoints: Vec<OsString>,
 }
 
 /// Adds the flags of the variables to the command line of a tool.
@@ -47,7 +49,7 @@ struct Given {
 /// If the variables contradict each other, or one is missing.
 pub(super) fn merge(
     command: &Command,
-    mut line: Vec<OsString>,
+    line: Vec<OsString>,
     variables: &[Variable],
 ) -> Result<Vec<OsString>, SettingError> {
     let known = variables.iter().filter_map(|variable| {
@@ -82,14 +84,7 @@ pub(super) fn merge(
     if is_other_user || !is_set("user") {
         used.retain(|(flag, _)| *flag != "password-file");
     }
-    let words = used.into_iter().map(|(flag, variable)| {
-        let mut word = OsString::from(format!("--{flag}="));
-        word.push(&variable.value);
-        word
-    });
-    // Not at the end, which may belong to another command.
-    line.splice(given.start..given.start, words);
-    Ok(line)
+    Ok(given.add(line, used.into_iter().map(|(flag, variable)| (flag, variable.value.clone()))))
 }
 
 /// Reports what clap would report as well, but with the names of the variables.
@@ -137,7 +132,7 @@ fn with_raw_values(command: Command) -> Command {
 
 impl Given {
     /// Parses a line that may lack required flags. Returns `None` if it asks for help.
-    fn of(command: &Command, line: &[OsString]) -> Option<Self> {
+    pub(super) fn of(command: &Command, line: &[OsString]) -> Option<Self> {
         let mut root = with_raw_values(command.clone()).ignore_errors(true);
         let matches = root.try_get_matches_from_mut(line).ok()?;
         let (mut command, mut matches, mut start) = (&root, &matches, 1);
@@ -148,22 +143,41 @@ impl Given {
             matches.value_source(flag.get_id().as_str()) == Some(ValueSource::CommandLine)
         };
         let flags: Vec<_> = command.get_arguments().filter(is_given).cloned().collect();
-        let user = flags.iter().find(|flag| flag.get_long() == Some("user"));
-        let user =
-            user.and_then(|it| matches.get_raw(it.get_id().as_str())?.next()).map(Into::into);
-        Some(Self { command: command.clone(), start, flags, user })
+        let values = |name: &str| -> Vec<OsString> {
+            let flag = flags.iter().find(|flag| flag.get_long() == Some(name));
+            let values = flag.and_then(|it| matches.get_raw(it.get_id().as_str()));
+            values.into_iter().flatten().map(Into::into).collect()
+        };
+        let (user, endpoints) = (values("user").into_iter().next(), values("endpoints"));
+        Some(Self { command: command.clone(), start, flags, user, endpoints })
+    }
+
+    /// Adds flags to the line, each with its long name and its value.
+    pub(super) fn add<'a>(
+        &self,
+        mut line: Vec<OsString>,
+        flags: impl IntoIterator<Item = (&'a str, OsString)>,
+    ) -> Vec<OsString> {
+        let words = flags.into_iter().map(|(flag, value)| {
+            let mut word = OsString::from(format!("--{flag}="));
+            word.push(value);
+            word
+        });
+        // Not at the end, which may belong to another command.
+        line.splice(self.start..self.start, words);
+        line
     }
 
     fn has_password(&self) -> bool {
         self.user.as_ref().is_some_and(|user| user.as_encoded_bytes().contains(&b':'))
     }
 
-    fn has(&self, name: &str) -> bool {
+    pub(super) fn has(&self, name: &str) -> bool {
         self.flags.iter().any(|flag| flag.get_long() == Some(name))
     }
 
     /// Returns whether the command has a flag, and the line neither has it nor excludes it.
-    fn accepts(&self, name: &str) -> bool {
+    pub(super) fn accepts(&self, name: &str) -> bool {
         let mut all = self.command.get_arguments();
         let Some(flag) = all.find(|flag| flag.get_long() == Some(name)) else { return false };
         let excludes = |one, other| self.command.get_arg_conflicts_with(one).contains(&other);

@@ -13,6 +13,7 @@ mod default_names;
 mod environment;
 mod erase;
 mod etcd_settings;
+mod etcdctl;
 mod help;
 mod history;
 mod home_dir;
@@ -70,6 +71,7 @@ use bench::BenchCommand;
 use cert::CertCommand;
 use erase::{EraseArgs, RetainArgs};
 use etcd_settings::Contradiction;
+use etcdctl::UnusedVariables;
 use home_dir::PathResolver;
 use import::ImportArgs;
 use joining::{CaCommand, JoinTokenArgs};
@@ -124,6 +126,9 @@ pub struct Cli {
     /// Warnings about the arguments and the environment.
     #[arg(skip)]
     warnings: Vec<String>,
+    /// Whether the command uses its default address although variables of etcdctl are set.
+    #[arg(skip)]
+    ignores_etcdctl: bool,
 }
 
 #[derive(Debug, Subcommand)]
@@ -199,16 +204,20 @@ impl Cli {
         refuse_proxy(&line)?;
         let (paths, variables) = (PathResolver::default(), environment::read(std::env::vars_os()));
         let mut command = paths.install(Self::command());
+        let line = etcdctl::move_global_flags(&command, line);
         let (cli, warnings) = if is_tool(&command, &line) {
+            command = etcdctl::with_key_alias(command);
             let line = when::join_day_and_time(&command, line);
             if let Some(dir) = environment::data_dir(&variables) {
                 // clap requires a `'static` default.
                 command = environment::with_data_dir(command, Box::leak(dir.into()));
             }
+            let line = etcdctl::merge(&command, line, |name| std::env::var_os(name));
             let line = connection::merge(&command, line, &variables)?;
+            let ignores_etcdctl = etcdctl::ignores_variables(&command, &line);
             let warnings =
                 [environment::warnings_of_tool(&variables), connection::warnings(&variables)];
-            (Self::parse_with(command, &line), warnings.concat())
+            (Self { ignores_etcdctl, ..Self::parse_with(command, &line) }, warnings.concat())
         } else {
             let MergedSettings { line, warnings, errors } = merge(&command, line, variables);
             let asks = line
@@ -246,6 +255,13 @@ impl Cli {
         for warning in &self.warnings {
             tracing::warn!("{warning}");
         }
+        if self.ignores_etcdctl {
+            return self.run_command().map_err(etcdctl::with_advice);
+        }
+        self.run_command()
+    }
+
+    fn run_command(self) -> Result<(), Box<dyn Error>> {
         match self.command {
             None => Ok(server::run(self.serve.into_options()?, AT_START)?),
             Some(Command::Auth(command)) => command.run(),
@@ -277,9 +293,11 @@ impl Cli {
 }
 
 /// Returns whether a command line runs a machine, not a subcommand. The flags of a machine exclude
-/// subcommands, so a subcommand can only come first.
+/// subcommands, so only the global flags of etcdctl can come before one.
 pub fn runs_machine(mut line: impl Iterator<Item = OsString>) -> bool {
-    line.nth(1).is_none_or(|first| first.as_encoded_bytes().starts_with(b"-"))
+    line.nth(1).is_none_or(|first| {
+        first.as_encoded_bytes().starts_with(b"-") && etcdctl::global_flag(&first).is_none()
+    })
 }
 
 /// Returns the exit status for an error: 2 for invalid arguments or configuration, 3 for a machine
@@ -292,6 +310,9 @@ pub fn status(error: &(dyn Error + 'static)) -> u8 {
     };
     if let Some(CommandStatus(status)) = error.downcast_ref() {
         return *status;
+    }
+    if let Some(error) = error.downcast_ref::<UnusedVariables>() {
+        return error.status;
     }
     if let Some(error) = error.downcast_ref::<KeyError>() {
         return error.status();

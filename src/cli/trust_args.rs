@@ -18,12 +18,12 @@ pub(super) const CONNECTION: &str = "Connection";
 #[derive(Debug, Args)]
 pub(super) struct TrustArgs {
     /// Accept a machine's certificate from this CA
-    #[arg(long = "ca-file", value_name = "FILE")]
+    #[arg(long = "ca-file", alias = "cacert", value_name = "FILE")]
     #[arg(help_heading = CONNECTION)]
     pub(super) authority: Option<PathBuf>,
     /// Authenticate with this certificate
-    #[arg(long = "cert-file", value_name = "FILE", requires_all = ["authority", "own_key"])]
-    #[arg(help_heading = CONNECTION)]
+    #[arg(long = "cert-file", alias = "cert", value_name = "FILE")]
+    #[arg(requires_all = ["authority", "own_key"], help_heading = CONNECTION)]
     pub(super) certificate: Option<PathBuf>,
     /// Private key of --cert-file
     #[arg(long = "key-file", value_name = "FILE", requires = "certificate")]
@@ -43,6 +43,17 @@ pub(super) struct TrustArgs {
     #[arg(long, value_name = "FILE", conflicts_with = "login")]
     #[arg(help_heading = CONNECTION)]
     pub(super) token_file: Option<PathBuf>,
+    // `etcdctl::merge` turns the next two into other flags before the line is parsed.
+    /// Like -u. The flags --cacert, --cert and
+    /// --key of etcdctl are accepted, too
+    #[arg(id = "endpoints", long = "endpoints", value_name = "URL,...", verbatim_doc_comment)]
+    #[arg(help_heading = CONNECTION)]
+    _endpoints: Vec<String>,
+    /// Connect as etcdctl does, with its
+    /// variables ETCDCTL_*
+    #[arg(id = "etcdctl_env", long = "etcdctl-env", verbatim_doc_comment)]
+    #[arg(help_heading = CONNECTION)]
+    _etcdctl_env: bool,
 }
 
 impl TrustArgs {
