@@ -16,6 +16,8 @@ fn read_names_exactly_the_fields_without_effect() {
         ("/v1/keys/d/k?at=3&at=2", "at"),
         ("/v1/keys/d?match=x&children=true&stream=true", "match, children, stream"),
         ("/v1/keys/d?recursive=true&match=k&limit=1&start=k&at=3&timeout=5", ""),
+        ("/v1/keys/d?recursive=true&match=k&ignore_case=true", ""),
+        ("/v1/keys/d?recursive=true&ignore_case=true", "ignore_case"),
         ("/v1/keys/d?recursive=true&children=true&match=x&action=set", "match, action"),
         ("/v1/keys/d?recursive=true&stream=true&timeout=0.1&after=1&action=set&bookmarks=1", ""),
         ("/v1/list/d?recursive=true&limit=1", "recursive"),

@@ -29,6 +29,22 @@ fn field<'a>(line: &'a Value, name: &str) -> &'a str {
     line[name].as_str().unwrap_or_default()
 }
 
+#[test]
+fn search_ignores_case_only_on_request() {
+    let (_dir, server) = fresh();
+    for (key, value) in [("/d/Shop", "1"), ("/d/a", "workSHOP"), ("/d/b", "Οδοσήμανση")] {
+        set(&server, key, value);
+    }
+    let found = |query: &str| -> Vec<String> {
+        let reply = server.get(&format!("/v1/keys/d?recursive=true&{query}"));
+        reply.body.lines().map(|line| field(&json(line), "key").to_owned()).collect()
+    };
+    assert_eq!(found("match=Shop"), ["/d/Shop"]);
+    assert_eq!(found("match=shop&ignore_case=true"), ["/d/Shop", "/d/a"]);
+    // "ΟΔΟΣ" ends with a sigma, which in the value is within a word.
+    assert_eq!(found("match=%CE%9F%CE%94%CE%9F%CE%A3&ignore_case=true"), ["/d/b"]);
+}
+
 /// A client's copy of a subtree, built from the lines of a stream.
 #[derive(Debug, Default)]
 struct Folded {

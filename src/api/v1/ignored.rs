@@ -31,10 +31,12 @@ pub(super) fn of_read<B>(request: &Request<B>, has_body: bool) -> Option<HeaderV
     let streams = is_subtree && (is_sse || is_set(&fields, "stream"));
     let has_last_event_id = request.headers().contains_key("last-event-id");
     let resumes = streams && (has_last_event_id || fields.has("after"));
+    let searches = is_subtree && !resumes && !is_set(&fields, "children");
     let has_effect = |name: &str| match name {
         "children" | "stream" => is_subtree,
         "leases" => is_subtree && !resumes,
-        "match" => is_subtree && !resumes && !is_set(&fields, "children"),
+        "match" => searches,
+        "ignore_case" => searches && fields.has("match"),
         "action" => streams,
         "bookmarks" => streams && !is_sse,
         "after" => streams && !has_last_event_id,

@@ -25,6 +25,7 @@ use super::api_request::ApiRequest;
 use super::json;
 use super::problem::Problem;
 use super::request::{Fields, start_field};
+use super::search::Search;
 use super::stream::StreamFormat;
 use crate::api::transport::connection_state::ConnectionState;
 use crate::api::transport::response::{Pieces, Response, TruncatedBody};
@@ -135,7 +136,7 @@ pub(super) struct Selection {
     /// Whether the request names its key with `exact`.
     has_exact: bool,
     /// The text that a key or its value must contain; only for subtrees.
-    search: Option<Arc<str>>,
+    search: Option<Search>,
     /// Whether a key with a lease has the expiration of that; only for subtrees.
     shows_leases: bool,
 }
@@ -147,7 +148,7 @@ impl Selection {
             return Err(Problem::invalid("Raw And Recursive Cannot Be Combined"));
         }
         let (limit, start) = (fields.limit()?, fields.start(is_deep)?);
-        let search = if is_deep { fields.text("match")? } else { None };
+        let search = if is_deep { Search::of(fields)? } else { None };
         let shows_leases = is_deep && fields.flag("leases")?;
         Ok(Self { limit, start, has_exact: fields.has("exact"), search, shows_leases })
     }
@@ -302,11 +303,11 @@ impl Listing {
                 // A directory may have a value, too.
                 let has_own = start.is_empty() && view.entry().and_then(TreeEntry::value).is_some();
                 let all = has_own.then(own).into_iter().flatten().chain(view.files(how));
-                let Some(text) = search.as_deref() else { return Box::new(all) };
+                let Some(search) = search else { return Box::new(all) };
                 Box::new(all.map_ok(move |step| {
                     step.filter(|(key, file)| {
-                        key.escaped().contains(text)
-                            || file.value().is_some_and(|it| it.encoded().contains(text))
+                        search.is_in(&key.escaped())
+                            || file.value().is_some_and(|it| search.is_in(&it.encoded()))
                     })
                 }))
             }

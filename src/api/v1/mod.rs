@@ -26,6 +26,7 @@ mod pulse;
 mod quotas;
 pub(super) mod request;
 mod revert;
+mod search;
 mod stream;
 mod subtree;
 mod top;

@@ -39,7 +39,7 @@ const MAX_BODY_BYTES: usize = 1 << 20;
 const MAX_TTL: u64 = 1000 * 365 * 24 * 3600;
 
 /// The names of all fields.
-const NAMES: [&str; 49] = [
+const NAMES: [&str; 50] = [
     "value",
     "raw",
     "prevValue",
@@ -82,6 +82,7 @@ const NAMES: [&str; 49] = [
     "prefix",
     "leases",
     "match",
+    "ignore_case",
     "deleted",
     "refresh",
     "exact",
