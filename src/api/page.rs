@@ -30,7 +30,7 @@ macro_rules! files {
 }
 
 /// The files of the page: path, content type and content.
-static FILES: [(&str, &str, &str); 27] = files! {
+static FILES: [(&str, &str, &str); 33] = files! {
     "index.html": HTML,
     "style.css": STYLE,
     "icon.svg": "image/svg+xml",
@@ -48,7 +48,8 @@ static FILES: [(&str, &str, &str); 27] = files! {
     "history.js": SCRIPT,
     "compare.js": SCRIPT,
     "text.js": SCRIPT,
-    "leases.js": SCRIPT,
+    "gateway.js": SCRIPT,
+    "unsaved.js": SCRIPT,
     "edit.js": SCRIPT,
     "writes.js": SCRIPT,
     "revert.js": SCRIPT,
@@ -58,6 +59,11 @@ static FILES: [(&str, &str, &str); 27] = files! {
     "live.js": SCRIPT,
     "time.js": SCRIPT,
     "chart.js": SCRIPT,
+    "views.js": SCRIPT,
+    "top.js": SCRIPT,
+    "system.js": SCRIPT,
+    "leases.js": SCRIPT,
+    "users.js": SCRIPT,
 };
 
 /// The contents of [`FILES`] as they are served.

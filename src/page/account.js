@@ -2,6 +2,7 @@
 
 import { ask, isLoggedIn, logIn, logOut } from "./api.js";
 import { el, fill } from "./dom.js";
+import { mayDiscard } from "./unsaved.js";
 
 /** The last response of /v1/auth/whoami. Without one, the page offers everything, and the API refuses what is not permitted. */
 export const account = { enabled: false, user: null, root: true, writes: true, readable: [""], isLoggedIn: false };
@@ -23,7 +24,7 @@ export async function loadAccount() {
   const button = (id, text, onclick) => el("button", { type: "button", id, onclick }, text);
   fill(document.getElementById("account"),
     enabled && user !== null ? el("span", { id: "user", title: user }, el("span", { className: "hidden" }, "User "), el("b", {}, user)) : null,
-    !enabled ? null : isLoggedIn() ? button("log-out", "Log out", logOut) : button("log-in", "Log in", () => logIn()));
+    !enabled ? null : isLoggedIn() ? button("log-out", "Log out", async () => (await mayDiscard()) && logOut()) : button("log-in", "Log in", () => logIn()));
   document.body.classList.toggle("read-only", !writes);
   document.body.classList.toggle("several", isLimited() && readable.length > 1);
   document.body.classList.toggle("locked", readable.length === 0);

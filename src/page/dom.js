@@ -22,9 +22,30 @@ export const faint = (name, ...children) => el(name, { className: "faint" }, ...
 /** Creates the head of a table. */
 export const head = (...titles) => el("thead", {}, el("tr", {}, titles.map((title) => el("th", {}, title))));
 
+/** Creates a table from the titles of its columns, and rows of cells. */
+export const list = (id, titles, rows) =>
+  el("table", { className: "list", id }, head(...titles), el("tbody", {}, rows.map((cells) => el("tr", {}, cells.map((cell) => el("td", {}, cell))))));
+
+/** Creates a row of named values. */
+export const facts = (id, values) =>
+  el("dl", { className: "facts", id }, Object.entries(values).map(([name, value]) => el("div", {}, el("dt", {}, name), el("dd", {}, value))));
+
+/** Creates a link that selects a key with `go`. */
+export const keyLink = (key, go) => button({ className: "plain key", onclick: () => go({ key }) }, shown(key, 200));
+
 /** Replaces the content of an element; `null` is omitted. */
 export function fill(element, ...children) {
   element.replaceChildren(...children.flat().filter((child) => child !== null));
+}
+
+/** Replaces the content, and keeps the focus, also if the element was replaced by one with the same id. */
+export function fillKeepingFocus(element, ...children) {
+  const focused = element.contains(document.activeElement) ? document.activeElement : null;
+  const scrollTop = focused?.scrollTop;
+  fill(element, ...children);
+  const now = focused?.isConnected ? focused : focused?.id ? document.getElementById(focused.id) : null;
+  /** @type {HTMLElement | null} */ (now)?.focus({ preventScroll: true });
+  now?.scrollTo({ top: scrollTop });
 }
 
 export function svg(name, attributes = {}, ...children) {
@@ -81,7 +102,7 @@ export function ask(title, complete) {
     const send = el("button", { className: "main", value: "sent" }, "OK");
     const form = el("form", { method: "dialog" }, el("h2", { id: "asked" }, title));
     const dialog = el("dialog", { "aria-labelledby": "asked" }, form);
-    complete(form, send, dialog);
+    complete(form, send, dialog, cancel);
     form.append(el("div", { className: "actions" }, cancel, send));
     dialog.addEventListener("close", () => {
       dialog.remove();

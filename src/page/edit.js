@@ -4,7 +4,7 @@ import { binary, content, link } from "./api.js";
 import { size } from "./cluster.js";
 import { button, el, faint, notify } from "./dom.js";
 import { name } from "./keys.js";
-import { load, pretty } from "./text.js";
+import { brokenJson, load, pretty } from "./text.js";
 
 /** Returns the remaining time to live, in seconds, of a key that expires at a time; null if it does not. */
 export const remaining = (expires) => (expires === null ? null : Math.max(1, Math.ceil((expires - Date.now()) / 1000)));
@@ -15,9 +15,23 @@ export function download(key, at, value) {
     el("a", { href: link(key, at, value), download: name(key) || "value" }, "Download"));
 }
 
+/** Makes a text area as high as its lines, and returns a warning that shows while they are broken JSON. */
+export function supervise(area, before = "") {
+  const warning = el("p", { className: "bad warning", role: "status" });
+  const update = () => {
+    // For browsers without `field-sizing`.
+    area.rows = area.value.split("\n", 200).length + 1;
+    const problem = brokenJson(area.value, before);
+    warning.textContent = problem === null ? "" : `Not valid JSON: ${problem}`;
+  };
+  area.addEventListener("input", update);
+  update();
+  return warning;
+}
+
 export class Edit {
-  /** Edits the loaded value of a key. Calls `save` and `remove` with this editor. */
-  constructor(key, found, { save, remove }) {
+  /** Edits the loaded value of a key. Calls `save`, `discard` and `remove` with this editor. */
+  constructor(key, found, { save, discard, remove }) {
     const { value, expiration, isLeased } = found;
     this.key = key;
     this.begin(found);
@@ -36,10 +50,13 @@ export class Edit {
     const format = () => {
       const formatted = pretty(this.read());
       if (formatted !== this.read()) this.text.value = formatted;
+      this.text.dispatchEvent(new Event("input", { bubbles: true }));
     };
-    this.element = el("div", {}, isBinary ? [download(key, null, value), el("p", {}, el("label", {}, "Replace it with ", this.input))] : this.text,
+    this.discard = button({ id: "discard", hidden: true, onclick: () => discard(this) }, "Discard changes");
+    this.element = el("div", { oninput: () => { this.discard.hidden = !this.isChanged; } },
+      isBinary ? [download(key, null, value), el("p", {}, el("label", {}, "Replace it with ", this.input))] : [this.text, supervise(this.text, value)],
       el("p", { className: "actions" },
-        button({ id: "save", className: "main", onclick: () => save(this) }, "Save"),
+        button({ id: "save", className: "main", onclick: () => save(this) }, "Save"), this.discard,
         pretty(value) === value ? null : button({ onclick: format }, "Format"),
         el("label", {}, "TTL in seconds ", this.ttl, " ", this.left),
         button({ className: "danger", id: "delete", onclick: () => remove(this) }, "Delete")));
@@ -57,12 +74,17 @@ export class Edit {
     this.chosen = null;
     if (file?.size > 2 ** 20) notify("A value has at most 1 MiB.");
     else if (file) this.chosen = await content(file);
+    this.discard.hidden = !this.isChanged;
+  }
+
+  /** Whether it has unsaved changes. */
+  get isChanged() {
+    return this.chosen !== null || this.text.value !== this.untouched || this.ttl.value !== "";
   }
 
   /** Whether it has the focus or unsaved changes. */
   get isTouched() {
-    const isThere = document.activeElement === this.input || document.activeElement === this.ttl;
-    return isThere || this.chosen !== null || this.text.value !== this.untouched || this.ttl.value !== "";
+    return document.activeElement === this.input || document.activeElement === this.ttl || this.isChanged;
   }
 
   /** The fields of the write. The time to live is undefined if it stays, and null for none. */

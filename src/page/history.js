@@ -61,7 +61,7 @@ export function table(changes, { at, from }, go) {
   const gap = () => el("tr", {}, el("td", { colSpan: 4, className: "faint" }, "…"));
   return el("div", {}, el("h2", {}, "History"),
     el("table", { className: "list", id: "changes" },
-      head(changes.length > 1 ? "Compare" : "", "Index", "Change", "Time"),
+      head(el("span", { className: changes.length > 1 ? null : "hidden" }, "Compare"), "Index", "Change", "Time"),
       el("tbody", {}, changes.map((change) => [change.isAfterGap ? gap() : null, row(change)]).flat().filter((one) => one !== null))),
     changes.length > 1 || pick.from !== null ? differences : null);
 }

@@ -3,13 +3,16 @@
 import { account } from "./account.js";
 import { ask, binary, inPath, lines, streamed } from "./api.js";
 import { Directory } from "./directory.js";
-import { button, el, faint, fill, isKubernetes, shown, time } from "./dom.js";
+import { button, el, facts, faint, fillKeepingFocus, isKubernetes, keyLink, notify, shown, time } from "./dom.js";
 import { download, Edit } from "./edit.js";
 import { before, isSystem } from "./events.js";
 import { First } from "./first.js";
+import { metadata } from "./gateway.js";
 import { history, table } from "./history.js";
 import { ALL, ancestors, below, children, isReadable, name, nextPart, parent } from "./keys.js";
 import { decoded, difference } from "./compare.js";
+import { leaseId, LEASES } from "./leases.js";
+import { drafts, mayDiscard } from "./unsaved.js";
 import { changeTable, command, Writes } from "./writes.js";
 
 /** The number of listed differences. */
@@ -29,9 +32,9 @@ export class Key {
     this.unmasked = null;
     /** The number of requests in progress. */
     this.waits = 0;
-    this.writes = new Writes({ go, done: () => { this.edit = null; } });
+    this.writes = new Writes({ go, done: () => this.closeEdit() });
     this.directory = new Directory({ go, renew: () => go({}) });
-    this.first = new First((key, value) => this.writes.add(key, value));
+    this.first = new First((key, value) => this.writes.add(key, value).catch((error) => notify(error.message)));
     setInterval(() => this.edit?.count(), 1000);
   }
 
@@ -43,6 +46,11 @@ export class Key {
     } finally {
       this.waits -= 1;
     }
+  }
+
+  /** Stops loading, since another view takes the element. */
+  hide() {
+    this.stop?.abort();
   }
 
   async load(key, { at, from }) {
@@ -58,17 +66,18 @@ export class Key {
       if (error.name === "AbortError") return null;
       problem = error;
     }
-    const changes = listed && !found ? [] : await history(key, [at, from], signal);
+    const [changes, revisions] = await Promise.all([listed && !found ? [] : history(key, [at, from], signal),
+      found && at === null && !isSystem(key) ? this.revisions(key, signal) : null]);
     // A key that never had a value may be a directory at the other point in time.
     const isTree = listed !== null || (found === null && changes.every((change) => change.dir));
     const changed = from === null || !isTree ? null : await this.changed(key, from, at, signal);
     if (signal.aborted) return null;
     const isUnreadable = problem !== null && problem.status !== 404;
     const content = isUnreadable ? [key === ALL && at === null ? this.cluster.element : null]
-      : problem ? [this.missing(key, at, changes)]
+      : problem ? [this.missing(key, at, changes, signal), at === null && this.editOf(key)?.isChanged ? this.edit.element : null]
         : [found && isKubernetes(found.value) ? decoded(found.value) : null, found && this.file(key, at, found), ...(listed ? this.directoryOf(key, at, listed, found !== null, signal) : [])];
-    this.replace(
-      el("h1", {}, this.way(key, at)),
+    fillKeepingFocus(this.element,
+      el("h1", {}, this.way(key, at)), revisions,
       at === null ? null : this.past(key, at, logged, problem === null),
       isUnreadable ? el("p", { className: "bad" }, problem.message) : null,
       changed, ...content,
@@ -96,12 +105,25 @@ export class Key {
     return { found, listed: hasChildren ? await list() : null, logged: answer.headers.get("x-etcd-time") };
   }
 
-  /** Replaces the content, and keeps the focus, also if the element was replaced by one with the same id. */
-  replace(...content) {
-    const focused = this.element.contains(document.activeElement) ? document.activeElement : null;
-    fill(this.element, ...content);
-    const now = focused?.isConnected ? focused : focused?.id ? document.getElementById(focused.id) : null;
-    /** @type {HTMLElement | null} */ (now)?.focus({ preventScroll: true });
+  /** Renders the revisions and the lease of a key, or why they are unknown. */
+  async revisions(key, signal) {
+    try {
+      const { mod_revision, create_revision, version, lease } = await metadata(key, signal) ?? {};
+      const link = (id) => (isReadable(LEASES) ? button({ className: "plain", onclick: () => this.go({ view: "leases", options: { lease: id } }) }, id) : id);
+      return version ? facts("revisions", { Revision: mod_revision, Created: create_revision, Version: version, Lease: lease ? link(leaseId(lease)) : "none" }) : null;
+    } catch (error) {
+      return el("p", { className: "faint", id: "revisions" }, error.message);
+    }
+  }
+
+  /** Returns the editor of a key, unless it has another one or was discarded. */
+  editOf(key) {
+    return this.edit?.key === key && drafts.has(this.edit) ? this.edit : null;
+  }
+
+  closeEdit() {
+    drafts.delete(this.edit);
+    this.edit = null;
   }
 
   /** Renders the path of a key, with a link for each parent. */
@@ -132,8 +154,11 @@ export class Key {
       return isFixed ? null : button({ onclick: () => { this.unmasked = key; this.go({}); } }, "Edit");
     }
     if (isFixed) return /^\s*[[{]/.test(found.value) ? decoded(found.value) : el("pre", { tabIndex: 0, id: "then" }, shown(found.value));
-    if (this.edit?.key !== key || !this.edit.isTouched) {
-      this.edit = new Edit(key, found, { save: (edit) => this.writes.save(edit), remove: (edit) => this.writes.remove(edit) });
+    if (!this.editOf(key)?.isTouched) {
+      const discard = async (edit) => (await mayDiscard(edit)) && this.go({});
+      this.closeEdit();
+      this.edit = new Edit(key, found, { save: (edit) => this.writes.save(edit), discard, remove: (edit) => this.writes.remove(edit) });
+      drafts.add(this.edit);
     }
     return this.edit.element;
   }
@@ -156,8 +181,10 @@ export class Key {
       ...this.directory.list(found, at, next, signal), isAll ? system : null];
   }
 
-  missing(key, at, changes) {
+  missing(key, at, changes, signal) {
     const was = changes.find((change) => change.action !== "SET");
+    // A grant on the prefix `/app/` does not permit creating the key `/app`.
+    if (!was && account.readable.includes(key)) return el("div", {}, this.directoryOf(key, at, { found: [], next: null }, false, signal));
     return el("div", {}, faint("p", at === null ? "This key does not exist." : "This key did not exist."),
       at === null ? el("p", { className: "actions" },
         was ? button({ className: "main", onclick: () => this.go({ at: before(was) }) }, "Show the last value") : null,
@@ -175,7 +202,7 @@ export class Key {
         if (isSystem(key) || !isSystem(change.key)) changes.push(change);
         if (changes.length > CHANGED) break;
       }
-      const link = (changed) => button({ className: "plain key", onclick: () => this.go({ key: changed }) }, shown(changed, 200));
+      const link = (changed) => keyLink(changed, this.go);
       const count = changes.length === 1 ? "1 key" : changes.length > CHANGED ? `more than ${CHANGED} keys` : `${changes.length} keys`;
       const details = changes.filter((it) => it.from && it.to && (isKubernetes(it.to) || /^[[{]|\n./.test(it.to))).slice(0, DETAILED)
         .flatMap((it) => [el("p", {}, link(it.key)), difference(it.from, it.to)]);

@@ -1,22 +1,90 @@
-// Keys with a lease or a deadline. A write in the v1 API replaces both, so these use the gateway of etcd v3.
+// The view of the leases, and that of one lease with its keys. Both have pages: there can be millions.
 
-import { ask, bytes, latin1 } from "./api.js";
+import { button, el, facts, faint, keyLink, list } from "./dom.js";
+import { listed, requireReadable, unescaped } from "./system.js";
 
-const encodedValue = (value) => btoa(latin1(bytes(value)));
+/** It has a key for each lease, and below that one for each key with the lease. */
+export const LEASES = "/_etcd/leases";
+/** The number of leases on a page, of the keys that are named for each, and of the keys on a page of one lease. */
+const [PAGE, NAMED, KEYS] = [50, 3, 200];
 
-/** In a key, ␛ and two digits stand for a byte that is not UTF-8. */
-const encodedKey = (key) => btoa(latin1(new TextEncoder().encode(key)).replace(/\xe2\x90\x9b([89A-F][\dA-F])/g, (_, hex) => latin1([parseInt(hex, 16)])));
+/** Returns the id of a lease as etcdctl writes it, from the signed number of etcd v3. */
+export const leaseId = (number) => BigInt.asUintN(64, BigInt(number)).toString(16).padStart(16, "0");
 
-const call = async (name, message) => (await ask("POST", `/v3/kv/${name}`, message)).json();
+/** Returns seconds in their two largest units. */
+function duration(seconds) {
+  const parts = [[seconds / 86_400, "d"], [(seconds / 3600) % 24, "h"], [(seconds / 60) % 60, "min"], [seconds % 60, "s"]];
+  const texts = parts.map(([count, unit]) => (Number(count) >= 1 ? `${Math.floor(Number(count))} ${unit}` : ""));
+  const first = texts.findIndex((text) => text !== "");
+  return first < 0 ? "0 s" : texts.slice(first, first + 2).join(" ").trim();
+}
 
-/** Returns the id of a key's lease; undefined if it has none. */
-export const leaseOf = async (key) => (await call("range", { key: encodedKey(key), keys_only: true })).kvs?.[0].lease;
+/** Returns a function that describes the key of a lease. Deadlines are later than those of these keys, by an offset in nanoseconds. */
+async function describer(signal) {
+  const { found: [offset], now } = await listed(`${LEASES}/offset`, {}, signal);
+  return ({ value, expiration }) => {
+    const [ttl, left] = [parseInt(value, 10), (Date.parse(expiration) + Number(offset?.value ?? 0) / 1e6 - now) / 1000];
+    return { ttl: duration(ttl), left: duration(Math.min(Math.max(left, 0), ttl)) };
+  };
+}
 
-/** Replaces a value, and keeps the lease and the deadline. If `from` is null, it creates the key with a lease. */
-export async function swap(name, from, to, lease = undefined) {
-  const key = encodedKey(name);
-  const condition = from === null ? { key, target: "CREATE", create_revision: 0 } : { key, target: "VALUE", value: encodedValue(from) };
-  const put = { key, value: encodedValue(to), lease, ignore_lease: !lease };
-  const { succeeded } = await call("txn", { compare: [condition], success: [{ request_put: put }] });
-  if (!succeeded) throw new Error("Test Failed: The Key Has Changed");
+/** Loads the leases of a page with their first keys, and the start of the next page. */
+async function page(start, signal) {
+  const leases = [];
+  while (start !== null && leases.length <= PAGE) {
+    const { found, next } = await listed(LEASES, { start, limit: KEYS }, signal);
+    for (const line of found) {
+      const [id, key] = line.name.split("/");
+      if (key !== undefined) leases.at(-1)?.keys.push(unescaped(key));
+      else if (id !== "offset") leases.push({ ...line, keys: [], isCut: false });
+    }
+    const last = leases.at(-1);
+    // A lease that is cut off is read again from its beginning, unless it fills a response. `0` follows `/` in ASCII.
+    if (!last || !next?.includes("/")) start = last ? next : null;
+    else if (last.name !== found[0].name) start = leases.pop().name;
+    else [start, last.isCut] = [`${last.name}0`, true];
+  }
+  return { leases: leases.slice(0, PAGE), next: leases[PAGE]?.name ?? null };
+}
+
+function pager(start, next, set) {
+  return !start && next === null ? null : el("p", { className: "actions" },
+    button({ id: "first-page", disabled: !start, onclick: () => set({ start: null }) }, "First page"),
+    button({ id: "next-page", disabled: next === null, onclick: () => set({ start: next }) }, "Next page"));
+}
+
+async function all({ start = "" }, { go, set, signal }) {
+  const [describe, { leases, next }] = await Promise.all([describer(signal), page(start, signal)]);
+  const row = (lease) => {
+    const { name, keys, isCut } = lease;
+    const [{ ttl, left }, open] = [describe(lease), () => set({ lease: name, start: null })];
+    const rest = keys.length <= NAMED ? null : button({ className: "plain", onclick: open }, `and ${isCut ? "many" : keys.length - NAMED} more`);
+    return [button({ className: "plain key", onclick: open }, name), ttl, left,
+      keys.length === 0 ? faint("span", "none") : [...keys.slice(0, NAMED).map((key) => el("div", {}, keyLink(key, go))), rest]];
+  };
+  const find = (event) => {
+    event.preventDefault();
+    set({ lease: id.value.trim().toLowerCase().padStart(16, "0"), start: null });
+  };
+  const id = el("input", { id: "lease-id", required: true, pattern: " *[0-9a-fA-F]{1,16} *", ariaLabel: "Id of a lease", placeholder: "Id, in hexadecimal", title: "Up to 16 hexadecimal digits" });
+  if (leases.length === 0 && !start) return [faint("p", "There are no leases. Clients of etcd v3 grant them, and attach keys that end with them.")];
+  return [el("form", { className: "actions", onsubmit: find }, id, el("button", {}, "Find")),
+    list("leases", ["Lease", "TTL", "Left", "Keys"], leases.map(row)), pager(start, next, set)];
+}
+
+async function one({ lease, start = "" }, { go, set, signal }) {
+  const read = (fields) => listed(`${LEASES}/${lease}`, fields, signal);
+  const [describe, { found: [own] }, { found, next }] = await Promise.all([describer(signal), read({ limit: 1 }), read({ start, limit: KEYS })]);
+  const back = el("p", {}, button({ className: "plain", onclick: () => set({ lease: null, start: null }) }, "All leases"));
+  if (!own?.expiration) return [back, el("p", {}, `The lease ${lease} does not exist. It may have expired, or been revoked.`)];
+  const { ttl, left } = describe(own);
+  const rows = found.filter(({ name }) => name !== "").map(({ name }) => [keyLink(unescaped(name), go)]);
+  return [back, facts("lease", { Lease: lease, TTL: ttl, Left: left }),
+    rows.length === 0 ? faint("p", "No keys.") : list("attached", ["Key"], rows), pager(start, next, set)];
+}
+
+/** Renders the leases from `start` on; with `lease`, its keys from there on. */
+export function leases(options, context) {
+  requireReadable(LEASES, "the leases");
+  return options.lease ? one(options, context) : all(options, context);
 }

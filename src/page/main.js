@@ -1,4 +1,4 @@
-// The page. Its URL contains the selected key and point in time, so that a view can be shared.
+// The page. Its URL contains the selected key and point in time, or another view with its options, so that a view can be shared.
 
 import { account, isLimited, loadAccount } from "./account.js";
 import { Activity } from "./activity.js";
@@ -11,6 +11,8 @@ import { Live } from "./live.js";
 import { revert } from "./revert.js";
 import { Time } from "./time.js";
 import { Tree } from "./tree.js";
+import { changedDraft, mayDiscard } from "./unsaved.js";
+import { VIEWS, Views } from "./views.js";
 import { askForPoints, resolve } from "./when.js";
 
 const search = /** @type {HTMLInputElement} */ (document.getElementById("search"));
@@ -19,13 +21,18 @@ await loadAccount();
 let shown = read();
 
 function read() {
-  const given = new URLSearchParams(location.search);
-  const number = (name) => (/^\d+$/.test(given.get(name)) ? Number(given.get(name)) : null);
-  return { key: entryOf(given.get("key") ?? ALL), at: number("at"), from: number("from"), match: given.get("match") ?? "" };
+  const { key = ALL, at, from, match = "", view, ...options } = Object.fromEntries([...new URLSearchParams(location.search)].filter(([, value]) => value));
+  const number = (text) => (/^\d+$/.test(text) ? Number(text) : null);
+  return normalized({ key, at: number(at), from: number(from), match, view: Object.hasOwn(VIEWS, view) ? view : null, options });
 }
 
-function address({ key, at, from, match }) {
-  const fields = Object.entries({ key: key === ALL ? null : key, at, from, match: match || null });
+/** Only the view of a key has points in time, and only the others have options. */
+function normalized(state) {
+  return { ...state, key: entryOf(state.key), ...(state.view === null ? { options: {} } : { at: null, from: null }) };
+}
+
+function address({ key, at, from, match, view, options }) {
+  const fields = Object.entries({ view, ...options, key: key === ALL ? null : key, at, from, match: match || null });
   const query = new URLSearchParams(fields.filter(([, value]) => value !== null));
   return query.size > 0 ? `/?${query}` : "/";
 }
@@ -33,13 +40,20 @@ function address({ key, at, from, match }) {
 const cluster = new Cluster();
 const activity = new Activity((chosen) => go({ key: chosen }));
 const key = new Key(document.getElementById("detail"), cluster, (change) => go(change));
+const views = new Views(document.getElementById("detail"), (change) => go(change));
 const tree = new Tree(document.getElementById("tree"), (chosen) => go({ key: chosen }));
 const time = new Time(document.getElementById("time"), (moments) => go(moments));
 
-/** Applies a change to the view and the URL. */
+/** Returns whether the editor has unsaved changes that a state would lose. They survive a look at the past. */
+const losesChanges = (next) => (next.key !== shown.key || next.view !== shown.view) && changedDraft() !== undefined;
+
+/** Applies a change to the view and the URL. A key or a point in time leads to the view of the keys. */
 async function go(change) {
+  const isOfKeys = "key" in change || (change.at ?? change.from ?? null) !== null;
+  const next = normalized({ ...shown, ...(isOfKeys ? { view: null } : {}), ...change });
+  if (losesChanges(next) && !(await mayDiscard())) return tree.reveal(shown.key);
   const before = shown;
-  shown = { ...shown, ...change, key: entryOf(change.key ?? shown.key) };
+  shown = next;
   const isSliding = change.at !== undefined && before.at !== null && shown.at !== null;
   history[isSliding || address(shown) === address(before) ? "replaceState" : "pushState"](null, "", address(shown));
   await draw(before);
@@ -51,7 +65,8 @@ async function draw(before) {
   // A user who may read no directory may still read the key of a link.
   const isLinked = document.body.classList.toggle("linked", account.user !== null && shown.key !== ALL);
   if (scope === undefined) return void (isLinked && key.show(shown.key, shown));
-  document.title = `${shown.key === ALL ? "" : `${shown.key} · `}etcd`;
+  document.title = [VIEWS[shown.view]?.title ?? shown.key, "etcd"].filter((part) => part !== ALL).join(" · ");
+  document.body.classList.toggle("other-view", shown.view !== null);
   document.body.classList.toggle("past", shown.at !== null);
   document.body.classList.toggle("searching", shown.match !== "");
   document.querySelector(".keys .moment").textContent = shown.at === null ? "" : `after #${shown.at}`;
@@ -62,6 +77,11 @@ async function draw(before) {
     tree.show(shown.at, shown.match, scope).then(() => tree.reveal(shown.key, isEntered && isLimited() && shown.key === scope));
   } else tree.reveal(shown.key);
   if (before === null || before.key !== shown.key) time.load(isReadable(shown.key) ? shown.key : scope);
+  if (before === null || before.options !== shown.options) views.show(shown.view, shown.options);
+  if (shown.view !== null) {
+    key.hide();
+    return cluster.load();
+  }
   const logged = await key.show(shown.key, shown);
   if (logged) time.set(shown, logged);
   if (cluster.element.isConnected) cluster.load();
@@ -88,7 +108,7 @@ async function renew() {
   if (isRenewing) return;
   isRenewing = true;
   try {
-    while (isStale && key.waits === 0 && shown.at === null) {
+    while (isStale && key.waits === 0 && shown.at === null && shown.view === null) {
       isStale = false;
       await throttled(() => key.show(shown.key, shown));
     }
@@ -104,7 +124,7 @@ const live = new Live({
     cluster.rate(changes);
     if (++seconds % 5 === 0) renewAccount();
     if (live.scope === undefined) return;
-    activity.renew();
+    if (shown.view === null) activity.renew();
     if (seconds % 5 === 1) cluster.load();
   },
   summary(line, isFirst) {
@@ -141,9 +161,11 @@ search.addEventListener("input", () => {
 document.getElementById("new").addEventListener("click", () => account.writes && key.writes.createIn(shown.key));
 document.getElementById("revert").addEventListener("click", () => revert(shown.key, scopeOf(shown.key)));
 document.getElementById("help").addEventListener("click", () => help());
-window.addEventListener("popstate", () => {
+window.addEventListener("popstate", async () => {
+  const next = read();
+  if (losesChanges(next) && !(await mayDiscard())) return history.pushState(null, "", address(shown));
   const before = shown;
-  shown = read();
+  shown = next;
   search.value = shown.match;
   draw(before);
 });

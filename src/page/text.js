@@ -5,7 +5,7 @@ const TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|[[{]\s*[\]}]|[[\]{},:]|[^\s[\]{},:]+/g;
 
 /** Indents JSON; other text is unchanged. Tokens are copied: parsed ones would lose digits, escapes, order and repeated names. */
 export function pretty(text) {
-  if (text.length > 500_000 || !/^\s*[[{]/.test(text)) return text;
+  if (text.length > 500_000 || !/^\s*[[{]/.test(text) || syntaxError(text) !== null) return text;
   let depth = 0;
   const newline = (step) => `\n${"  ".repeat(Math.min(depth += step, 50))}`;
   const laidOut = (token) => {
@@ -13,12 +13,22 @@ export function pretty(text) {
     if (/^[\]}]/.test(token)) return newline(-1) + token;
     return token === "," ? `,${newline(0)}` : token === ":" ? ": " : token;
   };
+  return text.match(TOKEN).map(laidOut).join("") + (text.endsWith("\n") ? "\n" : "");
+}
+
+function syntaxError(text) {
   try {
     JSON.parse(text);
-    return text.match(TOKEN).map(laidOut).join("") + (text.endsWith("\n") ? "\n" : "");
-  } catch {
-    return text;
+    return null;
+  } catch (error) {
+    return error.message;
   }
+}
+
+/** Returns why a text is not JSON, although it begins like that or replaces an object or an array; otherwise null. */
+export function brokenJson(text, before = "") {
+  const isMeant = /^\s*(\[\s*)*\{\s*"|^\s*\[\s*"/.test(text) || (/^\s*[[{]/.test(before) && syntaxError(before) === null);
+  return isMeant ? syntaxError(text) : null;
 }
 
 /** Puts a value into a text area, which turns each CR into LF. Returns a function that reads it with its CRs. */

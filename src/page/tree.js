@@ -17,9 +17,9 @@ const PEEK = 120;
 const nodeOf = ({ key, dir = false, value = undefined }, level) => ({ key, dir, value, level, open: false, children: [], next: "" });
 const root = () => ({ ...nodeOf({ key: ALL, dir: true }, 0), open: true });
 
-/** Loads a part of the keys that contain a text, or whose values do. */
+/** Loads a part of the keys that contain a text, or whose values do, in any case. */
 async function matches(scope, match, fields, signal) {
-  const answer = await ask("GET", `/v1/keys${inPath(scope)}`, { ...fields, recursive: true, match }, signal);
+  const answer = await ask("GET", `/v1/keys${inPath(scope)}`, { ...fields, recursive: true, match, ignore_case: true }, signal);
   return { found: await lines(answer), next: nextPart(answer) };
 }
 
@@ -165,7 +165,7 @@ export class Tree {
       }
       if (node.next !== null) rows.push({ more: node, key: null, level: node.level + 1 });
     };
-    const isFolded = (child) => isSystem(child.key) && !this.search.includes("_etcd");
+    const isFolded = (child) => isSystem(child.key) && !this.search.toLowerCase().includes("_etcd");
     add(this.root, this.root.children.filter((child) => !isFolded(child)));
     this.isEmpty = rows.length === 0;
     if (!this.search) add({ next: null }, this.root.children.filter(isFolded));

@@ -70,11 +70,11 @@ export async function resolve(texts, key) {
   return indexes;
 }
 
-/** Asks for a point in time, and for one to compare it with. Returns their texts; null if the dialog was cancelled. */
-export async function askForPoints() {
-  const field = (id, label, placeholder) => {
+/** Asks for points in time. Each has an id, a label, a placeholder and a text. Returns the texts; null if the dialog was cancelled. */
+async function askFor(title, ...points) {
+  const fields = points.map(([id, label, placeholder, value = ""]) => {
     const meaning = el("output", { id: `${id}-meaning`, className: "meaning faint" });
-    const input = el("input", { id, placeholder, autocomplete: "off", spellcheck: false, "aria-describedby": meaning.id });
+    const input = el("input", { id, placeholder, value, autocomplete: "off", spellcheck: false, "aria-describedby": meaning.id });
     input.addEventListener("input", () => {
       let problem = "";
       try {
@@ -85,11 +85,15 @@ export async function askForPoints() {
       input.setCustomValidity(problem);
     });
     return { input, element: el("div", {}, el("label", {}, label, input), meaning) };
-  };
-  const fields = [
-    field("moment", "Point in time (empty: now)", "41, yesterday, 2026-12-26 02:00, or -1h30m"),
-    field("other-moment", "Compare with (optional)", "-1w"),
-  ];
-  const isSent = await dialog("Go to", (form) => form.append(...fields.map(({ element }) => element)));
+  });
+  const isSent = await dialog(title, (form) => form.append(...fields.map(({ element }) => element)));
   return isSent ? fields.map(({ input }) => input.value) : null;
 }
+
+const EXAMPLES = "41, yesterday, 2026-12-26 02:00, or -1h30m";
+
+/** Asks for a point in time, and for one to compare it with. */
+export const askForPoints = () => askFor("Go to", ["moment", "Point in time (empty: now)", EXAMPLES], ["other-moment", "Compare with (optional)", "-1w"]);
+
+/** Asks for the beginning and the end of a span. */
+export const askForSpan = ([since, until]) => askFor("Span", ["since", "From (empty: 5 minutes ago)", EXAMPLES, since], ["until", "To (empty: now)", "-10m", until]);

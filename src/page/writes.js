@@ -3,11 +3,12 @@
 import { ask, curl, inPath, lines } from "./api.js";
 import { difference } from "./compare.js";
 import { ask as dialog, button, copy, el, head, notify, peek, shown } from "./dom.js";
-import { remaining } from "./edit.js";
+import { remaining, supervise } from "./edit.js";
+import { leaseOf, swap } from "./gateway.js";
 import { ALL, below, listedIn } from "./keys.js";
-import { leaseOf, swap } from "./leases.js";
 import { comparison, label } from "./revert.js";
-import { load } from "./text.js";
+import { brokenJson, load } from "./text.js";
+import { drafts, mayDiscard } from "./unsaved.js";
 
 export function command(method, path, fields) {
   const text = curl(method, path, fields);
@@ -52,14 +53,18 @@ export class Writes {
     }
   }
 
-  /** Saves a value, unless the key has changed since it was loaded. */
   async save(edit) {
-    const path = `/v1/keys${inPath(edit.key)}`;
     await edit.reading;
+    if (edit.chosen !== null || (await isAccepted(edit.fields.value, edit.before ?? ""))) await this.store(edit);
+  }
+
+  /** Stores a value, unless the key has changed since it was loaded. */
+  async store(edit) {
+    const path = `/v1/keys${inPath(edit.key)}`;
     const { value, ttl } = edit.fields;
     const { key, before, expires } = edit;
     try {
-      const lease = await leaseOf(key);
+      const lease = await leaseOf(edit);
       if (ttl === undefined && before !== null && (lease || expires)) {
         await swap(key, before, value);
         this.undo(key, null, "Saved.", () => swap(key, value, before));
@@ -90,13 +95,13 @@ export class Writes {
     });
     if (!isMine) return null;
     edit.begin(theirs);
-    return this.save(edit);
+    return this.store(edit);
   }
 
   /** Deletes a key with the value that is shown. */
   async remove({ key, before, expires }) {
     if (!(await confirmed(`Delete ${key}?`, "This can be undone."))) return;
-    const lease = await leaseOf(key).catch(() => undefined);
+    const lease = await leaseOf({ key, expires }).catch(() => undefined);
     const answer = await this.write("DELETE", `/v1/keys${inPath(key)}`, { prevValue: before }, "Deleted.");
     if (!answer) return;
     this.done();
@@ -124,18 +129,32 @@ export class Writes {
     const text = el("textarea", { id: "new-value", spellcheck: false });
     const read = load(text, value);
     const ttl = el("input", { type: "number", min: 1, placeholder: "no expiry" });
-    const isSent = await dialog("New key", (form, send) => {
+    const [warning, refusal] = [supervise(text), el("p", { className: "bad warning", role: "alert" })];
+    const complete = (form, send) => {
       send.textContent = "Create";
-      form.append(el("label", {}, "Key", name), el("label", {}, "Value", text), el("label", {}, "TTL in seconds", ttl));
-    });
-    const lacksSlash = beginning.startsWith("/") && !name.value.startsWith("/");
-    if (isSent) this.add(lacksSlash ? `/${name.value}` : name.value, read(), ttl.value);
+      form.append(el("label", {}, "Key", name), el("label", {}, "Value", text), warning, el("label", {}, "TTL in seconds", ttl), refusal);
+    };
+    const untouched = text.value;
+    const draft = {
+      get key() { return beginning.startsWith("/") && !name.value.startsWith("/") ? `/${name.value}` : name.value; },
+      get isChanged() { return text.value !== untouched; },
+    };
+    drafts.add(draft);
+    // The dialog returns with its text, until that is stored or discarded.
+    while (drafts.has(draft)) {
+      if (!(await dialog("New key", complete))) await mayDiscard(draft);
+      else if (await isAccepted(read(), value)) {
+        await this.add(draft.key, read(), ttl.value, draft).catch((error) => { refusal.textContent = error.message; });
+      }
+    }
   }
 
-  /** Sets a key that does not exist, and shows it. */
-  async add(key, value, ttl = null) {
-    const made = await this.write("PUT", `/v1/keys${inPath(key)}`, { value, ttl, prevExist: false }, `Created ${key}.`);
-    if (made) this.go({ key: (await made.json()).key, at: null });
+  /** Sets a key that does not exist, and shows it. Throws an error if that is refused. */
+  async add(key, value, ttl = null, draft = null) {
+    const made = await ask("PUT", `/v1/keys${inPath(key)}`, { value, ttl, prevExist: false });
+    notify(`Created ${key}.`);
+    drafts.delete(draft);
+    this.go({ key: (await made.json()).key, at: null });
   }
 
   /** Restores a subtree to a point in time, after a preview of the changes. */
@@ -186,6 +205,15 @@ export class Writes {
     };
     notify(message, button({ id: "undo", onclick: back }, "Undo"));
   }
+}
+
+/** Asks whether a value should be saved although it is broken JSON, unless that before it was broken too. */
+async function isAccepted(value, before) {
+  const problem = brokenJson(value, before);
+  return problem === null || brokenJson(before) !== null || dialog("The value is not valid JSON", (form, send, _, cancel) => {
+    [send.textContent, cancel.textContent] = ["Save anyway", "Keep editing"];
+    form.append(el("p", {}, problem));
+  });
 }
 
 function confirmed(title, text) {

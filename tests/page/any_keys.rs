@@ -5,8 +5,8 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::page::browser::{Browser, Window};
-use crate::page::{DETAIL, WIDE, value};
+use crate::page::browser::Browser;
+use crate::page::{DETAIL, WIDE, shows, value};
 use crate::support::users::{ALICE, ROOT, enable_auth};
 use crate::support::{Server, WAIT_TIMEOUT};
 
@@ -25,10 +25,6 @@ fn with_keys(dir: &TempDir) -> Server {
         put(&server, key, "old");
     }
     server
-}
-
-fn shows(window: &Window<'_>, selector: &str, text: &str) {
-    window.until(&format!("document.querySelector('{selector}').textContent.includes('{text}')"));
 }
 
 #[test]

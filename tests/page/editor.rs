@@ -1,4 +1,4 @@
-//! The editor changes only what the user has changed.
+//! The editor changes only what the user has changed, and warns before a mistake or a loss.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -7,7 +7,7 @@ use tempfile::TempDir;
 
 use crate::page::browser::{Browser, Window};
 use crate::page::users::log_in;
-use crate::page::{WIDE, value};
+use crate::page::{WIDE, assert_accessible, assert_usable, server, shows, value};
 use crate::support::users::{ALICE, enable_auth};
 use crate::support::{Server, WAIT_TIMEOUT};
 
@@ -106,4 +106,104 @@ fn lease_stays_until_a_ttl_is_entered() {
         press(&window, "#undo", "Undone");
         assert_stored("a", true);
     }
+}
+
+#[test]
+fn editor_grows_with_its_text_and_keeps_its_buttons_visible() {
+    let Some(browser) = Browser::take() else { return };
+    let dir = TempDir::new().unwrap();
+    let server = Server::start(dir.path());
+    server.put("/v1/keys/a", &[("value", &"setting: value\n".repeat(33))]);
+    let window = browser.open(&format!("{}/?key=/a", server.url), (1920, 1080));
+    let area = "document.querySelector('#value')";
+    window.until(&format!("{area}.scrollHeight <= {area}.clientHeight"));
+    window.resize((1280, 800));
+    window
+        .until(&format!("{area}.scrollHeight > {area}.clientHeight && {area}.clientHeight > 400"));
+    let edge = |id: &str| format!("document.querySelector('#{id}').getBoundingClientRect().bottom");
+    window.until(&format!("{} <= {}", edge("save"), edge("detail")));
+}
+
+#[test]
+fn broken_json_is_saved_only_after_a_warning() {
+    let Some(browser) = Browser::take() else { return };
+    let dir = TempDir::new().unwrap();
+    let server = server(&dir);
+    let before = value(&server, "app/config");
+    let window = browser.open(&format!("{}/?key=/app/config", server.url), WIDE);
+    window.write("#value", ",");
+    shows(&window, ".warning", "Not valid JSON");
+    assert_usable(&window, "broken JSON");
+    window.click("#save");
+    window.click("Keep editing");
+    window.until("!document.querySelector('dialog')");
+    assert_eq!(value(&server, "app/config"), before);
+    window.click("#save");
+    press(&window, "Save anyway", "Saved");
+    assert_eq!(value(&server, "app/config"), format!("{before},"));
+    // Other formats may begin with a bracket too.
+    server.put("/v1/keys/ini", &[("value", "[section]")]);
+    window.go(&format!("{}/?key=/ini", server.url));
+    window.write("#value", "\na=1");
+    press(&window, "#save", "Saved");
+}
+
+#[test]
+fn unsaved_changes_are_lost_only_after_a_warning() {
+    let Some(browser) = Browser::take() else { return };
+    let dir = TempDir::new().unwrap();
+    let server = server(&dir);
+    let window = browser.open(&format!("{}/?key=/app/port", server.url), WIDE);
+    let has = |text: &str| {
+        window.until("!document.querySelector('dialog')");
+        window.until(&format!("document.querySelector('#value').value === '{text}'"));
+    };
+    // The driver would accept the dialog of the browser unseen.
+    let closes = "return dispatchEvent(new Event('beforeunload', { cancelable: true }))";
+    window.click("name");
+    has("shop");
+    assert_eq!(window.run(closes), json!(true));
+    window.write("#value", "s");
+    assert_eq!(window.run(closes), json!(false));
+    for way_out in ["port", "#view-leases", "#discard"] {
+        window.click(way_out);
+        shows(&window, "dialog", "Your changes to /app/name are not saved.");
+        window.click("Keep editing");
+        has("shops");
+    }
+    window.run("history.back()");
+    shows(&window, "dialog", "Discard unsaved changes?");
+    assert_accessible(&window, "unsaved changes");
+    window.click("Keep editing");
+    window.until("location.search === '?key=%2Fapp%2Fname'");
+    server.delete("/v1/keys/app/name");
+    shows(&window, "#detail", "This key does not exist.");
+    has("shops");
+    window.click("port");
+    window.click("Discard");
+    has("443");
+    window.write("#value", "0");
+    window.click("#discard");
+    window.click("Discard");
+    has("443");
+    assert_eq!(window.run(closes), json!(true));
+}
+
+#[test]
+fn text_of_a_new_key_survives_cancelling_and_a_refusal() {
+    let Some(browser) = Browser::take() else { return };
+    let dir = TempDir::new().unwrap();
+    let server = server(&dir);
+    let window = browser.open(&format!("{}/?key=/app", server.url), WIDE);
+    window.click("New key here");
+    window.run("document.querySelector('#new-key').value += 'port'");
+    window.write("#new-value", "typed");
+    window.click("Cancel");
+    window.click("Keep editing");
+    window.until("document.querySelector('#new-value')");
+    window.click("Create");
+    shows(&window, "dialog [role=alert]", "Key Already Exists");
+    window.run("document.querySelector('#new-key').value += 's'");
+    press(&window, "Create", "Created");
+    assert_eq!(value(&server, "app/ports"), "typed");
 }

@@ -4,8 +4,10 @@
 mod any_keys;
 mod browser;
 mod editor;
+mod leases;
 mod points_in_time;
 mod reverts;
+mod top;
 mod users;
 mod values;
 mod views;
@@ -39,6 +41,11 @@ fn value(server: &Server, key: &str) -> String {
     let body = server.get(&format!("/v1/keys/{key}")).body;
     let line: serde_json::Value = serde_json::from_str(&body).unwrap_or_default();
     line["value"].as_str().unwrap_or_default().to_owned()
+}
+
+/// Waits until the element of a selector contains a text.
+fn shows(window: &Window<'_>, selector: &str, text: &str) {
+    window.until(&format!("document.querySelector('{selector}').textContent.includes('{text}')"));
 }
 
 /// The text in the middle of the page.
@@ -214,6 +221,16 @@ fn assert_accessible(window: &Window<'_>, view: &str) {
         );
         assert_eq!(broken, json!([]), "{view}, {colours}");
     }
+}
+
+/// Checks a view for accessibility, and that it fits a phone.
+fn assert_usable(window: &Window<'_>, view: &str) {
+    assert_accessible(window, view);
+    window.resize((390, 844));
+    let fits = "return [document.documentElement, document.querySelector('main')] \
+                .every((it) => it.scrollWidth <= innerWidth)";
+    assert_eq!(window.run(fits), json!(true), "{view}");
+    window.resize(WIDE);
 }
 
 #[test]

@@ -4,7 +4,7 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use crate::page::browser::{Browser, Window};
-use crate::page::{DETAIL, WIDE, assert_accessible};
+use crate::page::{DETAIL, WIDE, assert_accessible, assert_usable, shows};
 use crate::support::users::{ALICE, ROOT, change, enable_auth};
 use crate::support::{Credentials, Server};
 
@@ -145,7 +145,7 @@ fn page_follows_the_permissions_of_a_user_and_of_guests() {
     window.until("document.querySelector('main').innerText.includes('eve may not read any')");
     assert_eq!(window.run("return document.body.innerText.includes('price')"), json!(false));
     // The key of a link needs no directory.
-    let grant = [("right", "read"), ("range", "/secret/,/secret0")];
+    let grant = [("right", "read"), ("range", "/secret/price,/secret/price%00")];
     assert_eq!(root.ask("POST", "/v1/auth/roles/prefix", &[]).status, 200);
     assert_eq!(root.ask("PUT", "/v1/auth/roles/prefix/grants", &grant).status, 200);
     assert_eq!(root.ask("PUT", "/v1/auth/users/eve/roles/prefix", &[]).status, 200);
@@ -170,4 +170,66 @@ fn name_with_a_colon_and_markup_logs_in_and_is_shown_as_text() {
     window.until(&format!("{EVENTS}.includes('by {name}')"));
     assert_eq!(window.run("return document.images.length"), json!(1), "only the icon is an image");
     assert_eq!(errors(&window), Vec::<String>::new());
+}
+
+#[test]
+fn users_and_roles_are_listed_with_their_permissions() {
+    let Some(browser) = Browser::take() else { return };
+    let dir = TempDir::new().unwrap();
+    let server = shop(&dir);
+    let root = server.client_as("root", ROOT);
+    assert_eq!(root.ask("POST", "/v1/auth/users/a%3A%3Cb%3E", &[]).status, 200);
+    let grant = [("right", "write"), ("range", "a,%C3%A4%FF")];
+    assert_eq!(root.ask("PUT", "/v1/auth/roles/shop/grants", &grant).status, 200);
+    let window = browser.open(&server.url, WIDE);
+    log_in(&window, "root", ROOT);
+    window.click("#view-users");
+    shows(&window, "#users", "a:<b>");
+    let row = |name: &str| {
+        window.run(&format!(
+            "return [...document.querySelectorAll('#detail tr')] \
+             .map((row) => [...row.cells].map((cell) => cell.innerText)).find(([name]) => name === '{name}')"
+        ))
+    };
+    let shop = "read the key /shop\nread the prefix /shop/\nwrite the keys from a to before ä␛FF";
+    assert_eq!(row("shop"), json!(["shop", shop]));
+    assert_eq!(row("bob"), json!(["bob", "yes", "shop", shop]));
+    assert_eq!(row("a:<b>"), json!(["a:<b>", "no", "none", "none"]));
+    assert_eq!(row("root")[3], "everything");
+    assert_usable(&window, "users and roles");
+    assert_eq!(errors(&window), Vec::<String>::new());
+}
+
+/// `etcdctl role grant-permission ROLE readwrite /app/ --prefix` does not include the key `/app`.
+#[test]
+fn user_with_a_prefix_browses_it_and_learns_what_is_not_permitted() {
+    let Some(browser) = Browser::take() else { return };
+    let dir = TempDir::new().unwrap();
+    let server = shop(&dir);
+    let root = server.client_as("root", ROOT);
+    let grant = [("right", "readwrite"), ("range", "/app/,/app0")];
+    assert_eq!(root.ask("POST", "/v1/auth/roles/prefix", &[]).status, 200);
+    assert_eq!(root.ask("PUT", "/v1/auth/roles/prefix/grants", &grant).status, 200);
+    assert_eq!(root.ask("PUT", "/v1/auth/users/eve/roles/prefix", &[]).status, 200);
+    let window = browser.open(&server.url, WIDE);
+    log_in(&window, "eve", "eve");
+    shows(&window, "#children", "port");
+    let later = root.set("/app/later", "1").number("x-etcd-index");
+    for part in ["#tree", "#children", "#events"] {
+        shows(&window, part, "later");
+    }
+    window.click("Go to…");
+    window.write("#moment", &(later - 1).to_string());
+    window.click("dialog .main");
+    window.until(&format!("{DETAIL}.includes('State after') && !{DETAIL}.includes('later')"));
+    shows(&window, "#children", "port");
+    window.write("#search", "port");
+    shows(&window, "#tree", "/app/port");
+    window.click("#view-leases");
+    shows(&window, ".problem", "eve may not see the leases.");
+    window.click("#view-users");
+    shows(&window, ".problem", "eve may not see users and roles.");
+    window.click("#view-top");
+    shows(&window, "#data-keys", "/app/port");
+    assert_eq!(window.run("return document.body.textContent.includes('secret')"), json!(false));
 }

@@ -4,7 +4,7 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use crate::page::browser::Browser;
-use crate::page::{DETAIL, WIDE, server, value};
+use crate::page::{DETAIL, WIDE, server, shows, value};
 use crate::support::cluster::Cluster;
 use crate::support::{Server, eventually};
 
@@ -166,4 +166,17 @@ fn empty_and_binary_values_can_be_changed_and_deleted() {
     window.go(&format!("{}/?key=/a", server.url));
     save(binary);
     assert_eq!(window.errors(), Vec::<String>::new());
+}
+
+#[test]
+fn search_ignores_case() {
+    let Some(browser) = Browser::take() else { return };
+    let dir = TempDir::new().unwrap();
+    let server = server(&dir);
+    server.put("/v1/keys/WorkShop", &[("value", "1")]);
+    let window = browser.open(&server.url, WIDE);
+    shows(&window, "#tree", "app");
+    window.write("#search", "sHOP");
+    shows(&window, "#tree", "/app/name");
+    shows(&window, "#tree", "/WorkShop");
 }
