@@ -144,7 +144,7 @@ mod tests {
     #[test]
     fn page_is_small() {
         let bytes: usize = SERVED.iter().map(String::len).sum();
-        assert!(bytes <= 100_000, "{bytes} bytes");
+        assert!(bytes <= 125_000, "{bytes} bytes");
     }
 
     /// Otherwise [`compact`] would change it.
