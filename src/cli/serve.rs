@@ -29,7 +29,7 @@ use crate::node::{JoinPolicy, MetricsPolicy};
 use crate::server::{EtcdFeatures, ListenAddresses, Options, ServeError};
 use crate::storage::checkpoint::CheckpointDistance;
 use crate::storage::disk_space::Reserve;
-use crate::util::host_name::host_name;
+use crate::util::os::host_name;
 
 /// The latest log format that `--plays-format` accepts. Test builds also accept the next one, which
 /// stands for a future format without new commands.
