@@ -4,7 +4,7 @@
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::api::past::fresh;
+use crate::api::past::{fresh, set};
 use crate::program::exact_keys::put;
 use crate::support::users::{ALICE, ROOT, change, enable_auth};
 use crate::support::{Reply, Server};
@@ -60,8 +60,33 @@ fn prefix_selects_keys_by_their_bytes_and_needs_no_other_permission() {
     assert_eq!(second.header("x-etcd-next"), "");
     assert_eq!(keys(&alice.get("/v1/keys/?prefix=session:2&start=a")), ["session:2/a"]);
     assert!(keys(&alice.get("/v1/keys/?prefix=session:9/")).is_empty());
-    for path in ["/?prefix=", "/a?prefix=a", "/?prefix=a&exact=", "/?prefix=session:&children=1"] {
-        assert_eq!(alice.get(&format!("/v1/keys{path}")).status, 400, "{path}");
+}
+
+/// Version 0.6 ignores `prefix=` in all of these.
+#[test]
+fn prefix_is_ignored_if_it_is_empty_or_the_keys_are_selected_otherwise() {
+    let (_dir, server) = fresh();
+    // This is command 3.
+    set(&server, "/k", "v");
+    for (path, prefix, ignored) in [
+        ("/v1/keys/k?", "x", "prefix"),
+        ("/v1/keys/?", "", "prefix"),
+        ("/v1/keys/?exact=/k&", "x", "prefix"),
+        ("/v1/keys/?match=x&", "", "match, prefix"),
+        ("/v1/keys/?children=true&", "x", "children, prefix"),
+        ("/v1/keys/?recursive=true&children=true&", "x", "prefix"),
+        ("/v1/history/k?", "x", "prefix"),
+        ("/v1/history/?recursive=true&children=maybe&", "x", "children, prefix"),
+        ("/v1/diff/k?from=1&", "%FF", "prefix"),
+        ("/v1/diff/?from=1&", "", "prefix"),
+        ("/v1/watch/k?index=3&", "x", "prefix"),
+        ("/v1/watch/?index=3&", "", "prefix"),
+        ("/v1/watch/?index=3&children=true&", "x", "prefix"),
+    ] {
+        let reply = server.get(&format!("{path}prefix={prefix}"));
+        assert!(reply.status == 200 && reply.body.contains(r#""key":"/k""#), "{path}: {reply:?}");
+        let headers = (reply.header("x-etcd-ignored"), reply.header("x-etcd-prefix"));
+        assert_eq!(headers, (ignored, ""), "{path}");
     }
 }
 

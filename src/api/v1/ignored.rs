@@ -10,13 +10,14 @@
 use hyper::Request;
 use hyper::header::HeaderValue;
 
-use super::request::Fields;
+use super::request::{Fields, key};
 use super::split;
 use super::stream::StreamFormat;
+use crate::util::scope::Scope;
 
 /// Returns the ignored fields of a GET or HEAD, other than a watch. These do not read a body.
 pub(super) fn of_read<B>(request: &Request<B>, has_body: bool) -> Option<HeaderValue> {
-    let route = split(request.uri().path()).0;
+    let (route, path) = split(request.uri().path());
     let query = request.uri().query().unwrap_or_default();
     // Most queries have one field at most, and need not be parsed again.
     let only = query.split_once('=').filter(|(_, value)| !value.contains('&'));
@@ -26,13 +27,16 @@ pub(super) fn of_read<B>(request: &Request<B>, has_body: bool) -> Option<HeaderV
         return None;
     }
     let fields = Fields::of_query(request);
-    let is_subtree = route == "/v1/keys" && (is_set(&fields, "recursive") || fields.has("prefix"));
+    let is_prefix = matches!(route, "/v1/keys" | "/v1/history" | "/v1/diff")
+        && key(path).is_ok_and(|path| fields.reads_prefix(&path));
+    let is_subtree = route == "/v1/keys" && (is_set(&fields, "recursive") || is_prefix);
     let is_sse = StreamFormat::is_requested_by(request);
     let streams = is_subtree && (is_sse || is_set(&fields, "stream"));
     let has_last_event_id = request.headers().contains_key("last-event-id");
     let resumes = streams && (has_last_event_id || fields.has("after"));
     let searches = is_subtree && !resumes && !is_set(&fields, "children");
     let has_effect = |name: &str| match name {
+        "prefix" if is_prefix => true,
         "children" | "stream" => is_subtree,
         "leases" => is_subtree && !resumes,
         "match" => searches,
@@ -47,11 +51,16 @@ pub(super) fn of_read<B>(request: &Request<B>, has_body: bool) -> Option<HeaderV
     fields.ignored(has_effect, has_body)
 }
 
-/// Returns the ignored fields of a watch.
-pub(super) fn of_watch<B>(request: &Request<B>, fields: &Fields) -> Option<HeaderValue> {
+/// Returns the ignored fields of a watch of a scope.
+pub(super) fn of_watch<B>(
+    request: &Request<B>,
+    fields: &Fields,
+    scope: &Scope,
+) -> Option<HeaderValue> {
     let has_last_event_id = || request.headers().contains_key("last-event-id");
     let has_effect = |name: &str| match name {
-        "exact" | "prefix" | "children" | "action" | "stream" | "timeout" => true,
+        "exact" | "children" | "action" | "stream" | "timeout" => true,
+        "prefix" => scope.is_prefix(),
         "after" => !has_last_event_id(),
         "index" => !fields.has("after") && !has_last_event_id(),
         "bookmarks" => is_set(fields, "stream") && !StreamFormat::is_requested_by(request),
@@ -64,22 +73,12 @@ pub(super) fn of_watch<B>(request: &Request<B>, fields: &Fields) -> Option<Heade
 fn fields_of(route: &str) -> &'static [&'static str] {
     match route {
         "/v1/commits" => &["after", "timeout"],
-        "/v1/keys" => &[
-            "stale",
-            "raw",
-            "exact",
-            "prefix",
-            "recursive",
-            "at",
-            "limit",
-            "start",
-            "min_index",
-            "timeout",
-        ],
+        "/v1/keys" => {
+            &["stale", "raw", "exact", "recursive", "at", "limit", "start", "min_index", "timeout"]
+        }
         "/v1/list" => &["exact", "at", "limit", "start", "stale", "min_index", "timeout"],
         "/v1/history" => &[
             "exact",
-            "prefix",
             "recursive",
             "from",
             "to",
@@ -90,7 +89,7 @@ fn fields_of(route: &str) -> &'static [&'static str] {
             "min_index",
             "timeout",
         ],
-        "/v1/diff" => &["exact", "prefix", "from", "to", "stale", "min_index", "timeout"],
+        "/v1/diff" => &["exact", "from", "to", "stale", "min_index", "timeout"],
         "/v1/timeline" => &["prefix", "exact", "limit", "stale", "min_index", "timeout"],
         "/v1/top" => &[
             "exact",

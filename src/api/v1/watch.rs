@@ -50,7 +50,7 @@ pub(super) async fn watch(
     let format = format(&fields, server_sent_events)?;
     let scope = fields.scope(path)?;
     let (filter, is_prefix) = (filter(&fields, &scope)?, scope.is_prefix());
-    let ignored = ignored::of_watch(request, &fields);
+    let ignored = ignored::of_watch(request, &fields, &scope);
     let mut watch =
         client.watch_scope(&scope, filter, start, timeout.unwrap_or(REQUEST_TIMEOUT)).await?;
     let connection = Arc::clone(&request.connection);

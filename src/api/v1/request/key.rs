@@ -31,16 +31,23 @@ impl Fields {
         }
     }
 
+    /// Returns whether `prefix` selects the keys of a read. Version 0.6 ignores the field, so a request that
+    /// selects its keys in another way keeps its meaning.
+    #[inline]
+    pub(in crate::api) fn reads_prefix(&self, path: &KeyPath) -> bool {
+        let has_prefix = self.get("prefix").is_some_and(|bytes| !bytes.is_empty());
+        has_prefix && path.is_root() && !self.has("exact") && !self.has("children")
+    }
+
     /// Returns the keys of a read: those that begin with the bytes in `prefix`, or else the subtree of its key.
     #[inline]
     pub(in crate::api) fn scope(&self, path: KeyPath) -> Result<Scope, Problem> {
-        let Some(prefix) = self.exact_prefix()? else {
-            return self.exact_or(path).map(Scope::Subtree);
-        };
-        if !path.is_root() || self.has("exact") || self.flag("children")? {
-            return Err(Problem::invalid("Prefix Cannot Be Combined With A Key Or Children"));
+        if self.reads_prefix(&path)
+            && let Some(prefix) = self.exact_prefix()?
+        {
+            return Ok(Scope::Prefix(prefix));
         }
-        Ok(Scope::Prefix(prefix))
+        self.exact_or(path).map(Scope::Subtree)
     }
 
     /// Returns the key of a request that affects a whole subtree. An empty `exact` may be an unset
