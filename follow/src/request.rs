@@ -67,8 +67,12 @@ impl Request {
     }
 
     /// Creates a read of all keys that begin with these bytes. A machine of version 0.6 or earlier would return other
-    /// keys, so its response is replaced by one with the status 501.
+    /// keys, so its response is replaced by one with the status 501. An empty prefix is the subtree of all keys, for
+    /// which a listing or a history needs `recursive=true`.
     pub fn for_prefix(method: Method, route: &str, prefix: &KeyPath) -> Self {
+        if prefix.is_top() {
+            return Self::for_key(method, route, prefix);
+        }
         Self { has_prefix: true, ..Self::new(method, format!("{route}/")).query("prefix", prefix) }
     }
 
@@ -188,5 +192,16 @@ mod tests {
         assert_eq!(set.path, "/v1/keys/a%20b?ttl=5&x=%26");
         assert_eq!(request("a?").query("ttl", 5).path, "/v1/keys/?exact=a%3F&ttl=5");
         assert_eq!(request("/a").form("value", "1+1").form("ttl", 5).body, "value=1%2B1&ttl=5");
+    }
+
+    #[test]
+    fn empty_prefix_means_all_keys() {
+        let request = |prefix: KeyPath| {
+            let Request { path, has_prefix, .. } =
+                Request::for_prefix(Method::GET, "/v1/watch", &prefix);
+            (path, has_prefix)
+        };
+        assert_eq!(request(KeyPath::exact("a").unwrap()), ("/v1/watch/?prefix=a".to_owned(), true));
+        assert_eq!(request(KeyPath::top()), ("/v1/watch/?exact=".to_owned(), false));
     }
 }
