@@ -5,12 +5,12 @@ use std::error::Error;
 use clap::{Args, ValueEnum};
 
 use super::cluster_arg::ClusterArg;
-use super::key_arg::ExactArg;
+use super::key_arg::PrefixArg;
 use super::keys::run;
 use super::values::parse_limit;
-use crate::past::{Measure, TopKeys, TopQuery};
-use crate::tools::keys::{Reading, key_to_read};
-use crate::tools::{KeyName, top};
+use crate::past::{Measure, TopQuery};
+use crate::tools::keys::{Reading, scope_to_read};
+use crate::tools::top;
 use crate::util::point_in_time::PointInTime;
 
 pub(super) const HELP: &str = "\
@@ -51,11 +51,8 @@ pub(super) struct TopArgs {
     /// Print the response of the machine, as JSON
     #[arg(long)]
     json: bool,
-    /// Count all keys that begin with KEY
-    #[arg(long, requires = "key")]
-    prefix: bool,
     #[command(flatten)]
-    exact: ExactArg,
+    how: PrefixArg,
     #[command(flatten)]
     cluster: ClusterArg,
 }
@@ -74,28 +71,22 @@ fn parse_depth(text: &str) -> Result<usize, String> {
 
 impl TopArgs {
     pub(super) fn run(self) -> Result<(), Box<dyn Error>> {
-        let Self { key, from, to, sort, limit, depth, json, prefix, exact, cluster } = self;
-        let name = match key.as_deref() {
-            Some("") if prefix => KeyName::all(),
-            Some(text) if prefix => KeyName::new(text, true)?,
-            key => exact.name(key)?,
-        };
+        let Self { key, from, to, sort, limit, depth, json, how, cluster } = self;
+        let name = how.name(key.as_deref())?;
         let sort = match sort {
             None | Some(Order::Changes) => Measure::Count,
             Some(Order::Bytes) => Measure::Bytes,
         };
         let mut client = cluster.machines()?;
         run(async |out| {
-            let keys = match name.key() {
-                // The machine leaves out what the user may not read.
-                key if key.is_top() => TopKeys::Subtree(key.clone()),
-                key if prefix => TopKeys::Prefix(key.clone()),
-                _ => {
-                    TopKeys::Subtree(key_to_read(&mut client, &name, Reading::Changes(from)).await?)
-                }
+            // Of all keys, the machine leaves out what the user may not read.
+            let scope = if name.key().is_top() {
+                name.scope().clone()
+            } else {
+                scope_to_read(&mut client, &name, Reading::Changes(from)).await?
             };
-            top::show(&mut client, &TopQuery { keys, from, to, limit, sort, depth }, json, out)
-                .await
+            let query = TopQuery { scope, from, to, limit, sort, depth };
+            top::show(&mut client, &query, json, out).await
         })
     }
 }

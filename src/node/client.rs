@@ -77,6 +77,11 @@ fn reading(entry: Option<&TreeEntry>, key: &KeyPath) -> Permission {
     }
 }
 
+/// Returns the permission to read all keys of a scope.
+pub(super) fn reading_all(scope: &Scope) -> Permission {
+    scope.range().map_or_else(|| Permission::ReadBelow(scope.key().clone()), Permission::ReadRange)
+}
+
 impl Client {
     /// Sets the address of the client. History names it for changes without a user.
     #[must_use]
@@ -387,9 +392,7 @@ impl Client {
 
     /// Checks the permission to read a scope. Its reader must omit the keys that the permit excludes.
     pub(super) fn permit_scope(&self, scope: &Scope) -> Result<Permit, Denied> {
-        let scope = self.readable(scope);
-        let of_subtree = || Permission::ReadBelow(scope.key().clone());
-        self.permit(scope.range().map_or_else(of_subtree, Permission::ReadRange))
+        self.permit(reading_all(&self.readable(scope)))
     }
 
     /// Returns the scope; for a subtree without its own key, if the client may read just that.

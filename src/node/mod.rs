@@ -57,6 +57,6 @@ pub use crate::peers::{Details, MemberAction, MemberRefusal};
 pub use crate::replica::data_limit::Limits;
 pub use crate::replica::{ReadError, ReadPermit, Shutdown, Unavailable, View, WriteError};
 
-pub(crate) use crate::past::{Measure, Top, TopKeys, TopQuery};
+pub(crate) use crate::past::{Measure, Top, TopQuery};
 pub(crate) use accounts::Accounts;
 pub(crate) use redact::is_removed;

@@ -4,13 +4,12 @@
 
 use std::time::Duration;
 
-use etcd_log::{KeyPath, KeyRange, Right};
+use etcd_log::{KeyRange, Right};
 use etcd_projections::{Access, Denied, Permission};
-use tokio::time::Instant;
 
-use super::client::Client;
+use super::client::{Client, reading_all};
 use super::reads::Freshness;
-use crate::past::{PastError, PointInTime, Top, TopKeys, TopQuery};
+use crate::past::{PastError, PointInTime, Top, TopQuery};
 
 impl Client {
     /// Counts the writes and the data of the selected keys that the client may read.
@@ -24,20 +23,14 @@ impl Client {
         freshness: Freshness,
         timeout: Duration,
     ) -> Result<Top, PastError> {
-        let (reads, until) = (&self.node.inner.reads, Instant::now() + timeout);
-        let left = || until.saturating_duration_since(Instant::now());
         let moments = [query.from, query.to.or(Some(PointInTime::Ago(0)))];
-        // First, so that the state read next contains everything logged up to this time.
-        let now = reads.current_time(&moments, freshness, timeout).await?;
-        let ranges = {
-            let published = reads.state(freshness, left()).await?;
-            self.readable(published.state.access(), &query.keys)?
-        };
-        self.node.inner.past.top(query, ranges, now, left()).await
+        let (now, left) = self.wait_for_state(&moments, freshness, timeout).await?;
+        let ranges = self.readable_ranges(&self.node.access(), &query)?;
+        self.node.inner.past.top(query, ranges, now, left).await
     }
 
     /// Returns the ranges of the selected keys that the client may read.
-    fn readable(&self, access: &Access, keys: &TopKeys) -> Result<Vec<KeyRange>, Denied> {
+    fn readable_ranges(&self, access: &Access, query: &TopQuery) -> Result<Vec<KeyRange>, Denied> {
         let by = self.principal.name(access);
         let granted = if self.principal.permit(access, &Permission::Everything).is_ok() {
             vec![KeyRange::all()]
@@ -48,11 +41,6 @@ impl Client {
             let reads = grants.filter(|(_, right)| matches!(right, Right::Read | Right::ReadWrite));
             reads.map(|(range, _)| range.clone()).collect()
         };
-        let wanted = match keys {
-            TopKeys::Subtree(key) if key.is_top() => Permission::ReadBelow(KeyPath::root()),
-            TopKeys::Subtree(key) => Permission::ReadBelow(key.clone()),
-            TopKeys::Prefix(prefix) => Permission::ReadRange(KeyRange::with_prefix(prefix)),
-        };
-        keys.within(&granted).ok_or(Denied { by, wanted })
+        query.within(&granted).ok_or_else(|| Denied { by, wanted: reading_all(&query.scope) })
     }
 }

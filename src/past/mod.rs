@@ -78,6 +78,6 @@ pub use revert_key::{Conflict, ConflictReason};
 pub use revert_plan::Preview;
 pub use revert_query::{KeySelection, RevertQuery, TtlPolicy, Undone};
 pub use timeline::TimelinePart;
-pub(crate) use top::{DataReport, Measure, Top, TopKeys, TopQuery, TopReport, WritesReport};
+pub(crate) use top::{DataReport, Measure, Top, TopQuery, TopReport, WritesReport};
 pub use tree_view::{Step, Traversal, TreeView};
 pub use watch::{Seen, Start, Watch};

@@ -28,7 +28,7 @@ use crate::storage::events::EventStore;
 use writes::Bound;
 
 pub(crate) use counter::Measure;
-pub(crate) use query::{TopKeys, TopQuery};
+pub(crate) use query::TopQuery;
 pub(crate) use report::{DataReport, TopReport, WritesReport};
 
 /// The length of a span without a given beginning, in nanoseconds: five minutes.

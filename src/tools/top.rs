@@ -10,8 +10,9 @@ use serde_json::Number;
 use super::client::{LONG_TIMEOUT, SERVER_TIMEOUT_SECONDS};
 use super::keys::KeyError;
 use super::table;
-use crate::past::{DataReport, Measure, TopKeys, TopQuery, TopReport, WritesReport};
+use crate::past::{DataReport, Measure, TopQuery, TopReport, WritesReport};
 use crate::util::printable::Printable;
+use crate::util::scope::Scope;
 
 /// Prints the report of a machine: as tables, or as its JSON.
 pub(crate) async fn show(
@@ -38,9 +39,10 @@ pub(crate) async fn show(
 
 fn request(query: &TopQuery) -> Request {
     let request = Request::new(Method::GET, "/v1/top");
-    let request = match &query.keys {
-        TopKeys::Subtree(key) => request.query("exact", key),
-        TopKeys::Prefix(prefix) => request.query("prefix", prefix),
+    let request = match &query.scope {
+        // In a path, `/` would mean all keys.
+        Scope::Subtree(key) => request.query("exact", key),
+        Scope::Prefix(prefix) => request.query("prefix", prefix),
     };
     let sort = match query.sort {
         Measure::Count => "changes",

@@ -35,6 +35,15 @@ impl Scope {
         self.is_prefix().then(|| KeyRange::with_prefix(self.key()))
     }
 
+    /// Returns the ranges that together have all keys of the scope. Only a path has keys below it.
+    pub fn ranges(&self) -> Vec<KeyRange> {
+        match self {
+            Self::Subtree(key) if key.is_path() => KeyRange::subtree(key),
+            Self::Subtree(key) => vec![KeyRange::of(key)],
+            Self::Prefix(prefix) => vec![KeyRange::with_prefix(prefix)],
+        }
+    }
+
     /// Returns the lowest key whose subtree has all keys of the scope.
     pub fn directory(&self) -> KeyPath {
         self.range().map_or_else(|| self.key().clone(), |range| range.directory())

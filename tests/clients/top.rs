@@ -83,6 +83,7 @@ fn command_prints_safe_tables_and_selects_keys() {
         (&["/registry/leases"], json!(["/registry/leases/n/"]), 3),
         (&["/", "--limit", "1"], json!(["/registry/leases/"]), 4),
         (&["sess", "--prefix"], json!(["session:"]), 1),
+        (&["--prefix", "--limit", "1"], json!(["/registry/leases/"]), 5),
         (&["/_etcd"], json!([]), 0),
     ] {
         let writes = &top_json(&server, args)["writes"];

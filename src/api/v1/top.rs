@@ -11,8 +11,9 @@ use super::past::field_of;
 use super::problem::Problem;
 use super::request::{Fields, REQUEST_TIMEOUT};
 use crate::api::transport::response::Response;
-use crate::node::{Client, Measure, Top, TopKeys, TopQuery};
+use crate::node::{Client, Measure, Top, TopQuery};
 use crate::util::blocking::{LONG_BYTES, busy};
+use crate::util::scope::Scope;
 
 /// The default number of rows of a table.
 const LIMIT: usize = 10;
@@ -25,7 +26,7 @@ pub(super) async fn top(
 ) -> Result<Response, Problem> {
     let fields = Fields::of_query(request);
     let query = TopQuery {
-        keys: keys(&fields, key)?,
+        scope: scope(&fields, key)?,
         from: fields.point_in_time("from", "From")?,
         to: fields.point_in_time("to", "To")?,
         limit: fields.limit()?.unwrap_or(LIMIT).min(TopQuery::MAX_LIMIT),
@@ -44,13 +45,13 @@ pub(super) async fn top(
 }
 
 /// Returns the selected keys. Without a key, these are all, also those without a leading slash.
-fn keys(fields: &Fields, path: KeyPath) -> Result<TopKeys, Problem> {
+fn scope(fields: &Fields, path: KeyPath) -> Result<Scope, Problem> {
     let has_key = !path.is_root() || fields.has("exact");
     match fields.exact_prefix()? {
         Some(_) if has_key => Err(Problem::invalid("Prefix And A Key Cannot Be Combined")),
-        Some(prefix) => Ok(TopKeys::Prefix(prefix)),
-        None if has_key => fields.exact_or(path).map(TopKeys::Subtree),
-        None => Ok(TopKeys::Subtree(KeyPath::top())),
+        Some(prefix) => Ok(Scope::Prefix(prefix)),
+        None if has_key => fields.exact_or(path).map(Scope::Subtree),
+        None => Ok(Scope::Subtree(KeyPath::top())),
     }
 }
 
