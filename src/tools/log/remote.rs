@@ -375,7 +375,7 @@ mod tests {
         assert!(SERVER_TIMEOUT_SECONDS + 2 < LONG_TIMEOUT.as_secs());
         let scope = Some(Scope::Subtree(KeyPath::clean("/a b").unwrap()));
         let from = Some(PointInTime::Index(Index(3)));
-        let query = query_of(&Selection { scope, from, ..Selection::default() });
+        let query = query_of(&Selection { from, scope, ..Selection::default() });
         let request = format!("{:?}", history_request(&query));
         let fields = "recursive=true&reverse=false&from=3&timeout=12";
         assert_eq!(request, format!("Request(GET /v1/history/a%20b?{fields})"));
