@@ -63,8 +63,8 @@ pub(super) struct DiffArgs {
     key: Option<String>,
     #[command(flatten)]
     how: PrefixArg,
-    /// First point in time: an index,
-    /// yesterday, "2026-12-26 02:00", or -1h30m
+    /// Compare with the state after this index, or
+    /// at yesterday, "2026-12-26 02:00", or -1h30m
     #[arg(long, alias = "since", value_name = "WHEN", allow_hyphen_values = true)]
     #[arg(verbatim_doc_comment, required_unless_present = "rev")]
     from: Option<PointInTime>,

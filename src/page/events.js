@@ -10,7 +10,7 @@ export const isSystem = (key) => key === "/_etcd" || key.startsWith("/_etcd/");
 /** Renders the word for what an event did. */
 export function what({ action, restored }) {
   const word = WORDS[action] ?? action.toLowerCase();
-  const text = restored === undefined ? word : `${word} by a restore to #${restored}`;
+  const text = restored === undefined ? word : `${word} by a revert to #${restored}`;
   return el("span", { className: action === "SET" ? "verb" : "verb bad" }, text);
 }
 

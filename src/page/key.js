@@ -140,8 +140,8 @@ export class Key {
   /** Names the point in time that is shown. */
   past(key, at, logged, isThere) {
     return el("div", { className: "then" }, el("span", {}, `State after #${at}`, logged ? [", ", time(logged)] : ""),
-      // Any time before the first command leads to #0, and restoring that would delete every key.
-      isThere && at > 0 && account.root && !isSystem(key) ? button({ id: "restore", onclick: () => this.writes.restore(key, at) }, "Restore this state…") : null,
+      // Any time before the first command leads to #0, and reverting to that would delete every key.
+      isThere && at > 0 && account.root && !isSystem(key) ? button({ id: "restore", onclick: () => this.writes.revert(key, at) }, "Revert to this state…") : null,
       button({ onclick: () => this.go({ at: null, from: null }) }, "Back to now"));
   }
 

@@ -1,4 +1,4 @@
-// Changes of keys: save, create, delete and restore, each with a message that can undo it.
+// Changes of keys: save, create, delete and revert, each with a message that can undo it.
 
 import { ask, curl, inPath, lines } from "./api.js";
 import { difference } from "./compare.js";
@@ -157,8 +157,8 @@ export class Writes {
     this.go({ key: (await made.json()).key, at: null });
   }
 
-  /** Restores a subtree to a point in time, after a preview of the changes. */
-  async restore(key, at) {
+  /** Reverts a subtree to a point in time, after a preview of the changes. */
+  async revert(key, at) {
     const [path, named] = [restorePath(key), key || "all keys"];
     let [changes, seen] = [[], null];
     try {
@@ -170,9 +170,9 @@ export class Writes {
     }
     const erased = changes.some((line) => line.conflict) && "Erased values stay lost.";
     changes = changes.filter((line) => !line.conflict);
-    if (changes.length === 0) return notify(erased || "Nothing to restore: the state is the same.");
+    if (changes.length === 0) return notify(erased || "Nothing to revert: the state is the same.");
     const typed = el("input", { id: "confirm", autocomplete: "off", spellcheck: false });
-    const isSent = await dialog(`Restore ${named} to the state after #${at}`, (form, send) => {
+    const isSent = await dialog(`Revert ${named} to the state after #${at}`, (form, send) => {
       label(send, "Change", changes);
       form.append(el("div", { className: "wide" }, changes.slice(0, 200).map(comparison), changes.length > 200 && "…", erased));
       if (changes.length > 1) {
@@ -183,8 +183,8 @@ export class Writes {
       form.append(command("POST", path, { at, leases: true, if_index: seen }));
     });
     if (!isSent) return;
-    const answer = await this.write("POST", path, { at, leases: true, if_index: seen }, "Restored.");
-    if (answer) this.undo(key, (await answer.json()).index, "Restored.");
+    const answer = await this.write("POST", path, { at, leases: true, if_index: seen }, "Reverted.");
+    if (answer) this.undo(key, (await answer.json()).index, "Reverted.");
     this.go({ at: null, from: null });
   }
 
@@ -196,7 +196,7 @@ export class Writes {
       } catch (error) {
         if (!instead || ![403, 410, 503].includes(error.status)) throw error;
       }
-      // Without an index, the history or the permission to restore, the previous value is set again.
+      // Without an index, the history or the permission to revert, the previous value is set again.
       return instead();
     };
     const back = async () => {

@@ -80,7 +80,7 @@ fn key_can_be_changed_and_restored_and_other_windows_follow() {
     let address = one.run("return location.href");
     other.go(address.as_str().unwrap());
     other.until("document.querySelector('#detail pre')?.textContent === '80'");
-    one.click("Restore this state…");
+    one.click("Revert to this state…");
     one.click("Change 1 key");
     one.until("document.querySelector('#value')?.value === '80'");
     assert_eq!(value(&server, "app/port"), "80");
@@ -96,11 +96,11 @@ fn states_can_be_compared_and_a_directory_restored() {
     let server = server(&dir);
     let window = browser.open(&format!("{}/?key=/app&at=4&from=6", server.url), WIDE);
     window.until("document.querySelector('#changed')?.textContent.includes('/app/config')");
-    window.click("Restore this state…");
+    window.click("Revert to this state…");
     window.until("document.querySelector('dialog .main')?.disabled");
     window.write("#confirm", "/app");
     window.click("dialog .main");
-    window.until("document.querySelector('#message').textContent.includes('Restored.')");
+    window.until("document.querySelector('#message').textContent.includes('Reverted.')");
     assert_eq!(server.get("/v1/keys/app/config").status, 404);
     // Compares two versions of a key by their JSON structure.
     window.go(&format!("{}/?key=/app/config", server.url));
@@ -253,7 +253,7 @@ fn page_is_accessible() {
             .until("document.querySelector('#detail h1') && document.querySelector('#events li')");
         match opened {
             "" => {}
-            "restore" => window.click("Restore this state…"),
+            "restore" => window.click("Revert to this state…"),
             button => window.click(&format!("#{button}")),
         }
         assert_accessible(&window, page);
