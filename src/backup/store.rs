@@ -177,8 +177,7 @@ impl BackupUrl {
     pub fn is_same(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Folder(one), Self::Folder(other)) => {
-                let there = |path: &Path| path.canonicalize().ok();
-                one == other || there(one).is_some_and(|one| there(other) == Some(one))
+                one == other || resolved(one).is_some_and(|one| resolved(other) == Some(one))
             }
             #[cfg(feature = "s3")]
             _ => self == other,
@@ -236,9 +235,28 @@ impl fmt::Display for BackupUrl {
     }
 }
 
+/// Returns an absolute path without links. Its last parts need not exist yet.
+fn resolved(path: &Path) -> Option<PathBuf> {
+    let path = std::path::absolute(path).ok()?;
+    let through =
+        |above: &Path| Some(above.canonicalize().ok()?.join(path.strip_prefix(above).ok()?));
+    path.ancestors().find_map(through)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Otherwise a backup by hand could begin in the place of the continuous one.
+    #[test]
+    fn folder_is_recognised_before_it_exists() {
+        let dir = tempfile::TempDir::new().unwrap();
+        let here = std::env::current_dir().unwrap();
+        std::os::unix::fs::symlink(&here, dir.path().join("link")).unwrap();
+        let is_same = |path| BackupUrl::Folder("new/a".into()).is_same(&BackupUrl::Folder(path));
+        assert!(is_same(here.join("new/a")) && is_same(dir.path().join("link/new/a")));
+        assert!(!is_same(here.join("new/b")));
+    }
 
     #[test]
     fn url_is_a_path_or_has_a_known_scheme() {
