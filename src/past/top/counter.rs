@@ -82,7 +82,8 @@ struct Entry {
 pub(super) struct Row<'a> {
     pub(super) name: &'a [u8],
     pub(super) usage: Usage,
-    is_exact: bool,
+    /// The most that the name can have lost by evictions.
+    lost: u64,
 }
 
 impl Row<'_> {
@@ -104,10 +105,11 @@ impl<'a> Table<'a> {
     /// Takes the highest rows. Names up to the measure `evicted` may be missing among them.
     pub(super) fn of(mut rows: Vec<Row<'a>>, measure: Measure, evicted: u64, limit: usize) -> Self {
         rows.sort_unstable_by_key(|row| (Reverse(measure.of(row.usage)), row.name));
-        rows.truncate(limit);
+        let others = rows.drain(limit.min(rows.len())..);
+        let missing = others.map(|row| measure.of(row.usage) + row.lost).fold(evicted, u64::max);
         let last = rows.last().filter(|_| rows.len() == limit);
         let lowest = last.map_or(0, |row| measure.of(row.usage));
-        Self { is_exact: evicted <= lowest && rows.iter().all(|row| row.is_exact), rows }
+        Self { is_exact: missing <= lowest && rows.iter().all(|row| row.lost == 0), rows }
     }
 }
 
@@ -146,11 +148,7 @@ impl Counter {
 
     /// Returns all rows, in any order.
     pub(super) fn rows(&self) -> impl Iterator<Item = Row<'_>> {
-        self.entries.iter().map(|(name, entry)| Row {
-            name,
-            usage: entry.usage,
-            is_exact: entry.lost == 0,
-        })
+        self.entries.iter().map(|(name, entry)| Row { name, usage: entry.usage, lost: entry.lost })
     }
 
     pub(super) fn table(&self, limit: usize) -> Table<'_> {
