@@ -13,10 +13,9 @@ use super::encoding::{
 };
 use super::index::{Effect, Impact};
 use super::origin::Origin;
-use super::record::{Record, RecordKind};
+use super::record::{Record, RecordKind, Written};
 use super::stored_revisions::{LEASES, REVISIONS, StoredRevisions, decode_leases};
 use super::value_ref::ValueRef;
-use super::writes::Written;
 
 /// Decodes the number at the start of some bytes, and removes it from them.
 pub(super) fn take_number(bytes: &mut &[u8]) -> Result<u64, Malformed> {

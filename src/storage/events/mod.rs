@@ -97,10 +97,10 @@ pub use index::{
 };
 pub use origin::Origin;
 pub use reader::{Chunk, EventReader, Gap};
+pub(crate) use record::Written;
 pub use record::{Interest, Record, RecordKind};
 pub use store::EventStore;
 pub use writer::EventWriter;
-pub(crate) use writes::Written;
 
 /// The approximate bytes of records in a block. A reader that seeks decodes one block.
 const BLOCK_BYTES: usize = 128 << 10;

@@ -48,6 +48,15 @@ pub enum RecordKind {
     Tick,
 }
 
+/// A change of a key that has, or had, a value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Written<'a> {
+    pub(crate) key: &'a [u8],
+    /// The length of the value that it sets, also if that is erased.
+    pub(crate) value_bytes: usize,
+    pub(crate) by: Option<&'a str>,
+}
+
 impl Record {
     /// Returns the records of the commits of a batch that `proposer` has proposed. `state` must include
     /// them.

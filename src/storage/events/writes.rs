@@ -14,7 +14,7 @@ use super::block::BlockPlace;
 use super::block_cache::Caching;
 use super::file::EventFile;
 use super::reader::Gap;
-use super::record::Record;
+use super::record::{Record, Written};
 use super::store::{EventStore, Source};
 use crate::memory::{Hold, Shortage};
 use crate::util::stride::Stride;
@@ -30,15 +30,6 @@ const BLOCK_WORK: u64 = 256;
 
 /// The compressed bytes of a large block that take as long as one record.
 const BYTES_PER_RECORD: u64 = 256;
-
-/// A change of a key that has, or had, a value.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Written<'a> {
-    pub(crate) key: &'a [u8],
-    /// The length of the value that it sets, also if that is erased.
-    pub(crate) value_bytes: usize,
-    pub(crate) by: Option<&'a str>,
-}
 
 /// The parts of a span that are read in its place.
 #[derive(Debug, PartialEq, Eq)]
