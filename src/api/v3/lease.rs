@@ -184,9 +184,11 @@ mod tests {
     use tokio::time::advance;
 
     use super::*;
+    use crate::util::timeout;
 
     #[tokio::test(start_paused = true)]
     async fn only_a_request_after_a_response_and_a_pause_may_be_delayed() {
+        timeout::begin();
         let responded = LastResponse::default();
         advance(ROUTINE_PAUSE).await;
         assert!(!responded.is_long_ago(), "the first request, as of KeepAliveOnce");

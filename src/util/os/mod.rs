@@ -27,6 +27,7 @@ mod tests {
     use tokio::time::Instant;
 
     use super::*;
+    use crate::util::timeout;
 
     #[test]
     fn computer_has_a_name_and_memory() {
@@ -44,6 +45,7 @@ mod tests {
 
     #[tokio::test]
     async fn timer_is_never_early() {
+        timeout::begin();
         let timer = Timer::new().unwrap();
         for micros in [300, 0, 2000] {
             let due = Instant::now() + Duration::from_micros(micros);
