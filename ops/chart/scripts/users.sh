@@ -20,8 +20,11 @@ names() { printf '%s\n' "$1" | tail -n +2 | cut -d ' ' -f 1 | sort -u; }
 set_password() {
   if ! names "$users" | grep -qxF "$1"; then
     etcd user add "$1" --new-password-file "$PASSWORDS/$1"
-  elif ! etcd machine list --user "$1" --password-file "$PASSWORDS/$1" >/dev/null 2>&1; then
-    etcd user password "$1" --new-password-file "$PASSWORDS/$1"
+  else
+    etcd machine list --user "$1" --password-file "$PASSWORDS/$1" >/dev/null 2>&1 || {
+      [ $? != 6 ] || { echo "cannot check the password of $1: the cluster is unavailable" >&2; exit 6; }
+      etcd user password "$1" --new-password-file "$PASSWORDS/$1"
+    }
   fi
 }
 

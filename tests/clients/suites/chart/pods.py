@@ -17,6 +17,8 @@ from .helm import NAME, NAMESPACE, Manifest, Object
 from .kubelet import Pod
 
 SERVICE = f"{NAME}-client.{NAMESPACE}.svc"
+# The exit status of a command during an election.
+UNAVAILABLE = 6
 ODD_KEY = "/it's $(a) b"
 PLAIN: Object = {"tls": {"enabled": False}, "auth": {"enabled": False}}
 INSTALLED: Object = {
@@ -50,7 +52,7 @@ def run(report: Report) -> None:
         check_tls(pods)
 
     with report.step("users have their permissions, and no others"):
-        run_job(manifest)
+        run_job(pods)
         assert request(pods[0], "shop", "/v1/keys/shop/a", "value=kept")[0] == 200
         assert request(pods[1], "shop", "/v1/keys/old", "value=1")[0] == 200
         assert request(pods[1], "shop", "/v1/keys/other", "value=1")[0] == 403
@@ -65,6 +67,12 @@ def run(report: Report) -> None:
 
     with report.step("an upgrade changes permissions, and keeps passwords and data"):
         pods = check_upgrade(pods, manifest.upgraded(UPGRADED))
+
+    with report.step("the job sets a password that differs from its Secret"):
+        other = "--new-password-file=/root-user/password"
+        pods[0].execute("etcd", "user", "password", "shop", other)
+        run_job(pods)
+        check_data(pods, "shop")
 
     with report.step("a machine that has lost its volume joins after its removal"):
         lose([pods[0]])
@@ -109,10 +117,20 @@ def lose(pods: list[Pod]) -> None:
         shutil.rmtree(pod.directory / "data/etcd")
 
 
-def run_job(manifest: Manifest) -> None:
-    pod = Pod("users", manifest, manifest.find("Job", f"{NAME}-users"))
-    pod.start()
-    assert pod.process.wait(120) == 0, "see users.log"
+def run_job(pods: list[Pod]) -> None:
+    """Runs the job, again if the cluster was unavailable, until all machines have its changes."""
+    manifest = pods[0].manifest
+    job = Pod("users", manifest, manifest.find("Job", f"{NAME}-users"))
+
+    def has_ended() -> bool:
+        if job.process.poll() == UNAVAILABLE:
+            job.start()
+        return job.process.returncode is not None
+
+    job.start()
+    wait_for("the job", has_ended, limit_s=300)
+    assert job.process.returncode == 0, "see users.log"
+    wait_until_ready(pods)
 
 
 def get(port: int, path: str) -> tuple[int, str]:
@@ -179,7 +197,7 @@ def check_upgrade(old: list[Pod], manifest: Manifest) -> list[Pod]:
         pods[at] = pod
         pod.start()
         wait_until_ready(pods)
-    run_job(manifest)
+    run_job(pods)
     assert request(pods[0], "shop", f"/v1/keys{quote(ODD_KEY)}", "value=1")[0] == 200
     assert "-v3 and below" in pods[0].execute("etcd", "role", "list")
     assert request(pods[0], "shop", "/v1/keys/old")[0] == 403
