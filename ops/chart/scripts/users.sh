@@ -11,6 +11,8 @@ until users=$(etcd user list); do
   [ $? = 6 ] || exit 1
   sleep 2
 done
+# Only a new volume makes a pod enable it, and it may have been disabled since.
+etcd auth enable
 roles=$(etcd role list)
 
 names() { printf '%s\n' "$1" | tail -n +2 | cut -d ' ' -f 1 | sort -u; }

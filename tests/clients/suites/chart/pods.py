@@ -68,9 +68,10 @@ def run(report: Report) -> None:
     with report.step("an upgrade changes permissions, and keeps passwords and data"):
         pods = check_upgrade(pods, manifest.upgraded(UPGRADED))
 
-    with report.step("the job sets a password that differs from its Secret"):
+    with report.step("the job enables authentication again, and corrects a password"):
         other = "--new-password-file=/root-user/password"
         pods[0].execute("etcd", "user", "password", "shop", other)
+        pods[0].execute("etcd", "auth", "disable")
         run_job(pods)
         check_data(pods, "shop")
 
