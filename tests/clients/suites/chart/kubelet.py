@@ -35,7 +35,9 @@ class Pod:
             place = self.directory / volume["name"]
             place.mkdir(parents=True, exist_ok=True)
             for file, text in self.files(volume).items():
-                (place / file).write_text(text)
+                # A shell may be reading the old file.
+                (place / "draft").write_text(text)
+                (place / "draft").replace(place / file)
 
     def files(self, volume: Object) -> dict[str, str]:
         if "configMap" in volume:

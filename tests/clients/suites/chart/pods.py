@@ -61,9 +61,7 @@ def run(report: Report) -> None:
 
     with report.step("the PodMonitor finds metrics"):
         [endpoint] = manifest.find("PodMonitor")["spec"]["podMetricsEndpoints"]
-        for pod in pods:
-            _, metrics = get(pod.port(endpoint["port"]), endpoint["path"])
-            assert "\netcd_server_has_leader 1" in metrics and "etcd_backup_lag_seconds" in metrics
+        wait_for("the metrics", lambda: all(has_metrics(pod, endpoint) for pod in pods))
 
     with report.step("an upgrade changes permissions, and keeps passwords and data"):
         pods = check_upgrade(pods, manifest.upgraded(UPGRADED))
@@ -77,7 +75,7 @@ def run(report: Report) -> None:
 
     with report.step("a machine that has lost its volume joins after its removal"):
         lose([pods[0]])
-        pods[1].execute("etcd", "machine", "remove", pods[0].name)
+        wait_for("the removal", lambda: remove(pods[0].name, through=pods[1]))
         pods[0].start()
         wait_until_ready(pods)
         check_data(pods, "shop")
@@ -87,8 +85,8 @@ def run(report: Report) -> None:
 
     with report.step("a cluster without TLS and users keeps its data when it gets both"):
         pods = start(Manifest(PLAIN))
-        pods[0].execute("etcd", "set", "shop/a", "kept")
-        assert get(pods[1].port("clients"), "/v1/keys/shop/a")[0] == 200
+        wait_for("the write", lambda: pods[0].execute("etcd", "set", "shop/a", "kept") is not None)
+        wait_for("the key", lambda: get(pods[1].port("clients"), "/v1/keys/shop/a")[0] == 200)
         for pod in pods:
             pod.stop()
         check_data(start(manifest), "root")
@@ -116,6 +114,13 @@ def lose(pods: list[Pod]) -> None:
     for pod in pods:
         pod.stop()
         shutil.rmtree(pod.directory / "data/etcd")
+
+
+def remove(name: str, through: Pod) -> bool:
+    """May be repeated, since an attempt during an election can fail with or without effect."""
+    if name in through.execute("etcd", "machine", "list"):
+        through.execute("etcd", "machine", "remove", name)
+    return True
 
 
 def run_job(pods: list[Pod]) -> None:
@@ -146,9 +151,24 @@ def probe(pod: Pod, kind: str) -> bool:
     return get(pod.port(target["port"]), target["path"])[0] == 200
 
 
+def has_metrics(pod: Pod, endpoint: Object) -> bool:
+    _, metrics = get(pod.port(endpoint["port"]), endpoint["path"])
+    return "\netcd_server_has_leader 1" in metrics and "etcd_backup_lag_seconds" in metrics
+
+
 def request(
     pod: Pod, user: str | None, path: str, body: str | None = None, host: str = SERVICE
 ) -> tuple[int, str]:
+    """Like `send`, but waits for the end of an election."""
+
+    def response() -> tuple[int, str] | None:
+        status, text = send(pod, user, path, body, host)
+        return None if status in (503, 504) else (status, text)
+
+    return wait_for(f"a response to {path}", response)
+
+
+def send(pod: Pod, user: str | None, path: str, body: str | None, host: str) -> tuple[int, str]:
     """Sends GET, or POST with a body, as a client that has only the chart's Secrets."""
     headers = {"Content-Type": "application/x-www-form-urlencoded"}
     if user:
