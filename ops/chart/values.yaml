@@ -1,4 +1,5 @@
 # The settings of a cluster of three machines. NAME below is the name of the release.
+# The pods must have IPv4 addresses.
 
 # Build the image from ops/Containerfile, and push it to your registry.
 image:
