@@ -78,6 +78,18 @@ fn command_runs_with_the_value_now_and_after_changes_and_restarts() {
     eventually("the command has run for the delete", || text(&printed) == expected);
 }
 
+/// The first read waits for a majority, which a single machine never has to.
+#[test]
+fn command_runs_through_each_machine_of_a_cluster() {
+    let cluster = Cluster::start(3, &[]);
+    assert_eq!(cluster.server(0).post("/v1/keys/a", &[("value", "1")]).status, 200);
+    for server in cluster.running() {
+        let dir = TempDir::new().unwrap();
+        let _watch = Watch::exec(dir.path(), &["/a", "-u", &server.url], "cat > last");
+        eventually("the command has run", || text(&dir.path().join("last")) == "1");
+    }
+}
+
 /// Changes that happen while the command runs are combined. The last one is never missed.
 #[test]
 fn command_never_runs_twice_at_a_time_and_ends_with_the_last_value() {

@@ -176,8 +176,8 @@ impl Updates<'_> {
     /// Reads all keys, and starts to follow the events after that.
     async fn read_state(&mut self) -> Result<Update, KeyError> {
         let request = read_request("/v1/keys", self.scope).query("recursive", true);
-        let mut lines =
-            lines(self.client, request.query("stream", true).query("timeout", 0)).await?;
+        // `timeout=0` would end the stream after the listing, but leave no time to ask a majority.
+        let mut lines = lines(self.client, request.query("stream", true)).await?;
         let (state, event, index) = read_all(self.scope.key(), &mut lines).await?;
         let follower = follower(self.client, self.scope);
         let follower = follower.start(Start::After(event)).cluster(lines.cluster());
