@@ -69,8 +69,12 @@ pub(super) fn move_global_flags(mut command: &Command, line: Vec<OsString>) -> V
         } else if let Some(below) = command.find_subcommand(&word) {
             names.push(word);
             command = below;
-        } else {
+        } else if word.as_bytes().starts_with(b"-") {
             return line;
+        } else {
+            // The error then names this unknown command, and not a flag before it.
+            names.push(word);
+            break;
         }
     }
     names.into_iter().chain(flags).chain(words).collect()

@@ -52,6 +52,14 @@ fn prefix_and_revision_select_keys() {
 }
 
 #[test]
+fn unknown_command_is_named_instead_of_the_flag_before_it() {
+    for (command, unknown) in [("endpoint health", "endpoint"), ("member frob", "frob")] {
+        let ran = run_with(&format!("--endpoints 127.0.0.1:1 {command}"), &[]);
+        noted(ran, 2, &format!("unrecognized subcommand '{unknown}'"));
+    }
+}
+
+#[test]
 fn watch_follows_a_prefix_from_a_past_or_a_future_revision() {
     let (_dir, server) = start();
     let (_past, mut from_past) = follow(&server, "watch session: --prefix --rev 3");
