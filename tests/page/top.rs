@@ -6,11 +6,12 @@ use crate::page::browser::Browser;
 use crate::page::{WIDE, assert_usable, shows};
 use crate::support::Server;
 
-/// Makes the next responses claim a sample, for which a real history would have to be huge.
-const SAMPLED: &str = "const real = fetch; window.fetch = async (url, options) => { \
+/// Makes the next responses inexact, for which a real history would have to be huge.
+const INEXACT: &str = "const real = fetch; window.fetch = async (url, options) => { \
     const response = await real(url, options); \
     if (!url.startsWith('/v1/top')) return response; \
-    const top = await response.json(); top.writes.sample = 0.25; return Response.json(top) }";
+    const top = await response.json(); top.writes.sample = 0.25; \
+    top.writes.exact = top.data.exact = false; return Response.json(top) }";
 
 #[test]
 fn writers_are_ranked_for_a_span_an_order_and_a_prefix() {
@@ -31,7 +32,7 @@ fn writers_are_ranked_for_a_span_an_order_and_a_prefix() {
     shows(&window, "#writes-keys", "/busy/<b>");
     shows(&window, "#writes-users", "(no user)");
     shows(&window, "#data-keys tbody tr", "/large/a");
-    window.until("!document.querySelector('.sampled')");
+    window.until("!document.querySelector('.inexact')");
     window.click("#sort-bytes");
     shows(&window, "#writes-keys tbody tr", "/large/a");
 
@@ -49,9 +50,10 @@ fn writers_are_ranked_for_a_span_an_order_and_a_prefix() {
     window.click("#span-1h");
     shows(&window, "#writes-keys", "/busy/a");
 
-    window.run(SAMPLED);
+    window.run(INEXACT);
     window.click("#refresh");
-    shows(&window, "#writes .sampled", "estimates, from a sample of 25");
+    shows(&window, "#writes .inexact", "estimates, from a sample of 25");
+    shows(&window, "#data .inexact", "Rows may be too low, or missing.");
     assert_usable(&window, "top");
     window.click("/busy/a");
     window.until("document.querySelector('#value').value === '1'");
