@@ -58,12 +58,14 @@ function written(writes, by, { prefix, key }) {
   const point = ({ index, time: at }) => [`#${index}`, ...(at && Date.parse(at) > 0 ? [" (", time(at), ")"] : [])];
   const table = (id, title, name) => ranking(`writes-${id}`, [title, "Changes", "Bytes"], writes[id], (row) => [name(row), number(row.changes), size(row.bytes)], by, writes[by]);
   return el("div", { id: "writes" }, el("h2", {}, "Most writes"),
-    el("p", {}, `${counted(writes.changes, "change")} with ${size(writes.bytes)}, from `, point(writes.from), " to ", point(writes.to), "."), accuracy(writes, "These numbers", "changes"),
+    el("p", {}, `${counted(writes.changes, "change")} with ${size(writes.bytes)}`, faint("small", "From ", point(writes.from), " to ", point(writes.to))),
+    accuracy(writes, "These numbers", "changes"),
     table("prefixes", "Prefix", prefix), table("keys", "Key", key), table("users", "User", ({ user }) => (user === null ? faint("span", "(no user)") : shown(user))));
 }
 
 function held(data, { prefix, key }) {
-  return el("div", { id: "data" }, el("h2", {}, "Most data"), el("p", {}, `${counted(data.count, "key")} with ${size(data.bytes)}.`), accuracy(data, "The numbers of prefixes", "keys"),
+  return el("div", { id: "data" }, el("h2", {}, "Most data"), el("p", {}, `${counted(data.count, "key")} with ${size(data.bytes)}`, faint("small", "Now, whatever the span")),
+    accuracy(data, "The numbers of prefixes", "keys"),
     ranking("data-prefixes", ["Prefix", "Keys", "Bytes"], data.prefixes, (row) => [prefix(row), number(row.count), size(row.bytes)], "bytes", data.bytes),
     ranking("data-keys", ["Key", "Bytes"], data.keys, (row) => [key(row), size(row.bytes)], "bytes", data.bytes));
 }
