@@ -204,7 +204,7 @@ export class Tree {
       onclick: () => this.pick(node, true),
     },
     el("span", { className: "mark", ariaHidden: "true" }, node.dir ? (node.open ? "▾" : "▸") : "·"),
-    el("span", { className: `name key${hasSlash ? " slash" : ""}` }, shown(label, 200)),
+    el("span", { className: `name key${hasSlash ? " slash" : ""}` }, el("span", { dir: "ltr" }, shown(label, 200))),
     node.value === undefined ? null : el("span", { className: "value key" }, node.value && peek(node.value, PEEK)));
     if (node.dir) row.setAttribute("aria-expanded", String(node.open));
     return place(row, at, node.level);
