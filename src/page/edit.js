@@ -77,6 +77,14 @@ export class Edit {
     this.discard.hidden = !this.isChanged;
   }
 
+  /** Runs `store` unless it runs already. Meanwhile the editor takes no input, which would be lost. */
+  async whileLocked(store) {
+    if (this.text.readOnly) return;
+    const lock = (isLocked) => { this.text.readOnly = this.ttl.readOnly = isLocked; };
+    lock(true);
+    await store().finally(() => lock(false));
+  }
+
   /** Whether it has unsaved changes. */
   get isChanged() {
     return this.chosen !== null || this.text.value !== this.untouched || this.ttl.value !== "";

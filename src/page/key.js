@@ -32,7 +32,7 @@ export class Key {
     this.unmasked = null;
     /** The number of requests in progress. */
     this.waits = 0;
-    this.writes = new Writes({ go, done: () => this.closeEdit() });
+    this.writes = new Writes({ go, done: (key) => this.edit?.key === key && this.closeEdit() });
     this.directory = new Directory({ go, renew: () => go({}) });
     this.first = new First((key, value) => this.writes.add(key, value).catch((error) => notify(error.message)));
     setInterval(() => this.edit?.count(), 1000);

@@ -36,7 +36,7 @@ function putBack({ key, before, expires }, now, lease) {
 }
 
 export class Writes {
-  /** Calls `go` to change the view, after a change with `{}`, and `done` when the editor can be closed. */
+  /** Calls `go` to change the view, after a change with `{}`, and `done` with a key whose editor can be closed. */
   constructor({ go, done }) {
     this.go = go;
     this.done = done;
@@ -55,7 +55,7 @@ export class Writes {
 
   async save(edit) {
     await edit.reading;
-    if (edit.chosen !== null || (await isAccepted(edit.fields.value, edit.before ?? ""))) await this.store(edit);
+    if (edit.chosen !== null || (await isAccepted(edit.fields.value, edit.before ?? ""))) await edit.whileLocked(() => this.store(edit));
   }
 
   /** Stores a value, unless the key has changed since it was loaded. */
@@ -76,7 +76,7 @@ export class Writes {
       const isChanged = error.message.startsWith("Test ") || error.status === 404 || error.message.startsWith("Key Already Exists");
       return isChanged ? this.settle(edit, path, value) : notify(error.message);
     }
-    this.done();
+    this.done(key);
     return this.go({});
   }
 
@@ -104,7 +104,7 @@ export class Writes {
     const lease = await leaseOf({ key, expires }).catch(() => undefined);
     const answer = await this.write("DELETE", `/v1/keys${inPath(key)}`, { prevValue: before }, "Deleted.");
     if (!answer) return;
-    this.done();
+    this.done(key);
     const instead = () => putBack({ key, before, expires }, null, lease);
     this.undo(key, (await answer.json()).index, `Deleted ${key}.`, instead);
     this.go({});

@@ -42,6 +42,39 @@ fn format_changes_only_whitespace() {
     assert_eq!(value(&server, "a"), indented);
 }
 
+/// Delays each write until `resume()` is called, and counts them.
+const DELAYED: &str = "const real = fetch; window.puts = 0; \
+    window.fetch = async (url, options) => { \
+    if (options.method === 'PUT') await new Promise((go) => { puts++; window.resume = go }); \
+    return real(url, options) }";
+
+#[test]
+fn slow_save_loses_no_input() {
+    let Some(browser) = Browser::take() else { return };
+    let dir = TempDir::new().unwrap();
+    let server = Server::start(dir.path());
+    server.put("/v1/keys/a", &[("value", "1")]);
+    server.put("/v1/keys/next", &[("value", "2")]);
+    let window = browser.open(&format!("{}/?key=/a", server.url), WIDE);
+    window.run(DELAYED);
+    window.write("#value", "x");
+    window.click("#save");
+    window.click("#save");
+    window.until("puts === 1 && document.querySelector('#value').readOnly");
+
+    window.click("next");
+    window.click("Discard");
+    window.until("document.querySelector('#value').value === '2'");
+    window.write("#value", "y");
+    window.run("resume()");
+    shows(&window, "#message", "Saved");
+    window.click("#view-top");
+    shows(&window, "dialog", "Your changes to /next are not saved.");
+    window.click("Discard");
+    assert_eq!(value(&server, "a"), "1x");
+    assert_eq!(window.run("return puts"), json!(1));
+}
+
 #[test]
 fn carriage_returns_and_the_deadline_stay() {
     let Some(browser) = Browser::take() else { return };
