@@ -75,7 +75,8 @@ async fn follow(
     let waits = request.method() != Method::HEAD;
     let deadline = if waits { timeout } else { Some(Duration::ZERO) };
     let deadline = deadline.map(|timeout| Instant::now() + timeout);
-    let timeout = timeout.unwrap_or(REQUEST_TIMEOUT);
+    // `timeout=0` asks for the listing alone, for which a majority still has to respond.
+    let timeout = timeout.filter(|it| !it.is_zero()).unwrap_or(REQUEST_TIMEOUT);
     let is_sse = format == StreamFormat::ServerSentEvents;
     if let Some(number) = last_event_id(request)?.or(fields.after()?) {
         let watch = client.watch_scope(scope, filter, Start::After(number), timeout).await?;
