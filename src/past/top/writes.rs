@@ -3,7 +3,7 @@
 use etcd_log::{KeyRange, LogTime};
 use etcd_projections::Position;
 
-use super::counter::{Counter, MAX_BYTES, Row, Usage, shortened};
+use super::counter::{Counter, MAX_BYTES, Measure, Row, Usage, shortened};
 use super::query::TopQuery;
 use super::report::{KeyWrites, PrefixWrites, ReportedBound, UserWrites, WritesReport, share};
 use crate::past::error::PastError;
@@ -48,6 +48,7 @@ pub(super) fn count(
     }
     let limit = query.limit;
     let (prefixes, keys, users) = (prefixes.table(limit), keys.table(limit), users.table(limit));
+    let is_shown = |row: &&Row<'_>| !is_chance(row.usage, sample.stride, query.sort);
     Ok(WritesReport {
         from: reported(from),
         to: reported(to),
@@ -56,9 +57,14 @@ pub(super) fn count(
         changes: total.count,
         bytes: total.bytes,
         prefixes: prefixes.rows.iter().map(of_prefix).collect(),
-        keys: keys.rows.iter().map(of_key).collect(),
+        keys: keys.rows.iter().filter(is_shown).map(of_key).collect(),
         users: users.rows.iter().map(of_user).collect(),
     })
+}
+
+/// Returns whether a key ranks only because a sample has met it once. It would seem to have changed `stride` times.
+fn is_chance(usage: Usage, stride: u64, sort: Measure) -> bool {
+    sort == Measure::Count && stride > 1 && usage.count <= stride
 }
 
 fn holds(ranges: &[KeyRange], key: &[u8]) -> bool {
@@ -81,4 +87,16 @@ fn of_key(row: &Row<'_>) -> KeyWrites {
 fn of_user(row: &Row<'_>) -> UserWrites {
     let user = (!row.name.is_empty()).then(|| String::from_utf8_lossy(row.name).into_owned());
     UserWrites { user, changes: row.usage.count, bytes: row.usage.bytes }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn key_that_a_sample_meets_once_is_no_frequent_writer() {
+        let by_changes = |count, stride| is_chance(Usage::of(count, 9), stride, Measure::Count);
+        assert_eq!([by_changes(3, 3), by_changes(6, 3), by_changes(1, 1)], [true, false, false]);
+        assert!(!is_chance(Usage::of(3, 9), 3, Measure::Bytes), "one large value is of interest");
+    }
 }
