@@ -77,6 +77,14 @@ fn watch_follows_a_prefix_from_a_past_or_a_future_revision() {
 }
 
 #[test]
+fn deleting_a_prefix_names_the_disabled_gateway() {
+    let dir = TempDir::new().unwrap();
+    let args = ["-c", "0", "-s", "0", "--enable-grpc-gateway=false"];
+    let server = Server::start_with(dir.path(), &args);
+    noted(run(&server, "del session: --prefix"), 1, "needs the JSON gateway");
+}
+
+#[test]
 fn prefix_is_deleted_by_one_command_unless_it_is_empty() {
     let (_dir, server) = start();
     noted(run_with("del --prefix", &["", "-u", &server.url]), 2, "the prefix is empty");

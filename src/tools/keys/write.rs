@@ -156,6 +156,10 @@ pub async fn delete(
     write_report(&response, key, (report, out), |it| format!("deleted, index {}", it.index))
 }
 
+/// Why a machine with `--enable-grpc-gateway=false` cannot delete a prefix.
+const NO_GATEWAY: &str =
+    "deleting a prefix needs the JSON gateway, which the machine has disabled; use etcdctl";
+
 /// Deletes all keys that begin with a prefix, atomically. There may be none.
 ///
 /// # Errors
@@ -167,7 +171,13 @@ pub async fn delete_prefix(
     (report, out): (Report, &mut dyn Write),
 ) -> Result<(), KeyError> {
     let called = gateway::delete(client, &KeyRange::with_prefix(prefix)).await?;
-    let response = called.map_err(|refusal| KeyError::of_response(&refusal, prefix))?;
+    let response = called.map_err(|refusal| {
+        if refusal.code() == "unknown-path" {
+            KeyError::Refused(NO_GATEWAY.to_owned())
+        } else {
+            KeyError::of_response(&refusal, prefix)
+        }
+    })?;
     let count = response["deleted"].as_str().unwrap_or("0");
     if count == "0" {
         check_unused_prefix(client, prefix).await;
