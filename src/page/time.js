@@ -138,7 +138,9 @@ export class Time {
     const gap = texts[0] === null ? 0 : first.offsetWidth + 6;
     const right = Math.min(Math.max(place(last, indexes[1]), gap), width - last.offsetWidth);
     const left = Math.max(0, Math.min(place(first, indexes[0]), right - gap));
-    first.style.left = `${left}px`;
-    last.style.left = `${Math.max(right, texts[0] === null ? 0 : left + gap)}px`;
+    // The limit holds when the window narrows, before they are placed again.
+    const put = (element, at) => { element.style.left = `min(${at}px, 100% - ${element.offsetWidth}px)`; };
+    put(first, left);
+    put(last, Math.max(right, texts[0] === null ? 0 : left + gap));
   }
 }

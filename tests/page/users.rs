@@ -72,6 +72,12 @@ fn page_opens_at_the_directory_that_the_user_may_read() {
     window.until(&format!("{DETAIL}.includes('State after') && !{DETAIL}.includes('stock')"));
     assert_eq!(window.run("return document.querySelectorAll('.bad, #restore').length"), json!(0));
     assert_eq!(errors(&window), Vec::<String>::new());
+    // The labels of the timeline fit at once, before the next frame.
+    let labels_fit = "const track = document.querySelector('.track'); track.style.width = '200px'; \
+        const right = (it) => it.getBoundingClientRect().right; \
+        const fit = [...track.querySelectorAll('.name')].every((it) => right(it) <= right(track) + 1); \
+        track.style.width = ''; return fit";
+    assert_eq!(window.run(labels_fit), json!(true));
     window.resize((390, 844));
     assert_eq!(
         window.run("return document.documentElement.scrollWidth > innerWidth"),
