@@ -132,15 +132,15 @@ pub use stream::EntryStream;
 pub use testing::crashing;
 pub use types::{
     AddressedCommand, Alarm, AlarmKind, AuthenticatedCommand, Batch, Check, ClusterId, Command,
-    Comparison, Condition, Digest, Entry, EventNumber, Grant, IdempotentCommand, Index,
+    Comparison, Condition, Digest, Entry, EventNumber, GapCause, Grant, IdempotentCommand, Index,
     IndexedBatch, InvalidKey, InvalidName, InvalidRange, InvalidRequestId, InvalidRight, KeyPath,
     KeyRange, LaterWord, LeaseChange, LeaseId, LeaseShift, LogFormat, LogId, LogTime, Machine,
-    MemberChange, MemberRole, Membership, NodeId, Payload, PutLease, RaftIndex, RequestHash,
-    RequestId, Restore, RestoreChange, Revert, RevertGuard, Revision, Right, RoleChange, RoleName,
-    SecretHash, SetBytes, SetIf, Stage, StagedRestore, TakeOver, TakenChange, Target, Term,
-    TestAndSet, TokenChange, TokenId, TokenOf, Ttl, Txn, TxnStep, UnpackError, UserChange,
-    UserName, Value, Vote, WRITTEN_LATER, decode_value, encode_value, escape_key, is_packed, pack,
-    unescape_key, unpack,
+    MemberChange, MemberRole, Membership, MirrorSource, MirrorStep, MirroredChange, NodeId,
+    Payload, PutLease, RaftIndex, RequestHash, RequestId, Restore, RestoreChange, Revert,
+    RevertGuard, Revision, Right, RoleChange, RoleName, SecretHash, SetBytes, SetIf, Stage,
+    StagedRestore, TakeOver, TakenChange, Target, Term, TestAndSet, TokenChange, TokenId, TokenOf,
+    Ttl, Txn, TxnStep, UnpackError, UserChange, UserName, Value, Vote, WRITTEN_LATER, decode_value,
+    encode_value, escape_key, is_packed, pack, unescape_key, unpack,
 };
 pub use types::{Anchor, Erase, EraseBound, Erased, Tested, TestedChange};
 pub use wal::Wal;

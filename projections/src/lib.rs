@@ -90,6 +90,7 @@ pub use model::erasure::{Erasure, Erasures};
 pub use model::event::{TreeChange, TreeEvent};
 pub use model::key_change::{KeyChange, Refresh, Undo};
 pub use model::key_value::{Key, KeyState};
+pub use model::mirror::{Gap, GapBound, Mirror, Verified};
 pub use model::position::{Bookmark, InvalidBookmark, Position};
 pub use model::refusal::Refusal;
 pub use model::request::{RecordedResult, RequestRecord, Requested};

@@ -265,6 +265,7 @@ impl TryFrom<Read> for AuthenticatedCommand {
             | Command::RestrictJoins { .. }
             | Command::OpenMetrics {}
             | Command::TakeOver(_)
+            | Command::Mirror(_)
             | Command::Join(_) => Err("only machines send this command"),
             _ => Ok(Self { user, command }),
         }

@@ -47,6 +47,7 @@ impl TryFrom<Read> for AddressedCommand {
             | Command::RestrictJoins { .. }
             | Command::OpenMetrics {}
             | Command::TakeOver(_)
+            | Command::Mirror(_)
             | Command::Join(_) => Err("only machines send this command"),
             _ => Ok(Self { address, command }),
         }

@@ -30,6 +30,7 @@ use super::key_path::KeyPath;
 use super::key_range::KeyRange;
 use super::lease::{LeaseChange, LeaseShift};
 use super::member::MemberChange;
+use super::mirror::MirrorStep;
 use super::name::{RoleName, UserName};
 use super::numbers::{ClusterId, Index, LeaseId, LogTime, NodeId, Revision, TokenId};
 use super::redacted::Tested;
@@ -249,6 +250,8 @@ pub enum Command {
     /// Records that the cluster is created with the flags of etcd, whose metrics need no user (format 10).
     /// Each machine decides with its settings whether they do.
     OpenMetrics {},
+    /// Records what a mirror has learnt of the etcd that it follows (format 10). Only machines send it.
+    Mirror(MirrorStep),
 }
 
 /// The fields of [`Command::TestAndSet`].
@@ -349,7 +352,7 @@ impl Command {
             | Self::Retain { .. }
             | Self::Tested(_)
             | Self::Refused {} => LogFormat(9),
-            Self::RestrictJoins { .. } | Self::OpenMetrics {} => LogFormat(10),
+            Self::RestrictJoins { .. } | Self::OpenMetrics {} | Self::Mirror(_) => LogFormat(10),
         }
     }
 
@@ -481,6 +484,7 @@ impl Command {
             Self::DeleteTree { .. } | Self::RestoreStaged(_) => Self::MAX_CHANGES,
             Self::Txn(txn) => txn.changes(),
             Self::TakeOver(taken) => taken.changes.len(),
+            Self::Mirror(step) => step.change_count(),
             _ => 1,
         }
     }

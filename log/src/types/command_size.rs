@@ -135,6 +135,7 @@ impl Command {
             Self::Tested(Tested { key, .. }) => 128 + size.key(key),
             Self::Txn(txn) => txn.sum(size),
             Self::TakeOver(taken) => taken.sum(size),
+            Self::Mirror(step) => step.sum(size),
             Self::As(asked) => 128 + size.text(asked.id.as_str()) + asked.command.sum(size),
             Self::By(authored) => {
                 32 + size.text(authored.user.as_str()) + authored.command.sum(size)

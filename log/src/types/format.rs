@@ -11,7 +11,7 @@
 //! format 8   skip, alarm
 //! format 9   setBytes, putBytes: binary values; keys of any bytes; stage, restoreStaged; shiftLeases; member
 //!            erase, retain; tested, refused and placeholders, which erasures leave in earlier commands
-//! format 10  restrictJoins, openMetrics; a second hash of a password; more than 100,000 leases
+//! format 10  restrictJoins, openMetrics, mirror; a second hash of a password; more than 100,000 leases
 //!            a txn over 12 MiB; names of users and roles with any characters; advertise, a change of a member
 //! ```
 //!

@@ -17,6 +17,7 @@ mod key_range;
 mod later_word;
 mod lease;
 mod member;
+mod mirror;
 mod name;
 mod numbers;
 mod packed;
@@ -46,6 +47,7 @@ pub use key_range::{InvalidRange, KeyRange};
 pub use later_word::{LaterWord, WRITTEN_LATER};
 pub use lease::{LeaseChange, LeaseShift, PutLease};
 pub use member::{MemberChange, MemberRole};
+pub use mirror::{GapCause, MirrorSource, MirrorStep, MirroredChange};
 pub use name::{InvalidName, RoleName, UserName};
 pub use numbers::{
     ClusterId, Digest, EventNumber, Index, LeaseId, LogTime, NodeId, RaftIndex, RequestHash,

@@ -103,6 +103,9 @@ impl Command {
                     }
                 }
             }
+            Self::Mirror(step) => {
+                step.values_mut().for_each(|(key, value)| replace_one(key, value, replace));
+            }
             // There is no wildcard: a value that is missed here would never be erased.
             Self::Set { .. }
             | Self::Create { .. }

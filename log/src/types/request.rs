@@ -184,6 +184,7 @@ fn said(command: &Command) -> Option<RequestHash> {
         | Command::RestrictJoins { .. }
         | Command::OpenMetrics {}
         | Command::TakeOver(_)
+        | Command::Mirror(_)
         | Command::From(_)
         | Command::As(_)
         | Command::By(_)

@@ -172,6 +172,7 @@ impl Access {
             | Command::RestrictJoins { .. }
             | Command::OpenMetrics {}
             | Command::TakeOver(_)
+            | Command::Mirror(_)
             | Command::Join(_)
             | Command::Sync { .. }
             | Command::Skip {}

@@ -59,7 +59,10 @@ pub fn decide<'c>(
 ) -> Result<Decided<'c>, Rejection> {
     Ok(match crate::decide::decide((tree, access), command, time, last)? {
         Decision::Change((key, change)) => Decided::Change(key, (&change).into()),
-        Decision::Stage(_) | Decision::RevertStaged(_) | Decision::Erase(_) => Decided::Steps(&[]),
+        Decision::Stage(_)
+        | Decision::RevertStaged(_)
+        | Decision::Erase(_)
+        | Decision::Mirror(_) => Decided::Steps(&[]),
         Decision::Revert(steps) => Decided::Steps(steps),
         Decision::Accounts(AccountPlan { changes, secret }) => Decided::Accounts(AccountChanges {
             changes: changes.into_iter().map(to_text).collect(),

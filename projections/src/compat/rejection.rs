@@ -124,6 +124,12 @@ pub enum Rejection {
     Reserved(KeyPath),
     /// The machine's name or URLs cannot be encoded as a key and its value.
     InvalidMachine(Arc<str>),
+    /// As [`Refusal::Mirror`].
+    #[serde(skip)]
+    Mirror(Arc<str>),
+    /// As [`Refusal::OtherHistory`].
+    #[serde(skip)]
+    OtherHistory(KeyPath),
 }
 
 /// Converts between refusals and rejections. The listed variants are the same in both.
@@ -170,7 +176,7 @@ conversions! {
     RequestForgotten, Denied(denied), AccountNotFound(key), RootNeeded,
     TooManyTokens(user), Compacted(first), FutureRevision(revision), LeaseNotFound(id),
     LeaseExists(id), LeaseFull(id), TooManyLeases, TreeTooLarge(key),
-    Reserved(key), InvalidMachine(name), Erased,
+    Reserved(key), InvalidMachine(name), Erased, Mirror(urls), OtherHistory(key),
 }
 
 impl Rejection {

@@ -11,6 +11,7 @@
 pub(crate) mod accounts;
 mod leases;
 mod members;
+pub(crate) mod mirror;
 pub(crate) mod revert;
 pub(crate) mod take_over;
 pub(crate) mod txn;
@@ -18,8 +19,8 @@ pub(crate) mod txn;
 use std::num::NonZeroU64;
 
 use etcd_log::{
-    Command, Erase, Index, KeyPath, LogFormat, LogTime, Restore, RestoreChange, SetBytes, SetIf,
-    Stage, StagedRestore, TestAndSet, Tested, TestedChange, Ttl, Value,
+    Command, Erase, Index, KeyPath, LogFormat, LogTime, MirrorStep, Restore, RestoreChange,
+    SetBytes, SetIf, Stage, StagedRestore, TestAndSet, Tested, TestedChange, Ttl, Value,
 };
 
 use crate::accounts::access::Access;
@@ -65,6 +66,8 @@ pub(crate) enum Decision<'c> {
     TakeOver(Box<TakeOverPlan>),
     /// It erases values, unless that is done already.
     Erase(&'c Erase),
+    /// It is a step of a mirror, which is decided with what is staged.
+    Mirror(&'c MirrorStep),
 }
 
 /// Decides what a command does at a logged time. `last` is the index of the command before it. The
@@ -76,6 +79,7 @@ pub(crate) fn decide<'c>(
     last: Index,
 ) -> Result<Decision<'c>, Refusal> {
     use Decision::{Accounts, Change, Changes};
+    tree.permit_on_mirror(command).map_err(Refusal::Mirror)?;
     let accounts = Before { tree, access, time };
     Ok(match command {
         Command::Set { key, value, ttl } => Change(set(tree, key, value.into(), *ttl, time)?),
@@ -120,11 +124,7 @@ pub(crate) fn decide<'c>(
             let value = ClusterValue { cluster: *cluster, format: *format };
             Change(tree.overwriting(cluster_key(), value.to_string()))
         }
-        Command::Upgrade { format } => {
-            let value = ClusterValue::of(tree).ok_or(Refusal::KeyNotFound)?;
-            let format = value.format.max(*format);
-            Change(tree.overwriting(cluster_key(), ClusterValue { format, ..value }.to_string()))
-        }
+        Command::Upgrade { format } => Change(upgrade(tree, *format)?),
         Command::Txn(txn) => Decision::Txn(decide_txn(tree, txn)?),
         Command::TakeOver(taken) => Decision::TakeOver(Box::new(decide_take_over(tree, taken)?)),
         Command::Lease { id, change, from } => {
@@ -145,6 +145,7 @@ pub(crate) fn decide<'c>(
         Command::Member { node, change } => Change(change_member(tree, *node, change)?),
         Command::RestrictJoins { enabled } => Change(restrict_joins(tree, *enabled)?),
         Command::OpenMetrics {} => Change(open_metrics(tree)),
+        Command::Mirror(step) => Decision::Mirror(step),
         _ => unknown_variant(command),
     })
 }
@@ -347,6 +348,12 @@ fn compare(
         return Err(Refusal::TestFailed { found, expected: expected.clone() });
     }
     Ok((found, deadline))
+}
+
+fn upgrade(tree: &KeyTree, format: LogFormat) -> Result<(KeyPath, TreeChange), Refusal> {
+    let value = ClusterValue::of(tree).ok_or(Refusal::KeyNotFound)?;
+    let format = value.format.max(format);
+    Ok(tree.overwriting(cluster_key(), ClusterValue { format, ..value }.to_string()))
 }
 
 fn quota(

@@ -3,18 +3,23 @@
 //! A lease is a key of the system with a deadline, whose value is its lifetime. Each key that has the
 //! lease is recorded below it (`system_keys`). The digest covers the events of these keys, so this
 //! form is part of the log format. Between a grace and the next keep-alive, the value is `30 graced`.
+//! In a mirror that has not learnt the lifetime, it is `60 assumed`.
 
 use etcd_log::{KeyPath, KeyRange, LeaseId, LogTime, Ttl};
 
 use super::lease_offset::LeaseOffset;
 use super::tree::{KeyTree, TreeEntry};
 use crate::model::event::TreeChange;
+use crate::model::mirror::Mirror;
 use crate::model::system_keys::{
     attached_key, lease_key, lease_key_bytes, lease_of_key, leases_key,
 };
 
 /// The end of the value of a lease that has had a grace since its last keep-alive.
 const GRACED: &str = " graced";
+
+/// The end of the value of a mirrored lease whose lifetime is not known.
+const ASSUMED: &str = " assumed";
 
 /// A lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,7 +45,7 @@ impl LeaseRecord {
         let (deadline, text) = (entry.deadline()?, entry.value()?.as_str()?);
         let graced = text.strip_suffix(GRACED);
         Some(Self {
-            ttl: graced.unwrap_or(text).parse().ok()?,
+            ttl: graced.or_else(|| text.strip_suffix(ASSUMED)).unwrap_or(text).parse().ok()?,
             deadline,
             is_graced: graced.is_some(),
         })
@@ -81,6 +86,12 @@ impl<'t> Leases<'t> {
     pub fn get(self, id: LeaseId) -> Option<Lease> {
         let LeaseRecord { ttl, deadline, .. } = self.record(id)?;
         Some(Lease { ttl, deadline: LeaseOffset::of(self.tree).deadline(deadline) })
+    }
+
+    /// Returns whether a mirror has this lease, and does not know its lifetime.
+    pub fn is_assumed(self, id: LeaseId) -> bool {
+        let text = self.tree.file(&lease_key_bytes(id)).and_then(|(_, it)| it.value()?.as_str());
+        text.is_some_and(|text| text.ends_with(ASSUMED))
     }
 
     /// Returns the ids of all leases, sorted.
@@ -151,9 +162,19 @@ impl<'t> Leases<'t> {
     /// Returns the change that creates or replaces a lease.
     pub(crate) fn set(self, id: LeaseId, lease: LeaseRecord) -> (KeyPath, TreeChange) {
         let value = format!("{}{}", lease.ttl, if lease.is_graced { GRACED } else { "" });
+        self.recording(id, value, lease.deadline)
+    }
+
+    /// Returns the change that records a lease of a mirror's source, with its lifetime if that is known.
+    pub(crate) fn mirrored(self, id: LeaseId, ttl: Option<Ttl>) -> (KeyPath, TreeChange) {
+        let assumed = || format!("{}{ASSUMED}", Mirror::ASSUMED_TTL);
+        self.recording(id, ttl.map_or_else(assumed, |ttl| ttl.to_string()), LogTime::MAX)
+    }
+
+    fn recording(self, id: LeaseId, value: String, end: LogTime) -> (KeyPath, TreeChange) {
         let (key, mut change) = self.tree.overwriting(lease_key(id), value);
         if let TreeChange::Set { deadline, .. } = &mut change {
-            *deadline = Some(lease.deadline);
+            *deadline = Some(end);
         }
         (key, change)
     }

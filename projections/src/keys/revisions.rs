@@ -8,7 +8,7 @@
 //! ```
 //!
 //! When a cluster continues a restored history, its revisions continue `RESTORE_GAP` higher: the lost
-//! cluster may have had further ones, which its clients still know.
+//! cluster may have had further ones, which its clients still know. A mirror keeps those of its source.
 //!
 //! A cluster that replaces an etcd takes its revisions over. Up to its last compaction they have gaps,
 //! and a large revision has several commands.
@@ -72,12 +72,12 @@ impl RevisionCounter {
     }
 
     /// Counts an event. All changes of a command have the same revision.
-    pub(crate) fn count(&mut self, event: &TreeEvent) {
+    pub(crate) fn count(&mut self, event: &TreeEvent, is_mirror: bool) {
         if event.key.as_bytes() == CLUSTER_KEY.as_bytes()
             && let TreeChange::Set { value, .. } = &event.change
         {
             self.is_active = ClusterValue::parse(&value.encoded()).is_some_and(has_revisions);
-            if self.is_active && continues_another(event) {
+            if self.is_active && !is_mirror && continues_another(event) {
                 self.current.0 += RESTORE_GAP;
                 (self.restored, self.command) = (self.current, Index(0));
             }
@@ -97,12 +97,12 @@ impl RevisionCounter {
     }
 
     /// Returns to the revision before an event. All events since then must be undone already.
-    pub(crate) fn undo(&mut self, event: &TreeEvent, revisions: EventRevisions) {
+    pub(crate) fn undo(&mut self, event: &TreeEvent, revisions: EventRevisions, is_mirror: bool) {
         if matches!(event.change, TreeChange::Refresh { .. }) {
             return;
         }
         let Revision(revision) = revisions.revision;
-        let undone = if continues_another(event) && revision > RESTORE_GAP {
+        let undone = if !is_mirror && continues_another(event) && revision > RESTORE_GAP {
             RESTORE_GAP
         } else {
             u64::from(is_counted(event) && revision > FIRST.0)

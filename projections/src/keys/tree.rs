@@ -24,6 +24,8 @@
 mod key_values;
 mod listing;
 
+use std::sync::Arc;
+
 use etcd_log::{Index, KeyPath, LogFormat, LogTime, Revision, Value};
 
 use crate::compat::LentNodes;
@@ -36,9 +38,10 @@ use crate::model::cluster_value::ClusterValue;
 use crate::model::event::{TreeChange, TreeEvent};
 use crate::model::key_change::{KeyChange, Refresh, Undo};
 use crate::model::key_value::Key;
+use crate::model::mirror::Mirror;
 use crate::model::position::Position;
 use crate::model::revisions::{EventRevisions, KeyRevisions};
-use crate::model::system_keys::{CLUSTER_KEY, LEASE_OFFSET_KEY, is_reserved};
+use crate::model::system_keys::{CLUSTER_KEY, LEASE_OFFSET_KEY, MIRROR_KEY, is_reserved};
 
 pub use key_values::{KeyRef, client_ranges};
 
@@ -91,6 +94,8 @@ pub struct KeyTree {
     format: LogFormat,
     /// The offset of the leases, likewise.
     pub(super) lease_offset: LeaseOffset,
+    /// The state of a mirror, likewise.
+    mirror: Option<Arc<Mirror>>,
     /// What deprecated methods have lent out since the last change.
     pub(crate) lent: LentNodes,
 }
@@ -125,6 +130,18 @@ impl KeyTree {
     /// Returns the active log format.
     pub fn format(&self) -> LogFormat {
         self.format
+    }
+
+    /// Returns the source and the gaps, if the cluster mirrors an etcd.
+    pub fn mirror(&self) -> Option<&Mirror> {
+        self.mirror.as_deref()
+    }
+
+    fn read_mirror(&self) -> Option<Arc<Mirror>> {
+        let directory = Mirror::key();
+        let keys = self.files_below(&directory);
+        let texts = keys.filter_map(|(key, node)| Some((key.name(), node.value()?.as_str()?)));
+        Mirror::read(texts).map(Arc::new)
     }
 
     /// Returns the change that sets a key of the system, whether it exists or not.
@@ -212,7 +229,7 @@ impl KeyTree {
         tree.system_files().for_each(|(key, _)| attachments.add(key));
         let format = ClusterValue::of(&tree).map_or(LogFormat::FIRST, |value| value.format);
         let lease_offset = LeaseOffset::read(tree.value(&LeaseOffset::key()));
-        Self { attachments, format, lease_offset, ..tree }
+        Self { attachments, format, lease_offset, mirror: tree.read_mirror(), ..tree }
     }
 
     /// Removes all files, and returns them in byte order. The directories stay.
@@ -245,11 +262,10 @@ impl KeyTree {
         self.revisions.take_over(revision, command);
     }
 
-    /// Lets a key that was just created continue the revisions that it had in another store.
-    pub(crate) fn inherit(&mut self, key: &KeyPath, before: KeyRevisions) {
-        let revision = self.revision();
+    /// Gives a key that was just set the revisions that it has in another store.
+    pub(crate) fn set_revisions(&mut self, key: &KeyPath, revisions: KeyRevisions) {
         if let Some(file) = self.files.get_mut(key.as_bytes()) {
-            file.revisions = before.set_at(revision);
+            file.revisions = revisions;
         }
     }
 
@@ -261,7 +277,7 @@ impl KeyTree {
         {
             self.format = ClusterValue::read(&value.encoded()).format;
         }
-        self.revisions.count(event);
+        self.revisions.count(event, self.mirror.is_some());
         let revision = self.revisions.current();
         let (mut undo, mut replaced) = (Undo::default(), KeyRevisions::default());
         self.attachments.follow(event, false);
@@ -276,7 +292,7 @@ impl KeyTree {
             TreeChange::DeleteDir => self.directories.remove(&event.key),
             TreeChange::Refresh { deadline } => undo = self.refresh(&event.key, Some(*deadline)),
         }
-        self.follow_lease_offset(&event.key);
+        self.follow_system_key(&event.key);
         (undo, EventRevisions { revision, replaced, ..EventRevisions::default() })
     }
 
@@ -299,7 +315,7 @@ impl KeyTree {
 
     pub(crate) fn undo_event(&mut self, event: &TreeEvent, undo: Undo, revisions: EventRevisions) {
         self.lent.clear();
-        self.revisions.undo(event, revisions);
+        self.revisions.undo(event, revisions, self.mirror.is_some());
         self.attachments.follow(event, true);
         let is_of_value =
             !matches!(event.change, TreeChange::DeleteDir | TreeChange::Refresh { .. });
@@ -331,13 +347,15 @@ impl KeyTree {
                 self.refresh(key, undo.deadline);
             }
         }
-        self.follow_lease_offset(key);
+        self.follow_system_key(key);
     }
 
-    /// Reads the offset of the leases again if this key, which has changed, has it.
-    fn follow_lease_offset(&mut self, key: &KeyPath) {
+    /// Reads the offset of the leases or the state of the mirror again if this key, which has changed, has it.
+    fn follow_system_key(&mut self, key: &KeyPath) {
         if key.as_bytes() == LEASE_OFFSET_KEY.as_bytes() {
             self.lease_offset = LeaseOffset::read(self.value(key));
+        } else if key.as_bytes().starts_with(MIRROR_KEY.as_bytes()) {
+            self.mirror = self.read_mirror();
         }
     }
 

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::event::{TreeChange, TreeEvent};
 use super::key_value::{Key, KeyState};
-use super::revisions::EventRevisions;
+use super::revisions::{EventRevisions, KeyRevisions};
 use super::system_keys::is_reserved;
 
 /// A change of a key: its state before and after. Each has an event number.
@@ -17,12 +17,15 @@ pub struct KeyChange {
     #[serde(default, skip_serializing_if = "Undo::is_empty")]
     undo: Undo,
     pub(crate) revisions: EventRevisions,
+    /// The revisions after it, if a mirror has found the key by listing: they do not follow from those before.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) listed: Option<Box<KeyRevisions>>,
 }
 
 impl KeyChange {
     /// Puts a change together from the parts in which it is stored.
     pub fn new(event: Arc<TreeEvent>, undo: Undo, revisions: EventRevisions) -> Self {
-        Self { event, undo, revisions }
+        Self { event, undo, revisions, listed: None }
     }
 
     /// Returns the key.
@@ -47,7 +50,8 @@ impl KeyChange {
     pub fn after(&self) -> Option<KeyState> {
         let TreeChange::Set { value, prev, deadline } = &self.event.change else { return None };
         let (key, value) = (self.key(), value.clone());
-        let (lease, revisions) = (self.revisions.lease, self.revisions.after_set(prev.is_some()));
+        let (lease, counted) = (self.revisions.lease, self.revisions.after_set(prev.is_some()));
+        let revisions = self.listed.as_deref().copied().unwrap_or(counted);
         Some(KeyState { key, value, deadline: *deadline, lease, revisions })
     }
 

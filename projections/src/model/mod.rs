@@ -7,6 +7,7 @@ pub(crate) mod erasure;
 pub(crate) mod event;
 pub(crate) mod key_change;
 pub(crate) mod key_value;
+pub(crate) mod mirror;
 pub(crate) mod position;
 pub(crate) mod refusal;
 pub(crate) mod request;

@@ -85,6 +85,10 @@ pub enum Refusal {
     InvalidMachine(Arc<str>),
     /// The command was refused, and an erasure has removed it with the reason.
     Erased,
+    /// The cluster is a mirror, whose keys and leases only change at the etcd with these URLs.
+    Mirror(Arc<str>),
+    /// A change in the source of a mirror does not continue the versions of this key.
+    OtherHistory(KeyPath),
 }
 
 impl Refusal {
@@ -116,6 +120,7 @@ impl Refusal {
             | Self::Denied(_)
             | Self::NotStaged(_)
             | Self::Erased
+            | Self::Mirror(_)
             | Self::TreeTooLarge(_)
             | Self::OverQuota { .. }
             // These commands cannot have a request id.
@@ -124,6 +129,7 @@ impl Refusal {
             | Self::LeaseNotFound(_)
             | Self::LeaseExists(_)
             | Self::LeaseFull(_)
+            | Self::OtherHistory(_)
             | Self::TooManyLeases => false,
         }
     }
@@ -138,8 +144,9 @@ impl Refusal {
             | Self::NotEmpty(key)
             | Self::KeyExists(key)
             | Self::TreeTooLarge(key)
+            | Self::OtherHistory(key)
             | Self::Reserved(key) => key.as_bytes().len(),
-            Self::InvalidMachine(name) => name.len(),
+            Self::InvalidMachine(text) | Self::Mirror(text) => text.len(),
             Self::KeyNotFound
             | Self::Overtaken { .. }
             | Self::NothingToDo
@@ -196,6 +203,8 @@ impl fmt::Display for Refusal {
             Self::TooManyLeases => f.write_str("too many leases"),
             Self::TreeTooLarge(key) => write!(f, "too large for one command: {key}"),
             Self::Reserved(key) => write!(f, "reserved for the system: {key}"),
+            Self::Mirror(urls) => write!(f, "this is a mirror of {urls}"),
+            Self::OtherHistory(key) => write!(f, "the versions of {key} do not fit together"),
             Self::InvalidMachine(name) => write!(f, "invalid machine: {name}"),
         }
     }

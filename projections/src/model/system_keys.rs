@@ -20,6 +20,7 @@
 //! │  └─ node2
 //! ├─ members/a4          the role and the URLs of the member `a4`
 //! ├─ metrics             exists if the cluster was created with metrics that need no user
+//! ├─ mirror              the source and the gaps, if the cluster mirrors an etcd
 //! ├─ quotas/%2Fapp       the quota of the subtree `/app`
 //! ├─ retention/c0        how long the replaced values of a range are kept
 //! ├─ shifted             the time up to which the leases are shifted
@@ -65,6 +66,9 @@ const MACHINES_KEY: &str = "/_etcd/machines";
 
 /// The directory with a key for each member that has settings.
 const MEMBERS_KEY: &str = "/_etcd/members";
+
+/// The directory with what a mirror knows of its source and its gaps.
+pub(crate) const MIRROR_KEY: &str = "/_etcd/mirror";
 
 /// The directory with the keys for users, roles, tokens and authentication.
 const AUTH_KEY: &str = "/_etcd/auth";
@@ -203,6 +207,11 @@ pub(crate) fn joins_key() -> KeyPath {
 /// Returns the key that exists in a cluster that was created with open metrics.
 pub(crate) fn metrics_key() -> KeyPath {
     system_key().child("metrics")
+}
+
+/// Returns the directory of a mirror.
+pub(crate) fn mirror_key() -> KeyPath {
+    KeyPath::clean(MIRROR_KEY).expect("the system's keys are short")
 }
 
 /// Returns the directory with the erasures.

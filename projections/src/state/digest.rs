@@ -41,6 +41,8 @@ pub(super) enum Item<'a> {
     },
     /// The number of staged changes. Their contents count when they are made.
     Staged(usize),
+    /// The revisions that a mirror has listed for the key of the last event.
+    Listed(KeyRevisions),
     Tick,
 }
 
@@ -134,6 +136,12 @@ impl Layout<'_> {
             Item::Staged(changes) => {
                 self.buffer.push(8);
                 self.number(changes as u64);
+            }
+            Item::Listed(KeyRevisions { created, modified, version }) => {
+                self.buffer.push(9);
+                for number in [created.0, modified.0, version] {
+                    self.number(number);
+                }
             }
             Item::Tick => self.buffer.push(3),
         }
@@ -281,6 +289,8 @@ impl Layout<'_> {
             Refusal::LeaseFull(id) => self.tagged_number(26, id.0),
             Refusal::TooManyLeases => self.buffer.push(27),
             Refusal::NotStaged(index) => self.tagged_number(28, index.0),
+            Refusal::Mirror(urls) => self.tagged_text(29, urls),
+            Refusal::OtherHistory(key) => self.tagged_key(30, key),
             Refusal::Erased => self.is_erased = true,
         }
     }

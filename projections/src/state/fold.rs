@@ -8,6 +8,8 @@
 //! Nothing changes before all checks have passed. The order of the checks and of the changes is part of
 //! the log format.
 
+mod mirror;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -47,13 +49,15 @@ pub(super) struct Fold<'s> {
     secret: Option<SecretHash>,
     /// The revisions that the key of the next event had in another store.
     inherited: Option<KeyRevisions>,
+    /// The revisions that it has after that event, if a mirror has listed them.
+    listed: Option<KeyRevisions>,
     changes: Vec<KeyChange>,
 }
 
 impl<'s> Fold<'s> {
     pub(super) fn new(state: &'s mut State, time: LogTime) -> Self {
-        let (by, request, secret, inherited, changes) = (None, None, None, None, Vec::new());
-        Self { state, time, takes_index: false, by, request, secret, inherited, changes }
+        let (by, request, secret, inherited, listed, changes) = Default::default();
+        Self { state, time, takes_index: false, by, request, secret, inherited, listed, changes }
     }
 
     /// Executes a command. Also returns the keys before it, if it is a transaction that reads.
@@ -145,8 +149,9 @@ impl<'s> Fold<'s> {
                 state.quotas.permit(changes)?;
             }
             Decision::TakeOver(plan) => state.quotas.permit(&plan.txn.changes)?,
-            // These add nothing to the keys of clients.
+            // These add nothing to the keys of clients, or have no quotas.
             Decision::Accounts(_)
+            | Decision::Mirror(_)
             | Decision::EndLease(_)
             | Decision::Refresh { .. }
             | Decision::Erase(_) => {}
@@ -176,6 +181,7 @@ impl<'s> Fold<'s> {
             Decision::Txn(plan) => return Ok(self.txn(plan)),
             Decision::TakeOver(plan) => self.take_over(*plan),
             Decision::Erase(erase) => self.erase(erase)?,
+            Decision::Mirror(step) => self.mirror(step)?,
         }
         Ok(Success::Changed)
     }
@@ -321,7 +327,7 @@ impl<'s> Fold<'s> {
         let state = &mut *self.state;
         let (undo, mut revisions) = state.tree.apply(&event);
         if let Some(before) = self.inherited.take() {
-            state.tree.inherit(&event.key, before);
+            state.tree.set_revisions(&event.key, before.set_at(revisions.revision));
             revisions.replaced = before;
         }
         let revisions = EventRevisions { released, lease, ..revisions };
@@ -332,7 +338,12 @@ impl<'s> Fold<'s> {
         state.quotas.apply(&event, &state.tree);
         let counted = state.tree.counts_revisions().then_some(revisions);
         self.advance_to(position, Item::Event(&event, secret.as_ref(), counted));
-        let change = KeyChange::new(event, undo, revisions);
+        let mut change = KeyChange::new(event, undo, revisions);
+        if let Some(listed) = self.listed.take() {
+            self.state.tree.set_revisions(&change.event().key, listed);
+            self.advance_to(position, Item::Listed(listed));
+            change.listed = Some(Box::new(listed));
+        }
         self.state.ring.apply(change.clone());
         // Most commits have one change, and a vector would start with room for four. One with millions must
         // not double.

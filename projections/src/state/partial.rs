@@ -12,8 +12,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use etcd_log::{
-    Batch, Command, Index, KeyPath, LeaseChange, RaftIndex, TakenChange, Target, Txn, TxnStep,
-    Value,
+    Batch, Command, Index, KeyPath, LeaseChange, MirrorStep, MirroredChange, RaftIndex,
+    TakenChange, Target, Txn, TxnStep, Value,
 };
 
 use super::State;
@@ -23,6 +23,7 @@ use crate::keys::sorted_map::SortedMap;
 use crate::keys::tree::KeyTree;
 use crate::model::commit::Commit;
 use crate::model::key_value::Key;
+use crate::model::mirror::Mirror;
 use crate::model::system_keys::{is_reserved, lease_of_key};
 
 /// Keeps the values that a [`PartialState`] has evicted.
@@ -262,13 +263,12 @@ fn keys_of_command(
         }
         Command::Restore(revert) => revert.changes.iter().for_each(|step| found(step.key())),
         Command::Revert(revert) => revert.changes.iter().for_each(|step| found(step.key())),
-        Command::RestoreStaged(revert) => {
-            state.staged.changes(&revert.scope()).for_each(|step| found(step.key()));
-            for command in &batch.commands {
-                if let Command::Stage(part) = command.inner() {
-                    part.changes.iter().for_each(|step| found(step.key()));
-                }
+        Command::RestoreStaged(revert) => staged_keys(state, batch, &revert.scope(), found),
+        Command::Mirror(step) => {
+            if matches!(step, MirrorStep::Revision { staged: Some(_), .. }) {
+                staged_keys(state, batch, &Mirror::key(), found);
             }
+            step.changes().iter().filter_map(MirroredChange::key).for_each(found);
         }
         Command::Txn(txn) => keys_of_txn(tree, txn, found),
         Command::TakeOver(taken) => {
@@ -302,6 +302,15 @@ fn keys_of_command(
         | Command::Leave { .. } => {}
         // This is always right, and takes the memory of all values.
         Command::As(_) | Command::By(_) | Command::From(_) | _ => all_keys(tree, found),
+    }
+}
+
+fn staged_keys(state: &State, batch: &Batch, scope: &KeyPath, found: &mut dyn FnMut(&KeyPath)) {
+    state.staged.changes(scope).for_each(|step| found(step.key()));
+    for command in &batch.commands {
+        if let Command::Stage(part) = command.inner() {
+            part.changes.iter().for_each(|step| found(step.key()));
+        }
     }
 }
 

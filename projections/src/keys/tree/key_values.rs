@@ -109,7 +109,7 @@ impl KeyTree {
             None => drop(self.files.remove(key.as_bytes())),
         }
         self.attachments.set(key, lease);
-        self.follow_lease_offset(key);
+        self.follow_system_key(key);
     }
 }
 
