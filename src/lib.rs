@@ -58,6 +58,7 @@
 //! | `server` | one process: start, serve, stop | accepted requests are finished before it stops |
 //! | `api` | HTTP: requests, responses, limits | invalid requests never reach the log |
 //! | `node` | a machine's operations, with permission checks | no operation without its permission |
+//! | `mirror` | recording the changes of an etcd | what is missing is a gap, never another history |
 //! | `past` | earlier events and states: watches, history, restores; the event store and its gaps | no event is skipped or repeated |
 //! | `members` | the members of the cluster: machines join, move and leave | the next leader completes an interrupted change |
 //! | `replica` | the proposer, the read barrier, views of the keys | nothing is acknowledged before it is applied |
@@ -66,6 +67,7 @@
 //! | `security` | authentication: passwords, tokens, failed attempts | no secret is stored in plain text |
 //! | `backup` | copies of the log in a folder or in S3 | |
 //! | `erasure` | removing erased values from a log and its checkpoints | the log is valid after each step |
+//! | `etcd_client` | a client of etcd v3, for `check`, `mirror` and `revert --write-to` | keys are read in bounded pieces |
 //! | `storage` | the data directory: checkpoints, event store, identity | a cache of the log, but for the identity |
 //! | `peers` | messages between machines | bounded, hashed, with a timeout |
 //! | `retention` | what is kept of the history, and what is fetched | no I/O; nothing else decides on a deletion |
@@ -87,11 +89,15 @@ pub mod consensus;
 pub mod decode;
 pub mod erasure;
 #[doc(hidden)]
+pub mod etcd_client;
+#[doc(hidden)]
 pub mod members;
 #[doc(hidden)]
 pub mod memory;
 #[doc(hidden)]
 pub mod metrics;
+#[doc(hidden)]
+pub mod mirror;
 #[doc(hidden)]
 pub mod node;
 #[doc(hidden)]

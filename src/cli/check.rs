@@ -16,9 +16,10 @@ use super::serve::ServeArgs;
 use super::settings::{MergedSettings, merge};
 use super::tls_args::current_flag;
 use super::trust_args::{CONNECTION, TrustArgs, first_line, may_have_password};
+use crate::etcd_client::{Connection, Login};
 use crate::server::Options;
 use crate::tools::TrustError;
-use crate::tools::check::{Check, Connection, Invocation, Level, Login, Process, Report, Subject};
+use crate::tools::check::{Check, Invocation, Level, Process, Report, Subject};
 use crate::tools::keys::CommandStatus;
 use crate::util::error_chain::ErrorChain;
 

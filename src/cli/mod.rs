@@ -25,6 +25,7 @@ mod lock;
 mod log;
 mod log_args;
 mod machine;
+mod mirror_args;
 mod output;
 mod pages;
 mod quota;
@@ -305,8 +306,8 @@ pub fn runs_machine(mut line: impl Iterator<Item = OsString>) -> bool {
 /// Commands for keys have further ones: see [`KeyError::status`].
 pub fn status(error: &(dyn Error + 'static)) -> u8 {
     use ServeError::{
-        Consensus, Election, Elsewhere, Join, Joining, Name, NoAuthority, NoCluster, OtherName,
-        Plan, Removed, RestoredAlone, Tls, Unadvertised, WasRemoved,
+        Consensus, Election, Elsewhere, Join, Joining, Name, NoAuthority, NoCluster, NoMirror,
+        OtherName, Plan, Removed, RestoredAlone, Tls, Unadvertised, WasRemoved,
     };
     if let Some(CommandStatus(status)) = error.downcast_ref() {
         return *status;
@@ -338,6 +339,7 @@ pub fn status(error: &(dyn Error + 'static)) -> u8 {
             | Joining(_)
             | Join(_)
             | NoCluster
+            | NoMirror(_)
             | Plan(_)
             | RestoredAlone,
         ) => 3,

@@ -15,6 +15,7 @@ use tracing::level_filters::LevelFilter;
 use super::backup::parse_backup_age;
 use super::default_names::{DEFAULT_NAME, default_dir, default_name};
 use super::etcd_settings::{EtcdArgs, HAS_NETWORK, parse_switch};
+use super::mirror_args::MirrorArgs;
 use super::output::LineFormat;
 use super::retain_arg::RetainArg;
 use super::tls_args::TlsArgs;
@@ -321,6 +322,9 @@ pub(super) struct ServeArgs {
     pub(super) verbose: bool,
 
     #[command(flatten)]
+    mirror: MirrorArgs,
+
+    #[command(flatten)]
     tls: TlsArgs,
 
     #[command(flatten)]
@@ -389,6 +393,7 @@ impl ServeArgs {
             data_limit: self.data_limit,
             quota: None,
             of_etcd: EtcdFeatures::default(),
+            mirror: None,
             logs_ready_line: false,
             log_format: LogFormat(self.plays_format),
             start_empty: self.ignore,
@@ -402,8 +407,11 @@ impl ServeArgs {
             let scheme = if has_tls { "https" } else { "http" };
             options.client_url = Some(format!("{scheme}://{address}"));
         }
+        let of_mirror =
+            self.mirror.into_options().map(|it| options.mirror = it).err().map(Into::into);
         let errors = errors_in(&options, has_client_urls).map(Box::<dyn Error>::from);
-        let errors = contradictions.into_iter().map(Into::into).chain(errors).collect();
+        let errors =
+            contradictions.into_iter().map(Into::into).chain(errors).chain(of_mirror).collect();
         (options, errors)
     }
 

@@ -1,12 +1,14 @@
-//! A connection for unary gRPC calls.
+//! A connection for gRPC calls.
 //!
 //! The JSON gateway would not do: etcd may have it disabled, and does not take a certificate for a user there.
 
 use std::error::Error;
+use std::sync::Mutex;
 use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full, Limited};
+use hyper::body::Incoming;
 use hyper::client::conn::http2::{self, SendRequest};
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue, TE};
 use hyper::{Request, Response};
@@ -19,6 +21,7 @@ use tokio::time::timeout;
 
 use crate::tls::ClientTls;
 use crate::util::error_chain::ErrorChain;
+use crate::util::lock::lock;
 use crate::util::task;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -28,11 +31,11 @@ const CALL_TIMEOUT: Duration = Duration::from_mins(1);
 const MAX_RESPONSE_BYTES: usize = 2 << 30;
 
 /// The length of what precedes a message: whether it is compressed, and its length.
-const PREFIX_BYTES: usize = 5;
+pub(super) const PREFIX_BYTES: usize = 5;
 
 /// The reason why a call fails.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum CallError {
+pub(crate) enum CallError {
     /// The server has responded with this code and message.
     #[error("{1}")]
     Refused(u8, String),
@@ -41,14 +44,30 @@ pub(super) enum CallError {
     Transport(String),
 }
 
+impl CallError {
+    /// Returns whether the token is missing, has expired, or is from before a change of the accounts.
+    pub(super) fn needs_token(&self) -> bool {
+        matches!(self, Self::Refused(code, why) if *code == code::UNAUTHENTICATED
+            || why.contains("revision of auth store is old")
+            || why.contains("user name is empty"))
+    }
+
+    /// Returns whether the client lacks credentials or permissions.
+    pub(crate) fn is_denied(&self) -> bool {
+        self.needs_token()
+            || matches!(self, Self::Refused(_, why) if why.contains("permission denied"))
+    }
+}
+
 /// The codes of gRPC that callers tell apart.
-pub(super) mod code {
-    pub(in super::super) const INVALID_ARGUMENT: u8 = 3;
-    pub(in super::super) const PERMISSION_DENIED: u8 = 7;
-    pub(in super::super) const FAILED_PRECONDITION: u8 = 9;
-    pub(in super::super) const OUT_OF_RANGE: u8 = 11;
-    pub(in super::super) const UNIMPLEMENTED: u8 = 12;
-    pub(in super::super) const UNAUTHENTICATED: u8 = 16;
+pub(crate) mod code {
+    pub(crate) const CANCELLED: u8 = 1;
+    pub(crate) const INVALID_ARGUMENT: u8 = 3;
+    pub(crate) const PERMISSION_DENIED: u8 = 7;
+    pub(crate) const FAILED_PRECONDITION: u8 = 9;
+    pub(crate) const OUT_OF_RANGE: u8 = 11;
+    pub(crate) const UNIMPLEMENTED: u8 = 12;
+    pub(crate) const UNAUTHENTICATED: u8 = 16;
 }
 
 pub(super) fn transport(error: impl Error) -> CallError {
@@ -56,12 +75,13 @@ pub(super) fn transport(error: impl Error) -> CallError {
 }
 
 /// An HTTP/2 connection to a client port.
+#[derive(Debug)]
 pub(super) struct Channel {
     sender: SendRequest<Full<Bytes>>,
     /// The scheme and the authority of requests.
     origin: String,
     /// What authenticates the calls.
-    pub(super) token: Option<HeaderValue>,
+    token: Mutex<Option<HeaderValue>>,
 }
 
 impl Channel {
@@ -103,7 +123,16 @@ impl Channel {
         let (sender, connection) = started.map_err(transport)?;
         // It ends with the sender. Calls get its error.
         task::spawn(connection);
-        Ok(Self { sender, origin: origin.to_owned(), token: None })
+        Ok(Self { sender, origin: origin.to_owned(), token: Mutex::default() })
+    }
+
+    pub(super) fn set_token(&self, token: Option<String>) -> Result<(), CallError> {
+        let mut token = token.map(HeaderValue::try_from).transpose().map_err(transport)?;
+        if let Some(token) = &mut token {
+            token.set_sensitive(true);
+        }
+        *lock(&self.token) = token;
+        Ok(())
     }
 
     /// Calls a method of etcd, such as `KV/Range`.
@@ -112,17 +141,40 @@ impl Channel {
         method: &str,
         message: &impl Message,
     ) -> Result<A, CallError> {
+        let response = self.send(self.request(method, message)?).await?;
+        check_status(response.headers())?;
+        A::decode(response.body().get(PREFIX_BYTES..).unwrap_or_default()).map_err(transport)
+    }
+
+    /// Calls a method that responds with a stream. etcd ends that when the member has no leader.
+    pub(super) async fn stream(
+        &self,
+        method: &str,
+        message: &impl Message,
+    ) -> Result<Incoming, CallError> {
+        let mut request = self.request(method, message)?;
+        request.headers_mut().insert("hasleader", HeaderValue::from_static("true"));
+        let response = self.sender.clone().send_request(request).await.map_err(transport)?;
+        if response.headers().contains_key("grpc-status") || !response.status().is_success() {
+            check_status(response.headers())?;
+        }
+        Ok(response.into_body())
+    }
+
+    fn request(
+        &self,
+        method: &str,
+        message: &impl Message,
+    ) -> Result<Request<Full<Bytes>>, CallError> {
         let length = u32::try_from(message.encoded_len()).map_err(transport)?;
         let body = [&[0][..], &length.to_be_bytes(), &message.encode_to_vec()].concat();
         let mut request = Request::post(format!("{}/etcdserverpb.{method}", self.origin))
             .header(CONTENT_TYPE, "application/grpc")
             .header(TE, "trailers");
-        if let Some(token) = &self.token {
+        if let Some(token) = &*lock(&self.token) {
             request = request.header("token", token);
         }
-        let response = self.send(request.body(body.into()).map_err(transport)?).await?;
-        check_status(response.headers())?;
-        A::decode(response.body().get(PREFIX_BYTES..).unwrap_or_default()).map_err(transport)
+        request.body(body.into()).map_err(transport)
     }
 
     /// Returns whether the server is this store. Its responses to HTTP name their cluster.
@@ -146,7 +198,7 @@ impl Channel {
     }
 }
 
-fn check_status(headers: &HeaderMap) -> Result<(), CallError> {
+pub(super) fn check_status(headers: &HeaderMap) -> Result<(), CallError> {
     match headers.get("grpc-status").and_then(|code| code.to_str().ok()?.parse().ok()) {
         Some(0) => Ok(()),
         Some(code) => {

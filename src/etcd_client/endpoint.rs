@@ -1,140 +1,142 @@
-//! Reads an etcd, or this store, through the API of etcd v3. No call writes, and keys are read in pages.
+//! A client of one member of an etcd, or of this store, and the calls that only read.
 
 use std::collections::BTreeSet;
 
-use hyper::header::HeaderValue;
 use prost::Message;
 
-use super::channel::{CallError, Channel, code, transport};
+use super::channel::{CallError, Channel, code};
+use super::connection::Login;
 use crate::storage::etcd_snapshot::{KeyRecord, PermissionRecord};
 use crate::tls::ClientTls;
 
-/// The keys of the first page, and of any. Large values may follow small ones, and etcd holds a page in memory.
-const FIRST_PAGE_KEYS: u64 = 8;
-const MAX_PAGE_KEYS: u64 = 128;
-
-/// The size that a page should have.
-const PAGE_BYTES: u64 = 4 << 20;
-
-/// A range with more keys than this is narrowed.
-const MAX_COUNTED_KEYS: u64 = 16 * MAX_PAGE_KEYS;
-
 /// The first key, and as an end, none.
-const ZERO: &[u8] = b"\0";
-
-/// What authenticates a client, besides its certificate.
-pub(crate) enum Login {
-    /// A user and its password.
-    Password(String, String),
-    Token(String),
-}
+pub(super) const ZERO: &[u8] = b"\0";
 
 /// A client of one member.
-pub(super) struct Endpoint {
-    channel: Channel,
-    pub(super) url: String,
+#[derive(Debug)]
+pub(crate) struct Endpoint {
+    pub(super) channel: Channel,
+    login: Option<Login>,
+    pub(crate) url: String,
 }
 
 impl Endpoint {
     /// Connects and authenticates. Also returns the members of the cluster.
-    pub(super) async fn open(
+    pub(crate) async fn open(
         url: &str,
         tls: Option<&ClientTls>,
         login: Option<&Login>,
     ) -> Result<(Self, Vec<Member>), CallError> {
-        let mut channel = Channel::open(url, tls).await?;
-        let token = match login {
-            Some(Login::Password(name, password)) => log_in(&channel, name, password).await?,
-            Some(Login::Token(token)) => Some(token.clone()),
-            None => None,
-        };
-        channel.token = token.map(HeaderValue::try_from).transpose().map_err(transport)?;
-        let MemberList { members } = channel.call("Cluster/MemberList", &()).await?;
-        Ok((Self { channel, url: url.to_owned() }, members))
+        let endpoint = Self::connect(url, tls, login).await?;
+        let MemberList { members } = endpoint.call("Cluster/MemberList", &()).await?;
+        Ok((endpoint, members))
     }
 
-    pub(super) async fn is_this_store(&self) -> bool {
+    /// Connects and authenticates.
+    pub(crate) async fn connect(
+        url: &str,
+        tls: Option<&ClientTls>,
+        login: Option<&Login>,
+    ) -> Result<Self, CallError> {
+        let channel = Channel::open(url, tls).await?;
+        let endpoint = Self { channel, login: login.cloned(), url: url.to_owned() };
+        endpoint.log_in().await?;
+        Ok(endpoint)
+    }
+
+    async fn log_in(&self) -> Result<(), CallError> {
+        self.channel.set_token(None)?;
+        self.channel.set_token(match &self.login {
+            Some(Login::Password(name, password)) => {
+                token_for(&self.channel, name, password).await?
+            }
+            Some(Login::Token(token)) => Some(token.clone()),
+            None => None,
+        })
+    }
+
+    /// Calls a method of etcd, such as `KV/Range`. A token that has expired is renewed: such a call has no effect.
+    pub(crate) async fn call<A: Message + Default>(
+        &self,
+        method: &str,
+        message: &impl Message,
+    ) -> Result<A, CallError> {
+        match self.channel.call(method, message).await {
+            Err(error)
+                if error.needs_token() && matches!(self.login, Some(Login::Password(..))) => {}
+            result => return result,
+        }
+        self.log_in().await?;
+        self.channel.call(method, message).await
+    }
+
+    pub(crate) async fn is_this_store(&self) -> bool {
         self.channel.is_this_store().await
     }
 
-    pub(super) async fn status(&self) -> Result<Status, CallError> {
-        self.channel.call("Maintenance/Status", &()).await
+    pub(crate) async fn status(&self) -> Result<Status, CallError> {
+        self.call("Maintenance/Status", &()).await
     }
 
-    /// Returns the revision of the cluster.
-    pub(super) async fn revision(&self) -> Result<u64, CallError> {
-        let request = RangeRequest { key: ZERO.into(), ..RangeRequest::default() };
-        Ok(self.range(&request).await?.header.unwrap_or_default().revision)
+    /// Returns the ids and the revision of the cluster, from a linearizable read.
+    pub(crate) async fn header(&self) -> Result<Header, CallError> {
+        let request = RangeRequest { key: ZERO.into(), keys_only: true, ..RangeRequest::default() };
+        Ok(self.range(&request).await?.header.unwrap_or_default())
     }
 
-    /// Returns all keys at a revision, or with 0, each page as it is then.
-    pub(super) fn pages(&self, revision: u64) -> Pages<'_> {
-        let (start, prefix) = (Some(ZERO.into()), Vec::new());
-        Pages { endpoint: self, revision, start, prefix, limit: FIRST_PAGE_KEYS }
+    /// Returns the last revision that has set a key; `None` if it does not exist.
+    pub(crate) async fn modified(&self, key: &[u8]) -> Result<Option<u64>, CallError> {
+        let request = RangeRequest { key: key.into(), keys_only: true, ..RangeRequest::default() };
+        Ok(self.range(&request).await?.records.first().map(|record| record.modified))
     }
 
-    /// Returns the first keys of a range at a revision, without values; `None` if that is compacted.
-    pub(super) async fn first_keys(
-        &self,
-        (start, end): (&[u8], &[u8]),
-        revision: u64,
-    ) -> Result<Option<Vec<KeyRecord>>, CallError> {
-        let (key, end, limit) = (start.into(), end.into(), MAX_PAGE_KEYS);
-        match self.range(&RangeRequest { key, end, limit, revision, keys_only: true }).await {
-            Err(CallError::Refused(code::OUT_OF_RANGE, _)) => Ok(None),
-            response => Ok(Some(response?.records)),
-        }
-    }
-
-    async fn range(&self, request: &RangeRequest) -> Result<RangeResponse, CallError> {
-        self.channel.call("KV/Range", request).await
+    pub(super) async fn range(&self, request: &RangeRequest) -> Result<RangeResponse, CallError> {
+        self.call("KV/Range", request).await
     }
 
     /// Returns the ids of all leases.
-    pub(super) async fn leases(&self) -> Result<BTreeSet<u64>, CallError> {
-        let LeaseList { leases } = self.channel.call("Lease/LeaseLeases", &()).await?;
+    pub(crate) async fn leases(&self) -> Result<BTreeSet<u64>, CallError> {
+        let LeaseList { leases } = self.call("Lease/LeaseLeases", &()).await?;
         Ok(leases.into_iter().map(|lease| lease.id).collect())
     }
 
     /// Returns the lifetime with which a lease was granted, in seconds; 0 if it has ended.
-    pub(super) async fn lifetime(&self, id: u64) -> Result<u64, CallError> {
-        let Lifetime { granted } =
-            self.channel.call("Lease/LeaseTimeToLive", &Lease { id }).await?;
+    pub(crate) async fn lifetime(&self, id: u64) -> Result<u64, CallError> {
+        let Lifetime { granted } = self.call("Lease/LeaseTimeToLive", &Lease { id }).await?;
         Ok(granted)
     }
 
     /// Returns whether authentication is enabled; `None` for etcd 3.4, which does not tell.
-    pub(super) async fn has_authentication(&self) -> Result<Option<bool>, CallError> {
-        match self.channel.call::<AuthStatus>("Auth/AuthStatus", &()).await {
+    pub(crate) async fn has_authentication(&self) -> Result<Option<bool>, CallError> {
+        match self.call::<AuthStatus>("Auth/AuthStatus", &()).await {
             Err(CallError::Refused(code::UNIMPLEMENTED, _)) => Ok(None),
             status => Ok(Some(status?.is_enabled)),
         }
     }
 
-    pub(super) async fn users(&self) -> Result<Vec<Vec<u8>>, CallError> {
-        Ok(self.channel.call::<Names>("Auth/UserList", &()).await?.names)
+    pub(crate) async fn users(&self) -> Result<Vec<Vec<u8>>, CallError> {
+        Ok(self.call::<Names>("Auth/UserList", &()).await?.names)
     }
 
-    pub(super) async fn roles(&self) -> Result<Vec<Vec<u8>>, CallError> {
-        Ok(self.channel.call::<Names>("Auth/RoleList", &()).await?.names)
+    pub(crate) async fn roles(&self) -> Result<Vec<Vec<u8>>, CallError> {
+        Ok(self.call::<Names>("Auth/RoleList", &()).await?.names)
     }
 
-    pub(super) async fn roles_of(&self, user: &[u8]) -> Result<Vec<Vec<u8>>, CallError> {
-        Ok(self.channel.call::<Names>("Auth/UserGet", &Name { name: user.into() }).await?.names)
+    pub(crate) async fn roles_of(&self, user: &[u8]) -> Result<Vec<Vec<u8>>, CallError> {
+        Ok(self.call::<Names>("Auth/UserGet", &Name { name: user.into() }).await?.names)
     }
 
-    pub(super) async fn permissions_of(
+    pub(crate) async fn permissions_of(
         &self,
         role: &[u8],
     ) -> Result<Vec<PermissionRecord>, CallError> {
-        let Role { permissions } =
-            self.channel.call("Auth/RoleGet", &Name { name: role.into() }).await?;
+        let Role { permissions } = self.call("Auth/RoleGet", &Name { name: role.into() }).await?;
         Ok(permissions)
     }
 }
 
 /// Returns a token; `None` if authentication is not enabled.
-async fn log_in(
+async fn token_for(
     channel: &Channel,
     name: &str,
     password: &str,
@@ -146,96 +148,56 @@ async fn log_in(
     }
 }
 
-/// The keys of an endpoint, in their order.
-///
-/// For each page, etcd counts all keys up to the end of the range, so with an open end the time would be quadratic.
-/// Larger pages would have no bound in bytes. So a range ends with a prefix of its first key. The prefix grows by a
-/// byte while it has many keys, and shrinks when they have been read. That at most doubles the number of calls.
-pub(super) struct Pages<'e> {
-    endpoint: &'e Endpoint,
-    revision: u64,
-    /// Where the next page begins; `None` after the last one.
-    start: Option<Vec<u8>>,
-    prefix: Vec<u8>,
-    limit: u64,
-}
-
-impl Pages<'_> {
-    /// Returns the next page, which may be empty.
-    pub(super) async fn next(&mut self) -> Result<Option<Vec<KeyRecord>>, CallError> {
-        let Some(key) = self.start.take() else { return Ok(None) };
-        let (after, limit, revision) = (key_after(&self.prefix), self.limit, self.revision);
-        let end = after.clone().unwrap_or_else(|| ZERO.into());
-        let request = RangeRequest { key, end, limit, revision, keys_only: false };
-        let RangeResponse { records, more, count, .. } = self.endpoint.range(&request).await?;
-        if let Some(last) = records.last().filter(|_| more) {
-            self.start = Some([&last.key, ZERO].concat());
-            if count > MAX_COUNTED_KEYS {
-                self.prefix.extend(last.key.get(self.prefix.len()));
-            }
-        } else if let Some(after) = after {
-            self.prefix.truncate(after.len() - 1);
-            self.start = Some(after);
-        }
-        // The sizes of values are not known beforehand, so the next page goes by those of this one.
-        let bytes: usize = records.iter().map(Message::encoded_len).sum();
-        if let Some(fitting) = (records.len() as u64 * PAGE_BYTES).checked_div(bytes as u64) {
-            self.limit = fitting.clamp(1, MAX_PAGE_KEYS.min(2 * limit));
-        }
-        Ok(Some(records))
-    }
-}
-
-/// Returns the first key after all that have a prefix, if there is one.
-fn key_after(prefix: &[u8]) -> Option<Vec<u8>> {
-    let last = prefix.iter().rposition(|byte| *byte < u8::MAX)?;
-    Some([&prefix[..last], &[prefix[last] + 1]].concat())
-}
-
 // The messages, with only the fields that are needed. Names are bytes, since etcd 3.4 does not require UTF-8.
 
 #[derive(Message)]
-struct Header {
+pub(crate) struct Header {
+    #[prost(uint64, tag = "1")]
+    pub(crate) cluster: u64,
+    #[prost(uint64, tag = "2")]
+    pub(crate) member: u64,
     #[prost(uint64, tag = "3")]
-    revision: u64,
+    pub(crate) revision: u64,
 }
 
 #[derive(Message)]
-struct RangeRequest {
+pub(super) struct RangeRequest {
     #[prost(bytes = "vec", tag = "1")]
-    key: Vec<u8>,
+    pub(super) key: Vec<u8>,
     #[prost(bytes = "vec", tag = "2")]
-    end: Vec<u8>,
+    pub(super) end: Vec<u8>,
     #[prost(uint64, tag = "3")]
-    limit: u64,
+    pub(super) limit: u64,
     #[prost(uint64, tag = "4")]
-    revision: u64,
+    pub(super) revision: u64,
     #[prost(bool, tag = "8")]
-    keys_only: bool,
+    pub(super) keys_only: bool,
 }
 
 #[derive(Message)]
-struct RangeResponse {
+pub(super) struct RangeResponse {
     #[prost(message, optional, tag = "1")]
-    header: Option<Header>,
+    pub(super) header: Option<Header>,
     #[prost(message, repeated, tag = "2")]
-    records: Vec<KeyRecord>,
+    pub(super) records: Vec<KeyRecord>,
     #[prost(bool, tag = "3")]
-    more: bool,
+    pub(super) more: bool,
     /// The number of keys in the whole range.
     #[prost(uint64, tag = "4")]
-    count: u64,
+    pub(super) count: u64,
 }
 
 #[derive(Message)]
-pub(super) struct Status {
+pub(crate) struct Status {
     #[prost(string, tag = "2")]
-    pub(super) version: String,
+    pub(crate) version: String,
+    #[prost(uint64, tag = "4")]
+    pub(crate) leader: u64,
     #[prost(string, repeated, tag = "8")]
-    pub(super) errors: Vec<String>,
+    pub(crate) errors: Vec<String>,
     /// The size of the keys with their history.
     #[prost(uint64, tag = "9")]
-    pub(super) used_bytes: u64,
+    pub(crate) used_bytes: u64,
 }
 
 #[derive(Message)]
@@ -245,16 +207,16 @@ struct MemberList {
 }
 
 #[derive(Message)]
-pub(super) struct Member {
+pub(crate) struct Member {
     #[prost(uint64, tag = "1")]
-    pub(super) id: u64,
+    pub(crate) id: u64,
     /// Empty until it has started.
     #[prost(string, tag = "2")]
-    pub(super) name: String,
+    pub(crate) name: String,
     #[prost(string, repeated, tag = "3")]
-    pub(super) peer_urls: Vec<String>,
+    pub(crate) peer_urls: Vec<String>,
     #[prost(bool, tag = "5")]
-    pub(super) is_learner: bool,
+    pub(crate) is_learner: bool,
 }
 
 #[derive(Message)]

@@ -21,6 +21,7 @@ use etcd_projections::{Denied, KeyTree, Permission, Position, TreeEntry};
 use tokio::time::Instant;
 
 use super::Node;
+use super::mirror::check_complete_at;
 use super::reads::Freshness;
 use crate::memory::Memory;
 use crate::past::{
@@ -114,7 +115,10 @@ impl Client {
         timeout: Duration,
     ) -> Result<StateGuard, ReadError> {
         self.counters().reads.ranges.inc();
-        self.read_permitted(|tree| reading(tree.entry(key), key), freshness, timeout).await
+        let now =
+            self.read_permitted(|tree| reading(tree.entry(key), key), freshness, timeout).await?;
+        check_complete_at(now.state.tree(), key)?;
+        Ok(now)
     }
 
     /// Returns a state that is fresh enough, if the client has a permission that depends on it.
@@ -141,6 +145,7 @@ impl Client {
     ) -> Result<TreeView, ReadError> {
         self.counters().reads.ranges.inc();
         let now = self.node.inner.reads.state(freshness, timeout).await?;
+        check_complete_at(now.state.tree(), scope.key())?;
         Ok(self.permit_view(TreeView::of_scope(self.brief_view(&now), &self.readable(scope)))?)
     }
 
@@ -151,6 +156,7 @@ impl Client {
         timeout: Duration,
     ) -> Result<TreeView, ReadError> {
         let view = self.node.inner.reads.views.lasting(timeout).await?;
+        check_complete_at(&view.tree, scope.key())?;
         Ok(self.permit_view(TreeView::of_scope(view, &self.readable(scope)))?)
     }
 

@@ -1,6 +1,6 @@
 //! The handle of a machine, and its tasks.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use etcd_log::{
@@ -17,6 +17,7 @@ use crate::backup::BackupTask;
 use crate::consensus::{Consensus, Environment};
 use crate::members::{Members, MembersContext};
 use crate::metrics::Metrics;
+use crate::mirror::Recorder;
 use crate::past::{Past, PastOptions};
 use crate::peers::Peers;
 use crate::replica::data_limit::DataLimits;
@@ -61,6 +62,8 @@ pub(super) struct Inner {
     pub(super) logins: Logins,
     pub(super) peer_auto_tls: Option<PeerAutoTls>,
     pub(super) backup_task: Option<BackupTask>,
+    /// What records the changes of an etcd, with `--mirror`.
+    pub(super) recorder: OnceLock<Recorder>,
     /// Limits the log lines about the clock of a leader.
     pub(super) skew_warning: RateLimit,
     pub(super) metrics: Metrics,
@@ -129,6 +132,7 @@ impl Node {
             logins: Logins::default(),
             peer_auto_tls: parts.peer_auto_tls,
             backup_task: parts.backup_task,
+            recorder: OnceLock::new(),
             skew_warning: RateLimit::default(),
             metrics,
             shutdown,
@@ -160,6 +164,7 @@ impl Node {
         timeout: Duration,
         at: &Proposed,
     ) -> Result<Receipt, WriteError> {
+        self.current().state.tree().permit_on_mirror(&command).map_err(WriteError::Mirror)?;
         self.inner.data_limits.admit(&command)?;
         let is_forwarded = || is_renewal(&command) && !self.inner.consensus.leads();
         if !has_space(&self.inner.disk, &command) && !is_forwarded() {

@@ -18,6 +18,7 @@ mod leader_clock;
 mod leases;
 mod login;
 mod members;
+mod mirror;
 mod operator;
 mod readings;
 mod reads;
@@ -57,6 +58,6 @@ pub use crate::peers::{Details, MemberAction, MemberRefusal};
 pub use crate::replica::data_limit::Limits;
 pub use crate::replica::{ReadError, ReadPermit, Shutdown, Unavailable, View, WriteError};
 
-pub(crate) use crate::past::{Measure, Top, TopQuery};
+pub(crate) use crate::past::{Measure, Top, TopQuery, check_complete};
 pub(crate) use accounts::Accounts;
 pub(crate) use redact::is_removed;

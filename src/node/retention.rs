@@ -131,7 +131,8 @@ impl Node {
     fn warn_without_compaction(&self, (last, since): &mut (Option<Revision>, Instant)) {
         let now = self.current();
         let compacted = compacted(now.state.tree());
-        if compacted != *last || compacted == Some(now.state.tree().revision()) {
+        let is_mirror = now.state.tree().mirror().is_some();
+        if is_mirror || compacted != *last || compacted == Some(now.state.tree().revision()) {
             (*last, *since) = (compacted, Instant::now());
         } else if since.elapsed() >= WARN_AFTER {
             *since = Instant::now();

@@ -15,7 +15,9 @@ use etcd_projections::{
 
 use super::client::Client;
 use super::reads::Freshness;
-use crate::past::{CommitStream, CommitsError, PastError, RangeView, RangeWatch, in_turn};
+use crate::past::{
+    CommitStream, CommitsError, PastError, RangeView, RangeWatch, check_complete, in_turn,
+};
 use crate::replica::error::{ReadError, Unavailable, WriteError};
 use crate::replica::shutdown::Shutdown;
 use crate::replica::view::{ReadPermit, View};
@@ -148,6 +150,7 @@ impl Client {
     ) -> Result<View, ReadError> {
         let view = self.node.inner.reads.views.lasting(timeout).await?;
         self.permit_range(range)?;
+        check_complete(&view.tree)?;
         Ok(view)
     }
 
@@ -215,8 +218,11 @@ impl Client {
         timeout: Duration,
         read: impl Fn(View) -> Result<T, PastError>,
     ) -> Result<T, PastError> {
-        in_turn(&self.node.inner.reads.views, timeout, |view| ready(busy(true, || read(view))))
-            .await
+        let read = |view: View| {
+            check_complete(&view.tree)?;
+            busy(true, || read(view))
+        };
+        in_turn(&self.node.inner.reads.views, timeout, |view| ready(read(view))).await
     }
 
     /// Waits for a permit for a large response, with this much memory for it.
@@ -284,8 +290,10 @@ impl Client {
         freshness: Freshness,
         timeout: Duration,
     ) -> Result<TxnReceipt, TxnError> {
+        self.reach_source(freshness, timeout).await?;
         let now = self.node.inner.reads.state(freshness, timeout).await?;
         let tree = now.state.tree();
+        check_complete(tree)?;
         // This includes the ranges of the conditions.
         let by = self.author(&now.state);
         let result = busy(txn.conditions.len() + reads.len() > MANY_RANGES, || {

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use etcd_log::{EventNumber, Index, Revision};
-use etcd_projections::{Denied, Position, Skipped};
+use etcd_projections::{Denied, Gap, Position, Skipped};
 
 use crate::state::replay::ReplayError;
 
@@ -32,6 +32,9 @@ pub enum WatchError {
         /// The first position after the restore.
         first: Cursor,
     },
+    /// The watch has reached a gap of a mirror, in which changes are missing.
+    #[error("the mirror has a gap after {}", .0.start.revision)]
+    Gap(Box<Gap>),
     /// The event is not stored, and the log from which to restore it cannot be read.
     #[error("cannot read the log")]
     Log(#[source] Arc<ReplayError>),
@@ -67,6 +70,14 @@ impl Cursor {
             Self::Index(_) | Self::Number(_) => return Ok(()),
         };
         Err(WatchError::Restored { cursor: self, first })
+    }
+
+    /// Returns whether all events up to a position are before the cursor.
+    pub(super) fn is_after(self, position: Position) -> bool {
+        match self {
+            Self::Index(index) => index > position.index,
+            Self::Number(number) => number > position.event,
+        }
     }
 
     /// Returns whether the event is between two positions, if it exists.

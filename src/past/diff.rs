@@ -16,6 +16,7 @@ use itertools::Itertools as _;
 use super::deadline::Deadline;
 use super::error::PastError;
 use super::handle::Past;
+use super::mirror_gaps::{check_complete, check_outside_gaps};
 use super::moment::{PointInTime, Reached};
 use super::reader::{Items, Reader};
 use crate::memory::Hold;
@@ -75,8 +76,13 @@ impl Past {
         timeout: Duration,
     ) -> Result<Diff, PastError> {
         self.look(Deadline::after(timeout), move |past, reader, view| {
-            let at = |it| past.position_at(&reader.events, it, Reached::new(view.position, now));
-            let (begin, end) = (at(from)?, to.map_or(Ok(view.position), at)?);
+            let at = |it| {
+                let found =
+                    past.position_at(&reader.events, it, Reached::new(view.position, now))?;
+                check_outside_gaps(&view.tree, (it, now), found).map(|()| found)
+            };
+            let newest = || Ok(check_complete(&view.tree).map(|()| view.position)?);
+            let (begin, end) = (at(from)?, to.map_or_else(newest, at)?);
             match to {
                 Some(to) if end < begin => Err(PastError::Backwards { from, to }),
                 Some(_) | None => Diff::of(reader, view, key.clone(), (begin, end)),

@@ -93,7 +93,11 @@ impl Past {
         let then = LogTime(now.0.saturating_sub(retention.seconds.saturating_mul(1_000_000_000)));
         self.look(Deadline::after(timeout), move |past, reader, view| {
             let events = &reader.events;
-            let Some(revision) = compacted(&view.tree) else { return Ok(None) };
+            // A mirror does not see the compactions of its source.
+            let of_mirror = view.tree.mirror().map(|_| view.tree.revision());
+            let Some(revision) = of_mirror.or_else(|| compacted(&view.tree)) else {
+                return Ok(None);
+            };
             let reached = Reached::new(view.position, now);
             let old = match past.position_at(events, PointInTime::Time(then), reached) {
                 Err(PastError::Gone { .. }) if noted.time <= then => noted,

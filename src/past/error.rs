@@ -1,7 +1,7 @@
 //! Why a request about the past failed.
 
 use etcd_log::{Erased, Index, LogTime, Revision};
-use etcd_projections::{Denied, Position, Refusal};
+use etcd_projections::{Denied, Gap as MirrorGap, Position, Refusal};
 
 use super::PointInTime;
 use crate::memory::Shortage;
@@ -37,6 +37,14 @@ pub enum PastError {
         moment: PointInTime,
         /// The oldest command that is kept.
         oldest: Index,
+    },
+    /// A mirror does not know the keys of its source at the point in time.
+    #[error("{moment} is within a gap of the mirror")]
+    InGap {
+        /// The requested point in time.
+        moment: PointInTime,
+        /// The gap.
+        gap: Box<MirrorGap>,
     },
     /// The time to revert is before the first command.
     #[error("{moment} is before the first command")]
@@ -116,6 +124,7 @@ impl PastError {
         match self {
             Self::NotReached { moment, .. }
             | Self::Gone { moment, .. }
+            | Self::InGap { moment, .. }
             | Self::BeforeFirst { moment } => Some(*moment),
             Self::FutureRevision { revision, .. } => Some(PointInTime::Revision(*revision)),
             _ => None,

@@ -39,6 +39,7 @@ mod history;
 mod keeper;
 #[cfg(test)]
 mod laws;
+mod mirror_gaps;
 mod moment;
 mod old_events;
 mod other_machines;
@@ -69,6 +70,7 @@ pub use error::PastError;
 pub use handle::Past;
 pub(crate) use handle::{PastOptions, in_turn};
 pub use history::{HistoryQuery, PastEvents};
+pub(crate) use mirror_gaps::check_complete;
 pub use moment::PointInTime;
 pub use range_view::RangeView;
 pub use range_watch::{RangeLookup, RangeWatch};

@@ -50,7 +50,8 @@ impl RangeView {
             let changed = reader.changed(Subject::Range(&range), span)?;
             Since::Keys(Box::new(reader), changed)
         } else if client_ranges(&range).next().is_none()
-            || view.tree.keys_in(&range).any(|now| now.revisions.modified <= revision)
+            // In a gap of a mirror, a key can return to an earlier revision.
+            || (view.tree.mirror().is_none() && view.tree.keys_in(&range).any(|now| now.revisions.modified <= revision))
         {
             Since::Nothing
         } else {

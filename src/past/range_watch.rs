@@ -12,12 +12,13 @@ use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use etcd_log::{EventNumber, Index, KeyPath, KeyRange, Revision};
-use etcd_projections::{EventRevisions, KeyChange, Skipped};
+use etcd_projections::{EventRevisions, Gap, KeyChange, KeyTree, Skipped};
 
 use super::cursor::{Cursor, WatchError};
 use super::deadline::Deadline;
 use super::error::PastError;
 use super::handle::Past;
+use super::mirror_gaps::gap_from_revision;
 use super::old_events::{EventSource, OldEvents, Wanted};
 use super::revision::end_of;
 use super::room::Room;
@@ -62,6 +63,8 @@ pub struct RangeWatch {
     /// Whether the last look has read the ring to its end.
     is_at_end: bool,
     needs_previous: bool,
+    /// The gap of a mirror at which it ends.
+    gap: Option<Box<Gap>>,
 }
 
 /// What a watch has found without waiting.
@@ -107,6 +110,7 @@ impl Past {
             continues: false,
             is_at_end: false,
             needs_previous: true,
+            gap: None,
         };
         (watch, revision)
     }
@@ -181,7 +185,9 @@ impl RangeWatch {
                 return Ok(RangeLookup::Changes(changes));
             }
             self.listener.wake_at_next(waker);
-            let Some(revision) = self.read_ring() else { return Ok(RangeLookup::Behind) };
+            let revision = self.read_ring();
+            self.check_before_gap()?;
+            let Some(revision) = revision else { return Ok(RangeLookup::Behind) };
             if self.read.is_empty() {
                 (self.reached, self.room) = (revision, Room::default());
                 return Ok(RangeLookup::Nothing);
@@ -242,6 +248,7 @@ impl RangeWatch {
             self.cursor = Some(next);
         }
         let now = self.past.published.now();
+        self.find_gap(now.state.tree());
         let mut changes = now.state.ring().changes_since(next)?;
         let (max_bytes, revision_bytes) =
             (self.past.limits.max_bytes(), self.past.limits.revision_bytes());
@@ -287,6 +294,8 @@ impl RangeWatch {
 
     async fn read_part(&mut self) -> Result<(), WatchError> {
         let Some(cursor) = self.cursor.map(Cursor::Number) else {
+            self.find_gap(self.past.published.now().state.tree());
+            self.check_before_gap()?;
             self.cursor = Some(last_before(&self.past, self.first).await?.next());
             return Ok(());
         };
@@ -302,6 +311,7 @@ impl RangeWatch {
             Box::new(OldEvents::new(EventSource::new(self.past.clone(), prefix, Index(0), wanted)))
         });
         let part = old_events.next(cursor).await?;
+        self.find_gap(self.past.published.now().state.tree());
         for change in &part.changes {
             if self.wants(change) {
                 self.add(change);
@@ -334,6 +344,22 @@ impl RangeWatch {
         self.range.holds(&change.event().key)
             && !change.is_internal()
             && change.revision() >= self.first
+            && self.gap.as_ref().is_none_or(|gap| change.revision() <= gap.start.revision)
+    }
+
+    /// Looks for a gap in keys that are no older than the changes that are read next.
+    fn find_gap(&mut self, tree: &KeyTree) {
+        self.gap = gap_from_revision(tree, self.first).map(Box::new);
+    }
+
+    /// Ends the watch once it has returned all changes before its gap.
+    fn check_before_gap(&self) -> Result<(), WatchError> {
+        let is_reached = |gap: &&Gap| {
+            let has_read_all = self.cursor.is_some_and(|next| next > gap.start.position.event);
+            self.read.is_empty() && (has_read_all || self.first > gap.start.revision)
+        };
+        let gap = self.gap.as_deref().filter(is_reached);
+        gap.map_or(Ok(()), |gap| Err(WatchError::Gap(Box::new(*gap))))
     }
 
     fn add(&mut self, change: &KeyChange) {

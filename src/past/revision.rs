@@ -8,6 +8,7 @@ use etcd_projections::Position;
 use super::deadline::Deadline;
 use super::error::PastError;
 use super::handle::Past;
+use super::mirror_gaps::{check_outside_gaps, end_of_listing};
 use super::moment::{PointInTime, last_missing};
 use super::range_view::RangeView;
 use super::reader::Reader;
@@ -36,6 +37,11 @@ impl Past {
         let attempt = |reader: Reader, view: View| async move {
             let (past, range) = (self.clone(), range.clone());
             let looking = deadline.within(move || {
+                check_outside_gaps(
+                    &view.tree,
+                    (PointInTime::Revision(revision), view.time),
+                    view.position,
+                )?;
                 let last =
                     past.last_event_of(&reader.events, revision, end_of(&view), |_| false)?;
                 RangeView::at(reader, view, range, (revision, last.event))
@@ -72,6 +78,9 @@ impl Past {
         let last = self
             .last_event_of(events, revision, end, |_| false)
             .map_err(|error| naming(revision, error))?;
+        if let Some(listed) = end_of_listing(self.published.now().state.tree(), revision) {
+            return Ok(listed);
+        }
         // Much later events of the system may have the same revision, such as the expiry of a lease.
         let end_of_batch = || {
             let before = self.before_revision(events, revision, end).ok()?;

@@ -11,6 +11,7 @@ use itertools::{Either, Itertools as _};
 use super::deadline::Deadline;
 use super::error::PastError;
 use super::handle::Past;
+use super::mirror_gaps::check_outside_gaps;
 use super::moment::{PointInTime, Reached};
 use super::reader::{Items, Reader, Refreshes, Unread, merge};
 use crate::memory::Hold;
@@ -91,6 +92,7 @@ impl Past {
             let looking = deadline.within(move || {
                 let then =
                     past.position_at(&reader.events, moment, Reached::new(view.position, now))?;
+                check_outside_gaps(&view.tree, (moment, now), then)?;
                 TreeView::at(reader, view, key, then)
             });
             let view = looking.await?.within(scope);

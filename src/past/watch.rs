@@ -26,6 +26,7 @@ use tokio::sync::futures::Notified;
 
 use super::cursor::{Cursor, WatchError};
 use super::handle::Past;
+use super::mirror_gaps::gap_from_cursor;
 use super::old_events::{EventSource, OldEvents, Part, Wanted};
 use crate::replica::{Permit, Shutdown};
 use crate::state::filter::Filter;
@@ -57,6 +58,8 @@ pub enum Seen {
 pub struct Watch {
     past: Past,
     filter: Filter,
+    /// Where it has started, and where it continues.
+    first: Cursor,
     cursor: Cursor,
     /// Events with a lower index are skipped.
     from_index: Index,
@@ -132,6 +135,7 @@ impl Watch {
         Self {
             past,
             filter,
+            first: cursor,
             cursor,
             from_index,
             has_begun,
@@ -172,7 +176,9 @@ impl Watch {
             if self.shutdown.has_begun() {
                 return Err(WatchError::Shutdown);
             }
-            let found = match self.advance() {
+            let lookup = self.advance();
+            self.check_before_gap(self.cursor)?;
+            let found = match lookup {
                 RingLookup::Found(found) => Some(found),
                 // Boxed: few watches are behind for long, and otherwise the future of each would be
                 // larger.
@@ -307,11 +313,19 @@ impl Watch {
     fn take(&mut self, found: Arc<TreeEvent>) -> Result<Arc<TreeEvent>, WatchError> {
         self.permit.check(&self.past.published)?;
         let TreeEvent { index, number, time, .. } = *found;
+        self.check_before_gap(Cursor::Number(number))?;
         self.cursor = Cursor::Number(number.next());
         self.has_begun = true;
         // More events may have the same index.
         self.seen = Position { event: number, time, ..upto(index) };
         Ok(found)
+    }
+
+    /// Ends the watch of a mirror, if its next event is in a gap or after one.
+    fn check_before_gap(&self, next: Cursor) -> Result<(), WatchError> {
+        let gap = gap_from_cursor(self.past.published.now().state.tree(), self.first);
+        let reached = gap.filter(|gap| next.is_after(gap.start.position));
+        reached.map_or(Ok(()), |gap| Err(WatchError::Gap(Box::new(gap))))
     }
 
     fn wants(&self, event: &TreeEvent) -> bool {

@@ -19,7 +19,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytesize::ByteSize;
-use etcd_log::{Command, LogFormat, NodeId};
+use etcd_log::{Command, LogFormat, MirrorStep, NodeId};
 use etcd_projections::{State, deletes_many, deletions};
 use futures_util::future::join_all;
 
@@ -207,7 +207,12 @@ impl DataLimits {
             }
             return Err(WriteError::TooLarge);
         }
-        if !deletes_many(command) && !matches!(command.inner(), Command::RestoreStaged(_)) {
+        let is_staged = matches!(
+            command.inner(),
+            Command::RestoreStaged(_)
+                | Command::Mirror(MirrorStep::Revision { staged: Some(_), .. })
+        );
+        if !deletes_many(command) && !is_staged {
             return Ok(());
         }
         let state = &self.published.now().state;
@@ -215,6 +220,7 @@ impl DataLimits {
         let max = usize::try_from(room / CHANGE_BYTES).unwrap_or(usize::MAX).max(BATCH_DELETIONS);
         let changes = match command.inner() {
             Command::RestoreStaged(revert) => state.staged().changes(&revert.scope()).count(),
+            Command::Mirror(_) => command.changes(),
             _ if state.tree().len() <= max => 0,
             _ => busy(true, || deletions(state.tree(), command, max)),
         };

@@ -32,6 +32,12 @@ pub enum Unavailable {
     /// Reading history took longer than the timeout.
     #[error("reading history timed out")]
     Late,
+    /// The mirror is listing the keys of its source.
+    #[error("the mirror is copying the keys of etcd")]
+    Listing,
+    /// The mirror cannot confirm that it has all changes of its source.
+    #[error("the mirror may be behind etcd")]
+    SourceNotReached,
 }
 
 /// Why a read failed.
@@ -74,6 +80,9 @@ pub enum WriteError {
     /// Only the owner of this machine's directory may do this. It was not proposed.
     #[error("not permitted: use the admin socket in the machine's directory")]
     OwnerOnly,
+    /// The cluster is a mirror of the etcd with these URLs. It was not proposed.
+    #[error("this is a mirror: write to {0}")]
+    Mirror(Arc<str>),
     /// It was proposed, and its outcome is not known.
     #[error("outcome unknown: the write may or may not have happened")]
     Unknown,

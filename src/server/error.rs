@@ -97,6 +97,9 @@ pub enum ServeError {
         "this machine was restored as the only member, but its settings list others; restore each member with the same --initial-cluster, or start this one alone first"
     )]
     RestoredAlone,
+    /// `--mirror` names the directory of a cluster with keys of its own.
+    #[error("{} has other data; --mirror needs a new directory, or that of a mirror", .0.display())]
+    NoMirror(PathBuf),
     /// A member of etcd cannot be adopted, or a new cluster cannot be forced.
     #[error(transparent)]
     Plan(#[from] PlanError),

@@ -23,6 +23,7 @@ mod founding;
 pub mod join;
 mod listen;
 mod local_parts;
+mod mirror;
 mod options;
 mod peer_auto_tls;
 mod plan;
@@ -75,6 +76,7 @@ use error::system;
 use join::warn_of_other_cluster;
 use listen::{Listeners, Ports, describe};
 use local_parts::LocalParts;
+use mirror::MirrorStart;
 use recovery::Recovery;
 use signals::{log_reloads, stop_signal};
 use stop::OpenPorts;
@@ -176,6 +178,7 @@ struct Server {
     identity: Identity,
     recovery: Recovery,
     logs_ready_line: bool,
+    mirror: Option<MirrorStart>,
 }
 
 /// Completes a directory whose log is open: a new one gets its identity. For a known one, checks that
@@ -226,7 +229,7 @@ impl Server {
         let (position, applied) = (checkpoint.state.position(), checkpoint.applied);
         let events = block_in_place(|| open_events(data_dir, &identity, position));
         let (from, has_list) = (position.index, !options.join.is_empty() || !options.may_found);
-        let (filled, reader) = (wal.clone(), wal.reader());
+        let (filled, reader, memory) = (wal.clone(), wal.reader(), Memory::default());
         let starts_after = applied.min(reader.last_archived().max(reader.state().purged));
         let disk = DiskSpace::watch(data_dir.path().to_owned(), options.reserve);
         let checkpoints = checkpoints.with_disk(disk.clone());
@@ -238,7 +241,6 @@ impl Server {
             options.backup_recipient,
         );
         task::spawn(backup.clone().run(metrics.clone()));
-        let memory = Memory::default();
         let (node, consensus) = assemble::start(NodeParts {
             identity: NodeIdentity {
                 cluster: identity.cluster,
@@ -277,7 +279,8 @@ impl Server {
         startup.reach(Stage::CatchingUp(node.clone()));
         let recovery = Recovery { recovered, from, started, joined: identity.joined, has_list };
         let logs_ready_line = options.logs_ready_line;
-        Ok(Self { node, consensus, wal, listeners, identity, recovery, logs_ready_line })
+        let mirror = MirrorStart::of(&node, options.mirror, data_dir, (&identity, is_known));
+        Ok(Self { node, consensus, wal, listeners, identity, recovery, logs_ready_line, mirror })
     }
 
     /// Serves until it is stopped, or consensus fails. A new machine serves clients only after it has
@@ -288,7 +291,8 @@ impl Server {
         startup: &Startup,
         stop: impl Future<Output = ()>,
     ) -> Result<(), ServeError> {
-        let Self { node, consensus, wal, listeners, identity, recovery, logs_ready_line } = self;
+        let Self { node, consensus, wal, listeners, identity, recovery, logs_ready_line, mirror } =
+            self;
         let Listeners { ports, client_port, peer_port, .. } = listeners;
         let Ports { clients, peers, monitoring, page, files: _files } = ports;
         let _owner = AdminSocket::open(data_dir.path(), node.clone(), client_port.request_id_use);
@@ -308,12 +312,7 @@ impl Server {
             );
         }
         let serve = async {
-            let is_new = node.current().state.position().index == Index(0) || node.is_founding();
-            if is_new {
-                node.introduce().await;
-                node.until_in_role().await;
-                node.until_bootstrapped().await;
-            }
+            let is_new = prepare_new(&node, mirror).await?;
             startup.reach(Stage::Serving(node.clone()));
             task::spawn_in(&mut serving, api::serve_clients(clients, node.clone(), client_port));
             if !is_new {
@@ -325,7 +324,7 @@ impl Server {
             if logs_ready_line {
                 script_lines::log_ready(&node);
             }
-            std::future::pending::<Infallible>().await
+            std::future::pending::<Result<Infallible, ServeError>>().await
         };
         let ended = tokio::select! {
             () = stop => {
@@ -335,7 +334,7 @@ impl Server {
             failure = consensus.failure() => return Err(failure.into()),
             () = consensus.until_removed() => Err(ServeError::Removed),
             address = node.until_elsewhere() => Err(ServeError::Elsewhere(address)),
-            never = serve => match never {},
+            Err(error) = serve => Err(error),
         };
         if matches!(ended, Err(ServeError::Removed)) {
             data_dir.update_identity(&Identity { removed: true, ..identity })?;
@@ -350,6 +349,22 @@ impl Server {
         tracing::info!("stopped; the log is complete on disk");
         Ok(())
     }
+}
+
+/// Waits until a new machine may serve clients. Returns whether it is new.
+async fn prepare_new(node: &Node, mirror: Option<MirrorStart>) -> Result<bool, ServeError> {
+    let mirror = if let Some(mirror) = mirror { mirror.check(node).await? } else { None };
+    let is_empty = node.current().state.position().index == Index(0);
+    if !is_empty && !node.is_founding() && mirror.is_none() {
+        return Ok(false);
+    }
+    node.introduce().await;
+    if let Some(mirror) = mirror {
+        mirror.found(node).await?;
+    }
+    node.until_in_role().await;
+    node.until_bootstrapped().await;
+    Ok(true)
 }
 
 /// Returns the task that backs up the log.

@@ -11,6 +11,7 @@ use super::error::ServeError;
 use crate::api::{Limits, ListenAddress, Origin, PortRole, RequestIdUse, RequestLimits};
 use crate::backup::{BackupUrl, Recipient};
 use crate::consensus::Timing;
+use crate::mirror::MirrorOptions;
 use crate::node::{AutoCompaction, JoinPolicy, MetricsPolicy, Node};
 use crate::security::{JoinToken, LoginSettings};
 use crate::storage::checkpoint::CheckpointDistance;
@@ -217,6 +218,8 @@ pub struct Options {
     pub quota: Option<u64>,
     /// The features that only settings of etcd enable.
     pub of_etcd: EtcdFeatures,
+    /// The etcd that the cluster mirrors.
+    pub mirror: Option<MirrorOptions>,
     /// Whether to log the line that scripts for etcd wait for.
     pub logs_ready_line: bool,
     /// The newest log format that the machine reads. An earlier one simulates an earlier version.

@@ -22,7 +22,9 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Instant;
 
-use etcd_log::{Batch, Check, EventNumber, Index, LogFormat, LogId, LogTime};
+use etcd_log::{
+    Batch, Check, Command, EventNumber, GapCause, Index, LogFormat, LogId, LogTime, MirrorStep,
+};
 use etcd_projections::{Access, CheckpointItem, Diverged, Erasures, Machines, Position, State};
 use tokio::sync::watch;
 
@@ -171,6 +173,9 @@ impl Publisher {
         }
         self.memory.note_commits(&receipts.iter().map(|receipt| &*receipt.commit));
         self.hub.wake(receipts.iter().map(|receipt| &*receipt.commit));
+        if batch.is_some_and(|batch| batch.commands.iter().any(ends_watches)) {
+            self.hub.wake_all(self.now().state.position().event);
+        }
         if let Some(events) = self.events.as_ref().filter(|_| !is_stored) {
             events.warn_dropped();
         }
@@ -211,6 +216,11 @@ impl Publisher {
     fn checked(&self) -> Option<Index> {
         self.current.borrow().state.checked().map(|checked| checked.index)
     }
+}
+
+/// Returns whether a command begins a gap in the changes of a mirror.
+fn ends_watches(command: &Command) -> bool {
+    matches!(command, Command::Mirror(MirrorStep::OpenGap { cause, .. }) if *cause != GapCause::Late)
 }
 
 impl StateReader {
@@ -348,7 +358,7 @@ impl StateReader {
 
 #[cfg(test)]
 mod tests {
-    use etcd_log::{ClusterId, Command, KeyPath, LogTime};
+    use etcd_log::{ClusterId, Command, GapCause, KeyPath, LogTime, MirrorStep};
     use etcd_projections::KeyRevisions;
 
     use super::*;

@@ -72,6 +72,8 @@ codes! {
     NotPermitted = "not-permitted", FORBIDDEN;
     /// The key is reserved for the system.
     Reserved = "reserved", FORBIDDEN;
+    /// The cluster is a mirror, whose keys only change in its source.
+    Mirror = "mirror", FORBIDDEN;
     /// The request comes from a web page of another origin, or names a host that is not allowed.
     CrossSite = "cross-site", FORBIDDEN;
     /// The key does not exist.
@@ -90,6 +92,8 @@ codes! {
     UpgradeNotFinished = "upgrade-not-finished", CONFLICT;
     /// The requested history is no longer kept.
     HistoryExpired = "history-expired", GONE;
+    /// A mirror does not know the keys or the changes of that time.
+    MirrorGap = "mirror-gap", GONE;
     /// The condition of `If-Match` or `If-None-Match` does not hold.
     PreconditionFailed = "precondition-failed", PRECONDITION_FAILED;
     /// The body exceeds the limit.

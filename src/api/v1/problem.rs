@@ -11,6 +11,7 @@ use etcd_log::{Index, Restore};
 use etcd_projections::{Denied, Permission, Refusal, unknown_variant};
 use hyper::header::{self, HeaderName, HeaderValue};
 
+use super::gap_text::read_in_gap;
 use crate::api::transport::body::BodyError;
 use crate::api::transport::error_code::ErrorCode;
 use crate::api::transport::response::Response;
@@ -138,6 +139,9 @@ impl Problem {
                 let text = format!("{subject}: {moment} Is No Longer Kept; The Oldest Is {oldest}");
                 Self::new(ErrorCode::HistoryExpired, text)
             }
+            PastError::InGap { moment, gap } => {
+                Self::new(ErrorCode::MirrorGap, read_in_gap(subject, moment, &gap))
+            }
             PastError::Erased(erased) => Self::new(
                 ErrorCode::HistoryExpired,
                 format!("{subject}: The Value Was Erased By Command {}", erased.index.0),
@@ -220,7 +224,7 @@ impl Unavailable {
         match self {
             Self::NoLeader => ErrorCode::NoLeader,
             Self::NoMajority => ErrorCode::NoMajority,
-            Self::NotReached => ErrorCode::Behind,
+            Self::NotReached | Self::Listing | Self::SourceNotReached => ErrorCode::Behind,
             Self::Busy | Self::NoMemory | Self::Overloaded => ErrorCode::Overloaded,
             Self::Late => ErrorCode::HistoryUnavailable,
         }
@@ -234,6 +238,8 @@ impl Unavailable {
             Self::Busy => "Too Many Large Responses In Progress",
             Self::NoMemory => "No Memory For The Response: Retry Later",
             Self::Overloaded => "Overloaded",
+            Self::Listing => "The Mirror Is Copying The Keys Of etcd",
+            Self::SourceNotReached => "The Mirror May Be Behind etcd",
             Self::Late => "Reading History Timed Out: Raise timeout=",
         }
     }
@@ -314,6 +320,7 @@ impl From<Refusal> for Problem {
             Refusal::KeyNotFound => return Self::not_found(),
             Refusal::RequestForgotten => return WriteError::Unknown.into(),
             Refusal::Denied(denied) => return denied.into(),
+            Refusal::Mirror(urls) => return WriteError::Mirror(urls).into(),
             Refusal::TestFailed { found, expected } => {
                 (ErrorCode::TestFailed, format!("Test {found}=={expected} fails"))
             }
@@ -349,11 +356,12 @@ impl From<Refusal> for Problem {
                 let text = format!("Quota Exceeded: At Most {} Under {prefix}", ByteSize(max));
                 (ErrorCode::QuotaExceeded, text)
             }
-            // Only the etcd v3 API sends these commands.
+            // Only the etcd v3 API and mirrors send these commands.
             Refusal::Compacted(_)
             | Refusal::FutureRevision(_)
             | Refusal::LeaseNotFound(_)
             | Refusal::LeaseExists(_)
+            | Refusal::OtherHistory(_)
             | Refusal::TooManyLeases => unreachable!("{refusal}"),
             Refusal::TreeTooLarge(key) => {
                 let (max, bytes) = (Restore::MAX_CHANGES, Restore::MAX_BYTES.div_ceil(1 << 20));
@@ -437,6 +445,9 @@ impl From<WriteError> for Problem {
                 Self::new(ErrorCode::UpgradeNotFinished, format!("Upgrade Not Finished: {why}"))
             }
             WriteError::Denied(denied) => Refusal::Denied(denied).into(),
+            WriteError::Mirror(urls) => {
+                Self::new(ErrorCode::Mirror, format!("This Is A Mirror: Write To {urls}"))
+            }
             WriteError::OwnerOnly => Self::owner_only(),
             WriteError::Unknown => Self::new(
                 ErrorCode::OutcomeUnknown,

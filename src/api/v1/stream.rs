@@ -21,6 +21,7 @@ use hyper::body::Frame;
 use hyper::{Request, header};
 use tokio::time::Instant;
 
+use super::gap_text::watch_at_gap;
 use super::json;
 use super::problem::{Problem, before_restore, history_expired, not_permitted};
 use super::watch::problem;
@@ -257,6 +258,7 @@ pub(super) fn end_reason(watch: &mut Watch, error: &WatchError) -> Option<String
         WatchError::Shutdown => return None,
         WatchError::Gone { cursor, oldest } => history_expired(*cursor, *oldest),
         WatchError::Restored { cursor, first } => before_restore(*cursor, *first),
+        WatchError::Gap(gap) => watch_at_gap(gap),
         WatchError::Denied(denied) => not_permitted(denied),
         WatchError::Unreadable { .. } => unreachable!("only watches of etcd v3 end so"),
         WatchError::NoStore => "This Machine Stores No Events".to_owned(),

@@ -15,6 +15,7 @@ use hyper::{Method, Request};
 use tokio::time::Instant;
 
 use super::api_request::ApiRequest;
+use super::gap_text::watch_at_gap;
 use super::problem::{Problem, before_restore, history_expired};
 use super::request::{Fields, REQUEST_TIMEOUT, event_number};
 use super::stream::{EventStream, StreamFormat};
@@ -104,6 +105,7 @@ pub(super) fn problem(error: WatchError) -> Problem {
         WatchError::Restored { cursor, first } => {
             Problem::new(ErrorCode::HistoryExpired, before_restore(cursor, first))
         }
+        WatchError::Gap(gap) => Problem::new(ErrorCode::MirrorGap, watch_at_gap(&gap)),
         WatchError::Shutdown => Unavailable::NoLeader.into(),
         WatchError::Denied(denied) => denied.into(),
         WatchError::Unreadable { .. } => unreachable!("only watches of etcd v3 end so"),

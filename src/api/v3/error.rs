@@ -1,5 +1,8 @@
 //! Errors: etcd's gRPC codes and texts, which clients compare.
 
+use std::collections::BTreeSet;
+use std::sync::Mutex;
+
 use etcd_projections::{Denied, Refusal, unknown_variant};
 
 use crate::api::transport::grpc::Code::{
@@ -10,6 +13,7 @@ use crate::api::transport::grpc::Failure;
 use crate::api::transport::grpc::NO_MEMORY;
 use crate::node::{PastError, ReadError, TxnError, Unavailable, WatchError, WriteError};
 use crate::security::LoginError;
+use crate::util::lock::lock;
 
 pub(super) const EMPTY_KEY: Failure = Failure(InvalidArgument, "etcdserver: key is not provided");
 pub(super) const VALUE_PROVIDED: Failure =
@@ -102,6 +106,24 @@ pub(super) fn unknown_method(method: &str) -> Failure {
     if method == "/etcdserverpb.Maintenance/Downgrade" { NO_DOWNGRADE } else { UNKNOWN_METHOD }
 }
 
+const LISTING: Failure =
+    Failure(IsUnavailable, "etcdserver: the mirror is copying the keys of etcd");
+const SOURCE_NOT_REACHED: Failure = Failure(
+    FailedPrecondition,
+    "etcdserver: the mirror may be behind etcd; use a serializable read (--consistency=s)",
+);
+
+/// Returns the failure of a write to a mirror. A failure owns no text, so each one stays for the life of the
+/// process. There is a further one only if an operator changes the URLs.
+fn mirror_of(urls: &str) -> Failure {
+    static TEXTS: Mutex<BTreeSet<&str>> = Mutex::new(BTreeSet::new());
+    let (text, mut texts) =
+        (format!("etcdserver: this is a mirror; write to {urls}"), lock(&TEXTS));
+    let kept = texts.get(&*text).copied().unwrap_or_else(|| text.leak());
+    texts.insert(kept);
+    Failure(FailedPrecondition, kept)
+}
+
 impl From<Unavailable> for Failure {
     fn from(unavailable: Unavailable) -> Self {
         match unavailable {
@@ -109,6 +131,8 @@ impl From<Unavailable> for Failure {
             Unavailable::Busy | Unavailable::Overloaded => TOO_MANY_REQUESTS,
             Unavailable::NoMemory => NO_MEMORY,
             Unavailable::Late => LATE,
+            Unavailable::Listing => LISTING,
+            Unavailable::SourceNotReached => SOURCE_NOT_REACHED,
         }
     }
 }
@@ -135,6 +159,7 @@ impl From<WatchError> for Failure {
             WatchError::Denied(denied) => denied.into(),
             WatchError::Unreadable { .. }
             | WatchError::Gone { .. }
+            | WatchError::Gap(_)
             | WatchError::Restored { .. } => COMPACTED,
             WatchError::Log(_) | WatchError::NoStore => NOT_STORED,
         }
@@ -159,6 +184,7 @@ impl From<WriteError> for Failure {
             WriteError::TooManyDeletions => TOO_MANY_DELETIONS,
             WriteError::UpgradeNotFinished(_) => NOT_CAPABLE,
             WriteError::Denied(denied) => denied.into(),
+            WriteError::Mirror(urls) => mirror_of(&urls),
             WriteError::OwnerOnly => PERMISSION_DENIED,
             WriteError::Unknown => OUTCOME_UNKNOWN,
         }
@@ -184,6 +210,7 @@ impl From<Refusal> for Failure {
             Refusal::LeaseNotFound(_) => LEASE_NOT_FOUND,
             Refusal::LeaseExists(_) => LEASE_EXISTS,
             Refusal::Denied(denied) => denied.into(),
+            Refusal::Mirror(urls) => mirror_of(&urls),
             Refusal::Reserved(_) => PERMISSION_DENIED,
             Refusal::OverQuota { .. } => NO_SPACE,
             Refusal::TreeTooLarge(_) => TOO_MANY_OPERATIONS,
@@ -197,6 +224,7 @@ impl From<Refusal> for Failure {
             | Refusal::RootNeeded
             | Refusal::NothingToDo
             | Refusal::InvalidMachine(_)
+            | Refusal::OtherHistory(_)
             // Only the v1 API sends these commands.
             | Refusal::TestFailed { .. }
             | Refusal::NotADirectory(_)
@@ -214,7 +242,7 @@ impl From<Refusal> for Failure {
 impl From<PastError> for Failure {
     fn from(error: PastError) -> Self {
         match error {
-            PastError::Gone { .. } | PastError::Erased(_) => COMPACTED,
+            PastError::Gone { .. } | PastError::InGap { .. } | PastError::Erased(_) => COMPACTED,
             PastError::NotReached { .. } => FUTURE_REVISION,
             PastError::Refused(refusal) => refusal.into(),
             PastError::Unavailable(unavailable) => unavailable.into(),

@@ -18,7 +18,7 @@ use super::wire::{
 };
 use super::{RequestLimits, cap_timeout, error, parts, txn, txn_past};
 use crate::api::transport::grpc::{Failure, NO_MEMORY};
-use crate::node::{Client, Freshness, PastError, RangeView, View};
+use crate::node::{Client, Freshness, PastError, RangeView, View, check_complete};
 use crate::state::published::StateGuard;
 use crate::util::blocking::{LARGE_BYTES, busy};
 
@@ -82,10 +82,15 @@ pub(super) async fn read_now(
 ) -> Result<StateGuard, Failure> {
     let read = guarded_range(&request.key, &request.range_end);
     let freshness = if request.serializable { Freshness::Stale } else { Freshness::Linearizable };
+    let requested = txn::past_revision(request);
+    if requested.is_none_or(|it| it > client.revision()) {
+        client.reach_source(freshness, cap_timeout(timeout)).await?;
+    }
     let now = client.read_range(&read, freshness, cap_timeout(timeout)).await?;
     let tree = now.state.tree();
-    if let Some(requested) = txn::past_revision(request).filter(|it| *it != tree.revision()) {
-        tree.check_readable(requested)?;
+    match requested.filter(|it| *it != tree.revision()) {
+        Some(requested) => tree.check_readable(requested)?,
+        None => check_complete(tree)?,
     }
     Ok(now)
 }

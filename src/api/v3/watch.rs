@@ -392,6 +392,10 @@ fn canceled(client: &Client, id: i64, error: &WatchError) -> Result<WatchRespons
             Ok(WatchResponse { watch_id: id, canceled: true, cancel_reason, ..Default::default() })
         }
         WatchError::Unreadable { next } => Ok(is_compacted(id, *next)),
+        WatchError::Gap(gap) => {
+            let listed = gap.end.map_or_else(|| client.revision(), |end| end.revision);
+            Ok(is_compacted(id, listed.next()))
+        }
         // Only this response makes a client read its keys again. It takes any other for a normal
         // end.
         WatchError::Gone { .. }

@@ -17,8 +17,8 @@
 use std::collections::HashSet;
 
 use etcd_log::{
-    Command, KeyPath, KeyRange, LeaseChange, PutLease, RestoreChange, SetBytes, Stage, TestAndSet,
-    Txn, TxnStep, Value,
+    Command, KeyPath, KeyRange, LeaseChange, MirroredChange, PutLease, RestoreChange, SetBytes,
+    Stage, TestAndSet, Txn, TxnStep, Value,
 };
 use etcd_projections::{KeyTree, State};
 
@@ -69,6 +69,7 @@ impl Growth {
                     writes.growth()
                 });
             }
+            Command::Mirror(step) => step.changes().iter().for_each(|it| writes.mirror(it)),
             Command::Lease { change: LeaseChange::Grant(_), .. } => {
                 return Self { bytes: 4 * ENTRY + State::LEASE_FOOTPRINT, creates: true };
             }
@@ -135,6 +136,16 @@ impl<'t> Writes<'t> {
                 self.set(change.key(), Some(&value), ttl.is_some(), lease);
             }
             None => self.deleted.push(KeyRange::of(change.key())),
+        }
+    }
+
+    fn mirror(&mut self, change: &MirroredChange) {
+        match change {
+            MirroredChange::Put { key, value, lease, .. } => {
+                self.set(key, Some(value), false, lease.map_or(PutLease::None, PutLease::Lease));
+            }
+            MirroredChange::Delete(key) => self.deleted.push(KeyRange::of(key)),
+            MirroredChange::Staged(_) => {}
         }
     }
 

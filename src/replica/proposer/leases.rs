@@ -39,6 +39,11 @@ const SHIFT_FORMAT: LogFormat = LogFormat(9);
 /// A proposer that has not worked for this long was stopped.
 const STALL: Duration = Duration::from_millis(1500);
 
+/// Returns whether there are leases that expire here. Those of a mirror end in its source.
+fn has_own_leases(tree: &KeyTree) -> bool {
+    !tree.leases().is_empty() && tree.mirror().is_none()
+}
+
 /// Whether the leases have to be extended.
 #[derive(Debug)]
 pub(super) struct LeaseGuard {
@@ -98,7 +103,7 @@ impl LeaseGuard {
     /// Returns whether there are leases whose keep-alives are refused, so that no time may pass for them.
     pub(super) fn is_held(&self, context: &ProposerContext) -> bool {
         let refuses = self.is_founding.load(Ordering::Relaxed) || !context.disk.has_half_reserve();
-        refuses && !context.published.now().state.tree().leases().is_empty()
+        refuses && has_own_leases(context.published.now().state.tree())
     }
 
     /// Notes that the proposer works. It does so at least every half a second while there are leases.
@@ -114,7 +119,7 @@ impl LeaseGuard {
     /// written; `None` if it need not. A late extension would prolong abandoned leases.
     pub(super) fn until_due(&self, context: &ProposerContext, state: &State) -> Option<Duration> {
         let consensus = &context.consensus;
-        if state.tree().leases().is_empty() {
+        if !has_own_leases(state.tree()) {
             return None;
         }
         if self.is_due_in(consensus.leads_in().filter(|_| consensus.leads())?) {
@@ -148,7 +153,9 @@ impl LeaseGuard {
         }
         // After an outage, an earlier reading has no meaning.
         let last = last.filter(|_| !self.is_due_in(term));
-        let command = if now.state.format() >= SHIFT_FORMAT {
+        let command = if now.state.tree().mirror().is_some() {
+            None
+        } else if now.state.format() >= SHIFT_FORMAT {
             self.shift(&now.state, last, clock)
         } else {
             self.restart(now.state.tree(), last, clock)

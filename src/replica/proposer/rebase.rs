@@ -66,6 +66,7 @@ fn touches(command: &Command, key: &KeyPath) -> bool {
         Command::Txn(txn) => touches_by_txn(txn, key),
         // No machine proposes these.
         Command::TakeOver(_) | Command::Tested(_) | Command::Refused {} => true,
+        Command::Mirror(step) => !step.changes().is_empty(),
         // The keys of a lease that ends are not known here.
         Command::Lease { change, .. } => *change == LeaseChange::Revoke,
         Command::As(asked) => touches(&asked.command, key),

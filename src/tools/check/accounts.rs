@@ -7,10 +7,9 @@ use std::io::{self, Read, Seek};
 
 use etcd_log::{KeyRange, Right, UserName};
 
-use super::channel::CallError;
-use super::endpoint::Endpoint;
 use super::report::Level::Difference;
 use super::report::{Fact, Report, Subject, shown};
+use crate::etcd_client::{CallError, Endpoint};
 use crate::storage::etcd_snapshot::{PermissionRecord, SnapshotReader};
 use crate::tools::take_over::accounts_of;
 

@@ -12,10 +12,9 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::accounts::Accounts;
-use super::channel::CallError;
-use super::endpoint::Endpoint;
 use super::report::Level::{Difference, Warning};
 use super::report::{Fact, Report, Subject, shown};
+use crate::etcd_client::{CallError, Endpoint};
 use crate::storage::etcd_snapshot::KeyRecord;
 use crate::tools::take_over;
 
@@ -95,7 +94,7 @@ impl Expected {
             let message = "it is not this store; after the move, name one of its machines with -u";
             report.add(Warning, Subject::Endpoint, message);
         }
-        let revision = endpoint.revision().await?;
+        let revision = endpoint.header().await?.revision;
         report.state("revision", Fact::Count(revision));
         report.state("snapshot revision", Fact::Count(self.revision));
         self.compare_revision(revision, report);

@@ -4,26 +4,15 @@ use std::io;
 use std::net::Ipv4Addr;
 use std::path::{PathBuf, absolute};
 
-use super::channel::{CallError, code};
-use super::endpoint::{Endpoint, Login, Member};
 use super::report::{Fact, Level, Report, Subject};
 use crate::api::{ETCD_PORT, ListenAddress};
+use crate::etcd_client::{CallError, Connection, Endpoint, Member, code, socket_of};
 use crate::server::Options;
 use crate::tls::{ClientTls, TlsFileError, objection_to_client};
 use crate::util::error_chain::ErrorChain;
 
 /// The certificate that etcd makes for `--auto-tls`, in its data directory.
 const AUTO_CERTIFICATE: &str = "fixtures/client/cert.pem";
-
-/// How to reach the cluster. What is missing is taken from the settings.
-pub(crate) struct Connection {
-    /// The first of these that responds is used.
-    pub(crate) urls: Vec<String>,
-    pub(crate) authority: Option<PathBuf>,
-    /// A certificate and its key.
-    pub(crate) identity: Option<(PathBuf, PathBuf)>,
-    pub(crate) login: Option<Login>,
-}
 
 impl Connection {
     /// Makes the paths of Unix sockets independent of the working directory.
@@ -84,18 +73,7 @@ impl Connection {
         if self.urls.is_empty() {
             return options.map(urls_of).unwrap_or_default();
         }
-        let complete = |url: &String| {
-            if let Some((scheme, path)) = socket_of(url) {
-                return format!("{scheme}://{path}");
-            }
-            let implied = if self.authority.is_some() { "https" } else { "http" };
-            let (scheme, address) = url.split_once("://").unwrap_or((implied, url));
-            let address = address.trim_end_matches('/');
-            let has_port = address.rsplit_once(':').is_some_and(|(_, port)| !port.ends_with(']'));
-            let port = if has_port { String::new() } else { format!(":{ETCD_PORT}") };
-            format!("{scheme}://{address}{port}")
-        };
-        self.urls.iter().map(complete).collect()
+        self.complete_urls()
     }
 
     fn tls(&self, options: Option<&Options>) -> Result<Option<ClientTls>, TlsFileError> {
@@ -104,12 +82,6 @@ impl Connection {
         let identity = self.identity.clone().or_else(|| identity_in(options?));
         trusted.map(|trusted| ClientTls::for_etcd(&trusted, identity)).transpose()
     }
-}
-
-/// Returns the scheme and the path of a Unix socket. As for etcdctl, `//` is optional.
-fn socket_of(url: &str) -> Option<(&str, &str)> {
-    let (scheme, path) = url.split_once(':')?;
-    matches!(scheme, "unix" | "unixs").then(|| (scheme, path.strip_prefix("//").unwrap_or(path)))
 }
 
 /// Reports a call that has failed, so that the rest is unchecked.

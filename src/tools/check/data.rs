@@ -6,11 +6,10 @@ use std::iter::successors;
 use etcd_log::{KeyPath, Txn};
 use etcd_projections::is_reserved;
 
-use super::channel::CallError;
-use super::endpoint::Endpoint;
 use super::report::Level::{Obstacle, Warning};
 use super::report::Subject::{Accounts, Keys, Leases, Members};
 use super::report::{Fact, Report, shown};
+use crate::etcd_client::{CallError, Endpoint};
 use crate::storage::etcd_names::{AccountKind, check_name};
 use crate::tools::take_over::{lease_footprint, try_keys};
 
@@ -39,7 +38,7 @@ pub(super) async fn check(endpoint: &Endpoint, report: &mut Report) -> Result<Da
         report.add(Warning, Members, format!("the member reports {error}; see etcdctl alarm list"));
     }
     check_names(endpoint, report).await?;
-    let revision = endpoint.revision().await?;
+    let revision = endpoint.header().await?.revision;
     report.state("revision", Fact::Count(revision));
     let mut size = check_keys(endpoint, report).await?;
     check_deleted_keys(endpoint, revision, report).await?;

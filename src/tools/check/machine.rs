@@ -5,11 +5,11 @@ use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use super::endpoint::Member;
 use super::report::Level::{Obstacle, Unchecked, Warning};
 use super::report::Subject::{Certificates, Directory, Members};
 use super::report::{Fact, Report};
 use super::source::{DATABASE, Process};
+use crate::etcd_client::Member;
 use crate::server::{Options, client_tls, peer_tls};
 use crate::storage::data_dir::identity_of;
 use crate::tls::{TlsFileError, objection_to_client};

@@ -13,11 +13,9 @@
 //! *Limits*: a restore also takes the versions of keys since the last compaction, which are not read here.
 
 mod accounts;
-mod channel;
 mod compare;
 mod connect;
 mod data;
-mod endpoint;
 mod machine;
 mod report;
 mod sizes;
@@ -27,13 +25,12 @@ mod variables;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use crate::etcd_client::Connection;
 use crate::server::Options;
 use compare::Expected;
 use connect::report_failure;
 use report::Fact;
 
-pub(crate) use connect::Connection;
-pub(crate) use endpoint::Login;
 pub(crate) use report::{Level, Report, Subject};
 pub(crate) use source::{Invocation, Process};
 

@@ -43,9 +43,10 @@ pub enum Action {
     Refused,
     RestrictJoins,
     OpenMetrics,
+    Mirror,
 }
 
-const NAMES: [(Action, &str); 33] = [
+const NAMES: [(Action, &str); 34] = [
     (Action::Set, "set"),
     (Action::Create, "create"),
     (Action::TestAndSet, "testAndSet"),
@@ -79,6 +80,7 @@ const NAMES: [(Action, &str); 33] = [
     (Action::Refused, "refused"),
     (Action::RestrictJoins, "restrictJoins"),
     (Action::OpenMetrics, "openMetrics"),
+    (Action::Mirror, "mirror"),
 ];
 
 impl Action {
@@ -111,6 +113,7 @@ impl Action {
             Command::Member { .. } => Self::Member,
             Command::RestrictJoins { .. } => Self::RestrictJoins,
             Command::OpenMetrics {} => Self::OpenMetrics,
+            Command::Mirror(_) => Self::Mirror,
             Command::Upgrade { .. } => Self::Upgrade,
             Command::User { .. } => Self::User,
             Command::Role { .. } => Self::Role,

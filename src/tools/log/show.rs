@@ -321,6 +321,7 @@ fn key_of_command(command: &Command) -> Option<KeyPath> {
         | Command::RestrictJoins { .. }
         | Command::OpenMetrics {}
         | Command::TakeOver(_)
+        | Command::Mirror(_)
         | Command::Alarm { .. }
         | Command::Retain { .. }
         | Command::Refused {}

@@ -6,8 +6,8 @@ use std::net::IpAddr;
 
 use etcd_log::{
     AddressedCommand, AuthenticatedCommand, Command, IdempotentCommand, KeyRange, LeaseChange,
-    LeaseId, LeaseShift, Machine, MemberChange, NodeId, Restore, Stage, StagedRestore, TestAndSet,
-    Tested, TestedChange, Ttl, escape_key,
+    LeaseId, LeaseShift, Machine, MemberChange, MirrorStep, NodeId, Restore, Stage, StagedRestore,
+    TestAndSet, Tested, TestedChange, Ttl, escape_key,
 };
 use etcd_projections::{Refusal, Success, TreeChange, TreeEvent, unknown_variant};
 use serde::Serialize;
@@ -118,6 +118,7 @@ impl fmt::Display for CommandText<'_> {
             Command::SetBytes(set) => CommandText(&set.to_text()).fmt(f),
             Command::Txn(_) => f.write_str("transaction"),
             Command::TakeOver(taken) => write!(f, "take over {}", taken.revision),
+            Command::Mirror(step) => MirrorText(step).fmt(f),
             Command::Alarm { alarm, raised: true } => write!(f, "raise alarm {alarm}"),
             Command::Alarm { alarm, .. } => write!(f, "clear alarm {alarm}"),
             Command::Skip {} => write!(f, "skip {} numbers", Command::SKIPPED),
@@ -177,6 +178,29 @@ impl fmt::Display for CommandText<'_> {
 /// Returns the text of the range of one key, or of a prefix.
 fn keys_text(range: &KeyRange) -> String {
     format!("{}{}", Printable(escape_key(range.start())), if range.is_one_key() { "" } else { "*" })
+}
+
+/// A step of a mirror, for people.
+struct MirrorText<'s>(&'s MirrorStep);
+
+impl fmt::Display for MirrorText<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.0 {
+            MirrorStep::Source(source) => write!(f, "mirror {}", Printable(&source.urls)),
+            MirrorStep::Revision { revision, .. } => write!(f, "mirror {revision}"),
+            MirrorStep::OpenGap { cause, after, .. } => {
+                write!(f, "begin a gap after {after}: {cause}")
+            }
+            MirrorStep::Listed { revision, .. } => write!(f, "list keys at {revision}"),
+            MirrorStep::CloseGap { revision, .. } => write!(f, "end the gap at {revision}"),
+            MirrorStep::Current(_) => f.write_str("the mirror is current"),
+            MirrorStep::Lifetimes(_) => f.write_str("record the lifetimes of leases"),
+            MirrorStep::Verified { revision, .. } => {
+                write!(f, "the mirror is verified at {revision}")
+            }
+            MirrorStep::Diverged(why) => write!(f, "stop the mirror: {}", Printable(why)),
+        }
+    }
 }
 
 /// The text of a change of a lease.

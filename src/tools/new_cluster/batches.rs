@@ -11,8 +11,8 @@
 use std::sync::Arc;
 
 use etcd_log::{
-    AuthenticatedCommand, Batch, ClusterId, Command, Digest, Index, KeyRange, LogFormat,
-    MemberChange, MemberRole, Txn, TxnStep, UserName,
+    AuthenticatedCommand, Batch, ClusterId, Command, Digest, GapCause, Index, KeyRange, LogFormat,
+    MemberChange, MemberRole, MirrorStep, MirroredChange, Txn, TxnStep, UserName,
 };
 use etcd_projections::{Skipped, State};
 
@@ -92,6 +92,16 @@ fn delete_erased(state: &State) -> Vec<Command> {
         tracing::warn!(
             "leaving out the keys whose values at that time are erased: {count}, the first is {first}"
         );
+    }
+    if state.tree().mirror().is_some() && !keys.is_empty() {
+        // Its source has never had this state, so it is a gap until the keys are listed again.
+        let (after, since) = (state.tree().revision(), state.position().time);
+        let open = MirrorStep::OpenGap { id: 0, cause: GapCause::Unsupported, after, since };
+        let listed = keys.chunks(KEYS_AT_ONCE).map(|keys| {
+            let changes = keys.iter().map(|key| MirroredChange::Delete((*key).clone())).collect();
+            MirrorStep::Listed { gap: 0, revision: after.next(), changes }
+        });
+        return [open].into_iter().chain(listed).map(Command::Mirror).collect();
     }
     let commands = keys.chunks(KEYS_AT_ONCE).map(|keys| {
         let steps = keys.iter().map(|key| TxnStep::Delete(KeyRange::of(key))).collect();

@@ -1,0 +1,13 @@
+//! A client of the API of etcd v3, for the commands that check an etcd, mirror it, or write to it.
+
+mod channel;
+mod connection;
+mod endpoint;
+mod pages;
+mod watch;
+
+pub(crate) use channel::{CallError, code};
+pub(crate) use connection::socket_of;
+pub use connection::{Connection, Login};
+pub(crate) use endpoint::{Endpoint, Member};
+pub(crate) use watch::{Event, Watch, WatchItem};

@@ -1,0 +1,93 @@
+//! A machine of a mirror: how it becomes one, and which reads it serves. `crate::mirror` does the recording.
+
+use std::time::Duration;
+
+use etcd_log::{Command, KeyPath, MirrorStep};
+use etcd_projections::{KeyTree, is_reserved};
+use tokio::time::sleep;
+
+use super::client::Client;
+use super::handle::Node;
+use super::reads::Freshness;
+use crate::mirror::{MirrorContext, MirrorOptions, Recorder};
+use crate::past::check_complete;
+use crate::replica::{Proposed, Unavailable};
+use crate::util::task;
+
+/// The timeout of each attempt at a start.
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The pause between two of them.
+const RETRY: Duration = Duration::from_millis(100);
+
+impl Node {
+    /// Records the changes of an etcd whenever this machine leads a mirror.
+    pub(crate) fn start_recorder(&self, options: MirrorOptions) {
+        let inner = &self.inner;
+        let recorder = Recorder::new(MirrorContext {
+            options,
+            consensus: inner.consensus.clone(),
+            published: inner.published.clone(),
+            clock: inner.log_clock.clone(),
+            disk: inner.disk.clone(),
+            data_limits: inner.data_limits.clone(),
+            proposer: inner.proposer.clone(),
+            barrier: inner.reads.barrier.clone(),
+            views: inner.reads.views.clone(),
+            past: inner.past.clone(),
+        });
+        let (recorder, mut shutdown) =
+            (inner.recorder.get_or_init(|| recorder).clone(), self.shutdown());
+        task::spawn(async move { shutdown.allows(Box::pin(recorder.run())).await });
+    }
+
+    /// Returns whether the cluster is a mirror or can become one, once this machine has applied its own log.
+    pub(crate) async fn can_mirror(&self) -> bool {
+        while self.inner.reads.startup_gate.wait_until_open(TIMEOUT).await.is_err() {}
+        let now = self.current();
+        now.state.tree().mirror().is_some() || now.state.tree().is_unused()
+    }
+
+    /// Makes the cluster a mirror, unless it is one. Returns `false` if it has other data.
+    pub(crate) async fn become_mirror(&self) -> bool {
+        let Some(recorder) = self.inner.recorder.get() else { return false };
+        while self.current().state.tree().mirror().is_none() {
+            let command = Command::Mirror(MirrorStep::Source(recorder.source_step(None)));
+            let begun = tokio::time::Instant::now();
+            let proposed = async {
+                self.inner.members.wait_for_format(command.format(), begun + TIMEOUT).await?;
+                self.inner.proposer.propose(command, (begun, TIMEOUT), &Proposed::default()).await
+            };
+            match proposed.await {
+                Ok(receipt) => return receipt.commit.result.is_ok(),
+                Err(_) => sleep(RETRY).await,
+            }
+        }
+        true
+    }
+}
+
+impl Client {
+    /// On a mirror, makes a linearizable read of etcd v3 wait for the changes that the source has now.
+    pub(crate) async fn reach_source(
+        &self,
+        freshness: Freshness,
+        timeout: Duration,
+    ) -> Result<(), Unavailable> {
+        if freshness != Freshness::Linearizable {
+            return Ok(());
+        }
+        let is_followed = self.node.current().state.tree().mirror().map(|it| it.diverged.is_none());
+        match (is_followed, self.node.inner.recorder.get()) {
+            (None, _) => Ok(()),
+            // Boxed: otherwise the future of each read would be larger.
+            (Some(true), Some(recorder)) => Box::pin(recorder.reach_source(timeout)).await,
+            (Some(_), _) => Err(Unavailable::SourceNotReached),
+        }
+    }
+}
+
+/// Refuses to read a key while a mirror is listing. Those of the system are always readable.
+pub(super) fn check_complete_at(tree: &KeyTree, key: &KeyPath) -> Result<(), Unavailable> {
+    check_complete(tree).or_else(|error| if is_reserved(key) { Ok(()) } else { Err(error) })
+}

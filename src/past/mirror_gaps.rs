@@ -1,0 +1,67 @@
+//! The gaps of a mirror, in which it does not know the keys of its source: no read begins or ends in one, and no
+//! watch passes one.
+
+use etcd_log::{LogTime, Revision};
+use etcd_projections::{Gap, KeyTree, Mirror, Position};
+
+use super::cursor::Cursor;
+use super::error::PastError;
+use super::moment::PointInTime;
+use super::revert_query::Undone;
+use crate::replica::Unavailable;
+use crate::util::point_in_time::Fixed;
+
+/// Refuses the state at a point in time, if a gap hides it. It has this position. A relative one refers to `now`.
+pub(crate) fn check_outside_gaps(
+    tree: &KeyTree,
+    (moment, now): (PointInTime, LogTime),
+    at: Position,
+) -> Result<(), PastError> {
+    let hides = |gap: &&Gap| match moment.fixed(now) {
+        Fixed::Index(_) => gap.hides_position(at),
+        Fixed::Time(time) => gap.hides_time(time) || gap.hides_position(at),
+        Fixed::Revision(revision) => gap.hides_revision(revision),
+    };
+    let gap = tree.mirror().and_then(|mirror| mirror.gaps.iter().find(hides));
+    gap.map_or(Ok(()), |gap| Err(PastError::InGap { moment, gap: Box::new(*gap) }))
+}
+
+/// Refuses to read the keys of a mirror while they are being listed: the source has never had that state.
+pub(crate) fn check_complete(tree: &KeyTree) -> Result<(), Unavailable> {
+    if tree.mirror().is_none_or(Mirror::is_complete) { Ok(()) } else { Err(Unavailable::Listing) }
+}
+
+/// Refuses a revert that begins or ends in a gap. These are the positions before and after what it undoes.
+pub(super) fn check_undone(
+    tree: &KeyTree,
+    (undone, now): (&Undone, LogTime),
+    (begin, end): (Position, Position),
+) -> Result<(), PastError> {
+    check_complete(tree)?;
+    let (before, last) = match undone {
+        Undone::After(at) => (*at, None),
+        Undone::Commands { from: PointInTime::Revision(first), to, .. } => {
+            (PointInTime::Revision(Revision(first.0.saturating_sub(1))), *to)
+        }
+        Undone::Commands { from, to, .. } => (*from, *to),
+    };
+    check_outside_gaps(tree, (before, now), begin)?;
+    last.map_or(Ok(()), |last| check_outside_gaps(tree, (last, now), end))
+}
+
+/// Returns the position at which a listing has completed a revision, if one has.
+pub(super) fn end_of_listing(tree: &KeyTree, revision: Revision) -> Option<Position> {
+    let ends =
+        tree.mirror()?.gaps.iter().filter(|gap| gap.lacks_changes()).filter_map(|gap| gap.end);
+    ends.filter(|end| end.revision == revision).map(|end| end.position).next()
+}
+
+/// Returns the gap at which a watch from a revision ends.
+pub(super) fn gap_from_revision(tree: &KeyTree, first: Revision) -> Option<Gap> {
+    tree.mirror()?.first_gap_ahead(|end| end.revision < first).copied()
+}
+
+/// Returns the gap at which a watch from an index or an event ends.
+pub(super) fn gap_from_cursor(tree: &KeyTree, first: Cursor) -> Option<Gap> {
+    tree.mirror()?.first_gap_ahead(|end| first.is_after(end.position)).copied()
+}
