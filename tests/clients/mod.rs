@@ -34,6 +34,7 @@ mod locks;
 mod many_leases;
 mod member_urls;
 mod members;
+pub(crate) mod mirror;
 mod monitoring;
 mod names;
 mod old_revisions;

@@ -1,0 +1,12 @@
+//! A mirror beside a real etcd.
+
+mod access;
+mod faults;
+mod pair;
+mod recording;
+mod reports;
+mod seeded;
+mod snapshots;
+mod write_to;
+
+pub(crate) use pair::Pair;
