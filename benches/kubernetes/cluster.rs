@@ -174,6 +174,11 @@ impl Cluster {
         member.process = KillOnDrop(member.command.spawn().unwrap());
     }
 
+    /// Returns the process id of a member.
+    pub(crate) fn pid(&self, number: usize) -> u32 {
+        self.members[number].pid()
+    }
+
     /// Returns the data directory of a member.
     pub(crate) fn dir(&self, number: usize) -> &Path {
         &self.members[number].dir

@@ -100,7 +100,7 @@ pub(crate) struct Responses {
 }
 
 impl Responses {
-    async fn next<M: Message + Default>(&mut self) -> Result<Option<M>, String> {
+    pub(crate) async fn next<M: Message + Default>(&mut self) -> Result<Option<M>, String> {
         loop {
             let length = self.received.get(1..5).map(|mut length| 5 + length.get_u32() as usize);
             if let Some(length) = length.filter(|length| *length <= self.received.len()) {
@@ -175,7 +175,7 @@ impl Client {
         Ok(Responses { body: response.into_body(), received: BytesMut::new() })
     }
 
-    async fn call<M: Message + Default>(
+    pub(crate) async fn call<M: Message + Default>(
         &self,
         method: &str,
         request: Vec<u8>,
