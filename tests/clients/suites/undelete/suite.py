@@ -1,9 +1,15 @@
-"""Deletes a namespace of Kubernetes, and brings it back with the commands of its guide."""
+"""Deletes a namespace of Kubernetes, and brings it back with the commands of its guide.
+
+In the part `store`, Kubernetes runs on this store. In the part `mirror`, it runs on etcd 3.7, and
+the same commands go to a mirror of that, with --write-to.
+"""
 
 import json
+import os
 import re
 import shlex
 import subprocess
+from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import Any
 
@@ -11,11 +17,12 @@ from drill.control_plane import controller_command
 from kubernetes.apiserver import VERSION, ApiServer, prepare
 from support import install, processes
 from support.cluster import Cluster
+from support.loopback import free_port, request
 from support.processes import kill, wait_for
 from support.report import Report
-from support.settings import PROGRAM, SUITES
+from support.settings import PROGRAM, SUITES, selected
 
-TIME_LIMIT_S = 900
+TIME_LIMIT_S = 1800
 GUIDE = SUITES.parents[2] / "docs/guides/undelete.md"
 CONTROLLERS = "deployment,replicaset,serviceaccount,namespace,garbagecollector,endpoint"
 KINDS = "deployments,replicasets,pods,services,endpoints,configmaps,secrets,serviceaccounts,carts"
@@ -40,21 +47,52 @@ CARTS = {
 CART = {"apiVersion": "example.com/v1", "kind": "Cart", "metadata": {"name": "first"}}
 
 
+class Etcd:
+    """An etcd 3.7 of one member. An API server takes it in place of a Cluster."""
+
+    def __init__(self) -> None:
+        install.require("go")
+        folder = install.build(SUITES.parent / "reference/build.sh", env={}, cwd=SUITES).strip()
+        port, peer = free_port(), f"http://127.0.0.1:{free_port()}"
+        self.address, self.machines = f"127.0.0.1:{port}", [self]
+        self.url = f"http://{self.address}"
+        flags = [f"--{flag}-client-urls={self.url}" for flag in ("listen", "advertise")]
+        flags += [f"--{flag}-peer-urls={peer}" for flag in ("listen", "initial-advertise")]
+        processes.start("etcd", [Path(folder, "etcd"), *flags, f"--initial-cluster=default={peer}"])
+        wait_for("etcd to be healthy", lambda: request(port, "/health"))
+
+
 def run(report: Report) -> None:
+    root = Path.cwd()
+    for part in selected(["store", "mirror"]):
+        (root / part).mkdir()
+        os.chdir(root / part)
+        undelete(report, part, Etcd() if part == "mirror" else None)
+        processes.kill_descendants()
+
+
+def undelete(report: Report, part: str, source: Etcd | None) -> None:
     prepare()
     tools = install.once("kubectl", install.conda, f"kubernetes-client={VERSION}", "kubectl")
     Path("kubectl").symlink_to(tools / "kubectl")
-    cluster = Cluster(size=1)
-    api = ApiServer("apiserver", cluster, watch_cache=True)
+    cluster = Cluster(size=1, flags=["--mirror", source.url] if source else [])
+    current_revision(cluster)
+    api = ApiServer("apiserver", source or cluster, watch_cache=True)
     command = controller_command(api.port, CONTROLLERS)
     controller = processes.start("controller", command)
 
+    def step(name: str) -> AbstractContextManager[None]:
+        return report.step(f"{part}: {name}")
+
     def etcd(line: str) -> str:
+        current_revision(cluster)
         return output([PROGRAM, *shlex.split(line), "-d", cluster.machines[0].name])
 
     history, preview, revert = re.findall(r"^etcd (.*)", GUIDE.read_text(), re.MULTILINE)
+    if source:
+        preview, revert = (f"{it} --write-to {source.url}" for it in (preview, revert))
 
-    with report.step("a namespace is deleted, and another one changes afterwards"):
+    with step("a namespace is deleted, and another one changes afterwards"):
         create_namespaces()
         before, namespace = objects("shop"), get("namespace shop")
         kubectl("delete namespace shop")
@@ -65,37 +103,45 @@ def run(report: Report) -> None:
         kubectl("create clusterrole shop --verb=get --resource=pods")
         other = get(f"-n other {KINDS}")["items"]
 
-    with report.step("the history shows when, and one command what was lost"):
+    with step("the history shows when, and one command what was lost"):
         _created, begun, *_ = re.findall(r"^ *(\d+)  \d{4}-", etcd(history), re.MULTILINE)
         preview, revert = (re.sub(r"--from \d+", f"--from {begun}", it) for it in (preview, revert))
         keys = re.findall(r"^\+ (/registry/\S+)", etcd(preview), re.MULTILINE)
         names = [key.rpartition("/")[2] for key in keys if "/events/" not in key]
         assert sorted(names) == sorted(["shop", *(name for _, name in before)]), keys
 
-    with report.step("one command brings back the same objects"):
+    with step("one command brings back the same objects"):
         kill(controller)
+        revision = current_revision(cluster) + 1
         etcd(revert)
         assert objects("shop") == before
         assert unversioned(get("namespace shop")) == unversioned(namespace)
         assert get("-n shop events")["items"]
 
-    with report.step("the controllers neither double nor replace a Pod"):
-        revision = get("namespace shop")["metadata"]["resourceVersion"]
+    with step("the controllers neither double nor replace a Pod"):
         processes.start("controller", command)
         scale("shop", 4)
         wait_for_garbage_collector()
-        changes = etcd(f"history /registry/pods/shop --from rev:{revision} --json").splitlines()
-        later = [change for change in map(json.loads, changes) if "restored" not in change]
-        assert len(changes) == 4 and [it.get("newKey") for it in later] == [True], later
+        lines = etcd(f"history /registry/pods/shop --from rev:{revision} --json").splitlines()
+        # On a busy computer, a mirror marks changes as late.
+        changes = [it for it in map(json.loads, lines) if it.get("cause") != "late"]
+        # For a mirror, a revert is a transaction like any other.
+        assert ["restored" in it for it in changes] == [not source] * 3 + [False], changes
+        assert changes[-1].get("newKey"), changes
         after = objects("shop")
         for name, found in before.items():
             assert after[name]["metadata"]["uid"] == found["metadata"]["uid"], name
 
-    with report.step("the Service has its address, and the other namespace its changes"):
+    with step("the Service has its address, and the other namespace its changes"):
         address = before["Service", "web"]["spec"]["clusterIP"]
         wait_for("the address", lambda: get(f"ipaddress {address}"))
         assert get(f"-n other {KINDS}")["items"] == other
         assert get("clusterrole shop")
+
+
+def current_revision(cluster: Cluster) -> int:
+    """Reads linearizably, for which a mirror waits until it has caught up."""
+    return int(cluster.call("kv/range", key="AA==")["header"]["revision"])
 
 
 def create_namespaces() -> None:
