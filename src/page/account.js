@@ -2,6 +2,7 @@
 
 import { ask, isLoggedIn, logIn, logOut } from "./api.js";
 import { el, fill } from "./dom.js";
+import { loadMirror, mirror } from "./mirror.js";
 import { mayDiscard } from "./unsaved.js";
 
 /** The last response of /v1/auth/whoami. Without one, the page offers everything, and the API refuses what is not permitted. */
@@ -10,16 +11,19 @@ export const account = { enabled: false, user: null, root: true, writes: true, r
 /** Returns whether the user may read only some directories below `/`, or none. */
 export const isLimited = () => !account.readable.some((key) => key === "" || key === "/");
 
-/** Loads the account. Returns whether it has changed. */
+/** Loads the account, and the state of a mirror, on which no user writes. Returns whether the account or the gaps have changed. */
 export async function loadAccount() {
-  const before = JSON.stringify(account);
+  const state = () => JSON.stringify([account, mirror.gaps]);
+  const before = state();
   try {
-    Object.assign(account, await (await ask("GET", "/v1/auth/whoami")).json());
+    const own = await (await ask("GET", "/v1/auth/whoami")).json();
+    await loadMirror();
+    Object.assign(account, own, { writes: own.writes && !mirror.source });
   } catch (error) {
     if (error.status === 401) Object.assign(account, { enabled: true, user: null, root: false, writes: false, readable: [] });
   }
   account.isLoggedIn = isLoggedIn();
-  if (JSON.stringify(account) === before) return false;
+  if (state() === before) return false;
   const { enabled, user, writes, readable } = account;
   const button = (id, text, onclick) => el("button", { type: "button", id, onclick }, text);
   fill(document.getElementById("account"),

@@ -4,6 +4,7 @@ import { ask, inPath, lines } from "./api.js";
 import { button, el, faint, peek, shown } from "./dom.js";
 import { isIn, isSystem, what, when } from "./events.js";
 import { ALL, isReadable } from "./keys.js";
+import { gapLine, isGap } from "./mirror.js";
 
 /** The number of listed changes, and of those that are searched for them. */
 const [LISTED, READ] = [60, 200];
@@ -53,7 +54,7 @@ export class Activity {
       const path = isSystemShown ? "/v1/history/_etcd" : `/v1/history${inPath(this.scope)}`;
       const isEmpty = from !== null && from === to;
       const events = isEmpty ? [] : (await lines(await ask("GET", path, fields, signal))).filter((event) => !event.error);
-      const wanted = events.filter((event) => isIn(event, to) && isWanted(event));
+      const wanted = events.filter((event) => isIn(event, to) && (isGap(event) || isWanted(event)));
       const nothing = events.length < READ ? "No changes." : `None of the last ${READ} changes.`;
       this.list.replaceChildren(...wanted.slice(0, LISTED).map((event) => this.event(event)));
       if (wanted.length === 0) this.list.replaceChildren(faint("li", nothing));
@@ -65,6 +66,7 @@ export class Activity {
   }
 
   event(event) {
+    if (isGap(event)) return el("li", {}, gapLine(event));
     const { key, value, index } = event;
     return el("li", {},
       el("div", { className: "line" }, button({ className: "plain key", onclick: () => this.choose(key) }, shown(key, 200)),

@@ -155,9 +155,15 @@ export async function logOut() {
   location.replace("/");
 }
 
+/** Returns a text as one word of a POSIX shell. A terminal would act on control characters, or hide them, so `printf` makes them. */
+export function quoted(text) {
+  const printed = (odd) => `'"$(printf '${Array.from(bytes(odd), (byte) => "\\" + byte.toString(8)).join("")}')"'`;
+  // The shell would drop a newline from the output of `printf`.
+  return /^[\w./:=@%,-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''").replace(/(?!\n)[\p{C}\u2028\u2029]/gu, printed)}'`;
+}
+
 /** Returns the curl command for a request. A raw value is written to a file. */
 export function curl(method, path, fields = {}) {
-  const quoted = (text) => (/^[\w./:=@%,-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`);
   const given = Object.entries(fields).filter(([, value]) => value !== null && value !== undefined && value !== "");
   if (method === "GET") {
     const form = query(Object.fromEntries(given));

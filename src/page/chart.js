@@ -1,6 +1,7 @@
 // The chart of the timeline: the rate of changes in each part of the history, above its dates.
 
 import { day, el, svg } from "./dom.js";
+import { cause, mirror } from "./mirror.js";
 
 const HEIGHT = 28;
 /** The width of a date with its distance to the next one. */
@@ -9,7 +10,7 @@ const TICK = 150;
 /** Returns where an index is on the scale. */
 const place = (index, { oldest, newest, width }) => (Math.max(index - oldest, 0) / Math.max(newest - oldest, 1)) * width;
 
-/** Draws a bar for each part; those outside of the selected span are pale. */
+/** Draws a bar for each part; those outside of the selected span are pale. The gaps of a mirror lie behind them. */
 export function chart(element, parts, scale, [from, to]) {
   const rates = parts.map((part, number) => {
     const begin = parts[number - 1]?.time ?? part.time;
@@ -18,7 +19,11 @@ export function chart(element, parts, scale, [from, to]) {
   const most = Math.max(...rates, 0);
   const width = Math.max(1, Math.min(12, (0.7 * scale.width) / Math.max(parts.length, 1)));
   element.setAttribute("viewBox", `0 0 ${scale.width} ${HEIGHT}`);
-  element.replaceChildren(...parts.map((part, number) => {
+  const gaps = mirror.gaps.filter((gap) => (gap.to?.index ?? Infinity) > scale.oldest).map((gap) => {
+    const [x, end] = [gap.from.index, gap.to?.index ?? scale.newest].map((index) => place(Math.min(index, scale.newest), scale));
+    return svg("rect", { class: "gap", x, width: Math.max(end - x, 2), height: HEIGHT }, svg("title", {}, cause(gap)));
+  });
+  element.replaceChildren(...gaps, ...parts.map((part, number) => {
     // A logarithm, so that quiet periods are visible beside busy ones.
     const height = part.changes > 0 ? 3 + ((HEIGHT - 3) * Math.log1p(rates[number] * 100)) / Math.log1p(most * 100) : 1;
     const first = (parts[number - 1]?.index ?? scale.oldest) + 1;

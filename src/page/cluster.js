@@ -2,6 +2,7 @@
 
 import { ask } from "./api.js";
 import { el, faint, head, time } from "./dom.js";
+import { overview } from "./mirror.js";
 
 const ROLES = {
   leader: "orders all writes",
@@ -55,7 +56,7 @@ export class Cluster {
     this.kept = fact("Archive", "Sealed log files: the older history");
     this.changes = fact("Changes");
     this.requests = fact("Requests", "Requests to this machine");
-    this.element = el("div", { id: "cluster" }, this.facts,
+    this.element = el("div", { id: "cluster" }, overview, this.facts,
       el("table", { className: "list" }, head("Machine", "Role", "Lag", "Address", "History since"), this.rows));
   }
 

@@ -1,6 +1,7 @@
 // What only the gateway of etcd v3 does: read the revisions and the lease of a key, and keep a lease or a deadline in a write.
 
 import { ask, bytes, inPath, latin1, lines } from "./api.js";
+import { mirror } from "./mirror.js";
 
 const DISABLED = "the JSON gateway, which this machine has disabled (--enable-grpc-gateway=false)";
 
@@ -25,7 +26,9 @@ async function call(name, message, otherwise, signal = undefined) {
 
 /** Returns `create_revision`, `mod_revision`, `version` and `lease` of a key; undefined if it does not exist. */
 export async function metadata(key, signal = undefined) {
-  return (await call("range", { key: encodedKey(key), keys_only: true }, `Revision, version and lease need ${DISABLED}.`, signal)).kvs?.[0];
+  // For a linearizable read, a mirror needs its source.
+  const request = { key: encodedKey(key), keys_only: true, serializable: mirror.source !== null };
+  return (await call("range", request, `Revision, version and lease need ${DISABLED}.`, signal)).kvs?.[0];
 }
 
 /** Returns the id of a key's lease; undefined if it has none. `expires` is its own deadline. */

@@ -2,8 +2,9 @@
 
 import { ask, inPath, lines } from "./api.js";
 import { difference } from "./compare.js";
-import { button, el, head, peek } from "./dom.js";
+import { button, el, faint, head, peek } from "./dom.js";
 import { isIn, what, when } from "./events.js";
+import { beside, gapLine, isGap } from "./mirror.js";
 
 /** The number of changes that are loaded at a time. */
 const CHANGES = 50;
@@ -14,18 +15,21 @@ async function read(key, to, signal) {
   return answer.filter((line) => !line.error);
 }
 
-/** Loads the newest changes of a key, and those before the given points in time. The newest come first. */
+/** Identifies a line. A gap is no event. */
+const idOf = ({ event, index }) => event ?? -index;
+
+/** Loads the newest changes of a key, and those before the given points in time, with the gaps of a mirror. The newest come first. */
 export async function history(key, moments, signal) {
   const changes = await read(key, null, signal);
   for (const to of moments) {
     if (to === null || changes.length < CHANGES || changes.at(-1).index < to) continue;
-    const known = new Set(changes.map(({ event }) => event));
+    const known = new Set(changes.map(idOf));
     const found = await read(key, to, signal);
-    const older = found.filter(({ event }) => !known.has(event));
-    if (older.length > 0 && older.length === found.length) older[0].isAfterGap = true;
+    const older = found.filter((line) => !known.has(idOf(line)));
+    if (older.length > 0 && older.length === found.length) older[0].isAfterCut = true;
     changes.push(...older);
   }
-  return changes.sort((one, other) => other.event - one.event);
+  return changes.sort((one, other) => other.index - one.index || other.event - one.event);
 }
 
 /** Returns the change that made the state at a point in time; null if there was none. */
@@ -35,7 +39,8 @@ const madeBy = (changes, at) => changes.find((change) => isIn(change, at)) ?? nu
  * Renders the changes of a key. The one that made the shown state is marked, and compared with the one before it, or with
  * that of the other point in time.
  */
-export function table(changes, { at, from }, go) {
+export function table(recorded, { at, from }, go) {
+  const changes = recorded.filter((line) => !isGap(line));
   if (changes.length === 0) return null;
   const current = madeBy(changes, at);
   const other = from !== null ? madeBy(changes, from) : current === null ? null : changes[changes.indexOf(current) + 1];
@@ -50,7 +55,7 @@ export function table(changes, { at, from }, go) {
     type: "radio", name: side, checked: pick[side] === change, ariaLabel: `${side === "from" ? "Compare" : "With"} #${change.index}`,
     onchange: () => { pick[side] = change; draw(); },
   });
-  const link = (index) => button({ className: "plain", title: "Show all keys after this change", onclick: () => go({ at: index }) }, `#${index}`);
+  const link = (index) => button({ className: "plain", title: "Show all keys after this change", onclick: () => go({ at: beside(index, "to") }) }, `#${index}`);
   const marked = { className: "current", "aria-current": "true" };
   const row = (change) => el("tr", at !== null && change === current ? marked : {},
     el("td", {}, changes.length > 1 ? [radio("from", change), radio("to", change)] : null),
@@ -58,10 +63,10 @@ export function table(changes, { at, from }, go) {
     el("td", { className: "value key" }, what(change), " ", change.erased ? `(erased in #${change.erased.index})` : peek(change.value)),
     el("td", {}, when(change)));
   draw();
-  const gap = () => el("tr", {}, el("td", { colSpan: 4, className: "faint" }, "…"));
+  const wide = (content) => el("tr", {}, el("td", { colSpan: 4 }, content));
   return el("div", {}, el("h2", {}, "History"),
     el("table", { className: "list", id: "changes" },
       head(el("span", { className: changes.length > 1 ? null : "hidden" }, "Compare"), "Index", "Change", "Time"),
-      el("tbody", {}, changes.map((change) => [change.isAfterGap ? gap() : null, row(change)]).flat().filter((one) => one !== null))),
+      el("tbody", {}, recorded.flatMap((line) => [line.isAfterCut && wide(faint("span", "…")), isGap(line) ? wide(gapLine(line)) : row(line)]))),
     changes.length > 1 || pick.from !== null ? differences : null);
 }

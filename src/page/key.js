@@ -12,6 +12,7 @@ import { history, table } from "./history.js";
 import { ALL, ancestors, below, children, isReadable, name, nextPart, parent } from "./keys.js";
 import { decoded, difference } from "./compare.js";
 import { leaseId, LEASES } from "./leases.js";
+import { firstCopy, isGap, mirror } from "./mirror.js";
 import { drafts, mayDiscard } from "./unsaved.js";
 import { changeTable, command, Writes } from "./writes.js";
 
@@ -66,8 +67,9 @@ export class Key {
       if (error.name === "AbortError") return null;
       problem = error;
     }
-    const [changes, revisions] = await Promise.all([listed && !found ? [] : history(key, [at, from], signal),
+    const [recorded, revisions] = await Promise.all([listed && !found ? [] : history(key, [at, from], signal),
       found && at === null && !isSystem(key) ? this.revisions(key, signal) : null]);
+    const changes = recorded.filter((line) => !isGap(line));
     // A key that never had a value may be a directory at the other point in time.
     const isTree = listed !== null || (found === null && changes.every((change) => change.dir));
     const changed = from === null || !isTree ? null : await this.changed(key, from, at, signal);
@@ -81,7 +83,7 @@ export class Key {
       at === null ? null : this.past(key, at, logged, problem === null),
       isUnreadable ? el("p", { className: "bad" }, problem.message) : null,
       changed, ...content,
-      table(changes, { at, from }, this.go),
+      table(recorded, { at, from }, this.go),
       command("GET", path, { at, recursive: key === ALL || null, raw: binary(found?.value ?? "") && true }),
     );
     return logged;
@@ -140,8 +142,8 @@ export class Key {
   /** Names the point in time that is shown. */
   past(key, at, logged, isThere) {
     return el("div", { className: "then" }, el("span", {}, `State after #${at}`, logged ? [", ", time(logged)] : ""),
-      // Any time before the first command leads to #0, and reverting to that would delete every key.
-      isThere && at > 0 && account.root && !isSystem(key) ? button({ id: "restore", onclick: () => this.writes.revert(key, at) }, "Revert to this state…") : null,
+      // Any time before the first command leads to #0, and reverting to that would delete every key. So would a state before a mirror's first copy.
+      isThere && at >= (firstCopy() ?? 1) && (account.root || mirror.source) && !isSystem(key) ? button({ id: "restore", onclick: () => this.writes.revert(key, at) }, "Revert to this state…") : null,
       button({ onclick: () => this.go({ at: null, from: null }) }, "Back to now"));
   }
 

@@ -7,6 +7,7 @@ import { ask, inPath, lines } from "./api.js";
 import { throttled } from "./dom.js";
 import { isIn, when } from "./events.js";
 import { ancestors } from "./keys.js";
+import { isGap } from "./mirror.js";
 
 /** The number of the newest changes that are read at once. */
 const READ = 300;
@@ -29,7 +30,7 @@ export class Latest {
     const events = await this.read(directory, at, READ, signal);
     if (events === null) return;
     // If there were more changes since the last time, older answers may be outdated.
-    const isGap = events.length >= READ && events.at(-1).event > this.newest + 1;
+    const isMissed = events.length >= READ && events.at(-1).event > this.newest + 1;
     const recent = new Map();
     for (const event of events) {
       const child = [...ancestors(event.key), event.key].find((key) => cells.has(key));
@@ -38,7 +39,7 @@ export class Latest {
     for (const [child, event] of recent) this.known.set(child, event);
     this.newest = events[0]?.event ?? 0;
     for (const key of recent.keys()) this.draw(cells, key);
-    const others = [...cells.keys()].filter((key) => (isGap ? !recent.has(key) : !this.known.has(key)));
+    const others = [...cells.keys()].filter((key) => (isMissed ? !recent.has(key) : !this.known.has(key)));
     if (events.length >= READ) this.search(others, at, cells, signal);
   }
 
@@ -74,7 +75,7 @@ export class Latest {
     // Expiries after the command have the same index, so one event may not be enough.
     const fields = { recursive: true, reverse: true, limit: at === null ? limit : limit + 10, to: at };
     const answer = await ask("GET", `/v1/history${inPath(key)}`, fields, signal).then(lines).catch(() => null);
-    return answer?.filter((event) => !event.error && isIn(event, at)) ?? null;
+    return answer?.filter((event) => !event.error && !isGap(event) && isIn(event, at)) ?? null;
   }
 
   draw(cells, key) {

@@ -1,6 +1,7 @@
 // The view of the leases, and that of one lease with its keys. Both have pages: there can be millions.
 
 import { button, el, facts, faint, keyLink, list } from "./dom.js";
+import { mirror } from "./mirror.js";
 import { listed, requireReadable, unescaped } from "./system.js";
 
 /** It has a key for each lease, and below that one for each key with the lease. */
@@ -24,6 +25,8 @@ async function describer(signal) {
   const { found: [offset], now } = await listed(`${LEASES}/offset`, {}, signal);
   return ({ value, expiration }) => {
     const [ttl, left] = [parseInt(value, 10), (Date.parse(expiration) + Number(offset?.value ?? 0) / 1e6 - now) / 1000];
+    // Only etcd knows when a mirrored lease ends.
+    if (mirror.source) return { ttl: value.includes("assumed") ? "unknown" : duration(ttl), left: "unknown" };
     return { ttl: duration(ttl), left: duration(Math.min(Math.max(left, 0), ttl)) };
   };
 }

@@ -8,6 +8,7 @@ import { ask as dialog, throttled, el, notify } from "./dom.js";
 import { Key } from "./key.js";
 import { ALL, below, entryOf, isReadable, scopeOf } from "./keys.js";
 import { Live } from "./live.js";
+import { beside, firstCopy, isGap } from "./mirror.js";
 import { revert } from "./revert.js";
 import { Time } from "./time.js";
 import { Tree } from "./tree.js";
@@ -94,8 +95,11 @@ time.onstep = async (by) => {
   const fields = by < 0 ? { reverse: true, to: (shown.at ?? time.newest + 1) - 1 } : { from: (shown.at ?? time.newest) + 1 };
   if (by > 0 && shown.at === null) return;
   const found = await ask("GET", path, { recursive: true, limit: 1, ...fields }).then(lines).catch(() => []);
-  if (found[0]?.index !== undefined) go({ at: found[0].index });
-  else if (by > 0) go({ at: null });
+  const index = found.find((line) => !isGap(line))?.index;
+  if (index === undefined) return void (by > 0 && go({ at: null }));
+  // What a mirror has found by listing shows at the end of the gap. The step back from there leads to its beginning.
+  const end = beside(index, "to");
+  go({ at: by < 0 && end >= (shown.at ?? Infinity) ? Math.max(beside(index, "from"), firstCopy() ?? 0) : end });
 };
 time.onask = () => moment();
 
@@ -133,6 +137,7 @@ const live = new Live({
     const isMissed = isFirst && time.newest !== undefined && line.index > time.newest;
     time.reach(Math.max(line.index, time.newest ?? 0));
     // There were changes while the stream was interrupted.
+    activity.isStale ||= isMissed;
     if (isMissed) draw(null);
     if (line.events === 0) return;
     tree.refresh(line.more ? null : line.keys);
@@ -143,7 +148,7 @@ const live = new Live({
   },
 });
 
-/** Shows the keys again if the user or the permissions have changed. */
+/** Shows the keys again if the user, the permissions or the gaps of a mirror have changed. */
 async function renewAccount() {
   if (!(await loadAccount())) return;
   if (account.user !== null && !isReadable(shown.key)) shown = { ...shown, key: entryOf(ALL) };

@@ -4,6 +4,7 @@ import { account } from "./account.js";
 import { ask, lines } from "./api.js";
 import { difference } from "./compare.js";
 import { ask as dialog, el, fill, notify, shown } from "./dom.js";
+import { firstCopy, mirror, revertCommand, withoutSending } from "./mirror.js";
 import { parse, position } from "./when.js";
 
 /** The number of listed changes, and of listed conflicts. */
@@ -14,8 +15,12 @@ const count = (keys) => `${keys.toLocaleString()} key${keys === 1 ? "" : "s"}`;
 
 /** Returns the first command of a span that begins at a time or a duration. */
 async function firstAfter(at, scope) {
-  const { index } = await position(at, scope);
+  const { index } = await position(at, scope).catch((error) => {
+    if (!error.message.includes("First Copy")) throw error;
+    return { index: 0 };
+  });
   if (index > 0) return at.startsWith("-") ? index + 1 : at;
+  if (firstCopy()) return firstCopy() + 1;
   // All that was taken over from etcd has the time of the first command, however old it is.
   return (await position((await position(1, scope)).time, scope)).index + 1;
 }
@@ -25,7 +30,7 @@ async function filterOf(inputs, scope) {
   let [from, to] = [inputs.from, inputs.to].map(({ value }) => (value ? parse(value).at : null));
   if (/^-|Z$/.test(from)) from = await firstAfter(from, scope);
   if (to?.startsWith("-")) to = (await position(to, scope)).index;
-  return { by: inputs.by.value || null, from, to, deleted: inputs.deleted.checked, leases: inputs.leases.checked };
+  return { by: inputs.by?.value || null, from, to, deleted: inputs.deleted.checked, leases: inputs.leases.checked };
 }
 
 /** Labels the button that makes changes. If they delete keys, it says how many. */
@@ -70,6 +75,9 @@ async function preview(inputs, scope, select) {
     found.length > list.children.length && ` ${list.children.length} are listed.`, permanent > 0 && ` ${count(permanent)} would never expire.`), list];
 }
 
+/** Renders the command for a request on a mirror. It ends where the preview does, since it may be run much later. */
+const commandFor = ({ if_index, ...fields }) => revertCommand({ ...fields, to: fields.to ?? if_index });
+
 /** Sends a revert, and offers to undo it. */
 async function send(fields) {
   try {
@@ -84,10 +92,12 @@ async function send(fields) {
 /** Shows the dialog, at first for a key. `scope` is a directory that the user may read. */
 export async function revert(key, scope) {
   let [request, turn] = [null, 0];
-  const isSent = await dialog("Find and revert changes", (form, button) => {
-    const result = el("div", { id: "found" });
+  const isSent = await dialog("Find and revert changes", (form, button, _, cancel) => {
+    const [result, command] = [el("div", { id: "found" }), el("div")];
+    if (mirror.source) withoutSending(button, cancel);
     const field = (label, name, more = {}) => el("label", {}, label, el("input", { name, ...more }));
     const select = (changes, fields = null) => {
+      if (mirror.source) return fill(command, changes.length === 0 ? null : commandFor(fields));
       request = fields;
       button.disabled = changes.length === 0 || !account.root;
       if (account.root) label(button, "Revert", changes);
@@ -104,10 +114,10 @@ export async function revert(key, scope) {
       if (own === turn) fill(result, found);
     };
     form.append(el("div", { id: "filter", oninput: clear },
-      field("Key or pattern", "keys", { value: key, placeholder: "all, or /a/*/b/**" }), field("User", "by", { placeholder: "any" }),
+      field("Key or pattern", "keys", { value: key, placeholder: "all, or /a/*/b/**" }), !mirror.source && field("User", "by", { placeholder: "any" }),
       field("From", "from", { value: "-1h" }), field("To", "to", { placeholder: "now" }),
       field("Only deleted keys", "deleted", { type: "checkbox" }), field("With leases", "leases", { type: "checkbox", checked: true })),
-    el("button", { onclick }, "Preview"), result);
+    el("button", { onclick }, "Preview"), result, mirror.source ? command : "");
     clear();
   });
   if (isSent) await send(request);

@@ -6,6 +6,7 @@ import { ask as dialog, button, copy, el, head, notify, peek, shown } from "./do
 import { remaining, supervise } from "./edit.js";
 import { leaseOf, swap } from "./gateway.js";
 import { ALL, below, listedIn } from "./keys.js";
+import { mirror, revertCommand, withoutSending } from "./mirror.js";
 import { comparison, label } from "./revert.js";
 import { brokenJson, load } from "./text.js";
 import { drafts, mayDiscard } from "./unsaved.js";
@@ -172,9 +173,14 @@ export class Writes {
     changes = changes.filter((line) => !line.conflict);
     if (changes.length === 0) return notify(erased || "Nothing to revert: the state is the same.");
     const typed = el("input", { id: "confirm", autocomplete: "off", spellcheck: false });
-    const isSent = await dialog(`Revert ${named} to the state after #${at}`, (form, send) => {
+    const isSent = await dialog(`Revert ${named} to the state after #${at}`, (form, send, _, cancel) => {
       label(send, "Change", changes);
       form.append(el("div", { className: "wide" }, changes.slice(0, 200).map(comparison), changes.length > 200 && "…", erased));
+      if (mirror.source) {
+        withoutSending(send, cancel);
+        const keys = key === ALL ? { all: true } : inPath(key).includes("?") ? { exact: key } : { key };
+        return form.append(revertCommand({ ...keys, at, leases: true }));
+      }
       if (changes.length > 1) {
         send.disabled = true;
         typed.addEventListener("input", () => { send.disabled = typed.value !== named; });

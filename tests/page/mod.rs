@@ -5,6 +5,7 @@ mod any_keys;
 mod browser;
 mod editor;
 mod leases;
+mod mirror;
 mod points_in_time;
 mod reverts;
 mod top;

@@ -1,0 +1,99 @@
+// A mirror of an etcd: its state, its gaps, and the command that writes a revert to that etcd.
+
+import { ask, quoted } from "./api.js";
+import { button, copy, el, facts, faint, fill, list, shown, time } from "./dom.js";
+
+/** The last response of /v1/mirror. Any other cluster has no `source`. */
+export const mirror = { source: null, gaps: [] };
+
+/** Its part of the overview of the cluster. */
+export const overview = el("div", { id: "mirror" });
+
+/** The number of listed gaps. */
+const LISTED = 20;
+
+const CAUSES = {
+  first: "earlier changes are unknown",
+  compacted: "etcd had compacted the changes",
+  backlog: "the mirror was too far behind",
+  skipped: "etcd skipped revisions",
+  unsupported: "a change could not be recorded",
+  late: "changes arrived late, so their times are unknown",
+};
+
+const ALERTS = {
+  interrupted: "The mirror cannot follow etcd, so its keys may be outdated.",
+  diverged: "The history of etcd differs. The mirror has stopped, and keeps its past.",
+};
+
+let isOtherCluster = false;
+let announced = "";
+
+/** Loads and shows the state. After a failure, the last one stays. */
+export async function loadMirror() {
+  if (isOtherCluster) return;
+  try {
+    const status = await (await ask("GET", "/v1/mirror")).json();
+    draw(Object.assign(mirror, status));
+  } catch (error) {
+    isOtherCluster = error.status === 404 && !mirror.source;
+  }
+}
+
+function draw({ source, state, problem, revision, sourceRevision, lagSeconds, verified, gaps }) {
+  const lag = lagSeconds === null ? "unknown" : `${lagSeconds.toLocaleString(undefined, { maximumFractionDigits: 1 })} s`;
+  const [summary, alert] = document.getElementById("source").children;
+  const warning = state in ALERTS ? `${ALERTS[state]} ${problem ?? ""}` : "";
+  document.body.classList.add("mirror");
+  fill(summary, "Read-only mirror of ", el("b", {}, shown(source)), ` · ${state} · lag ${lag}`);
+  // Screen readers announce each replacement.
+  if (warning !== announced) fill(alert, shown(warning, 1000));
+  announced = warning;
+  const row = (gap) => [cause(gap), gap.since ? [`rev:${gap.from.revision}, `, time(gap.since)] : "–", gap.to ? [`rev:${gap.to.revision}, `, time(gap.to.time)] : "not ended"];
+  fill(overview, facts("progress", {
+    Mirror: state, Lag: lag, Revision: `${revision} of ${sourceRevision ?? "?"}`,
+    "Last comparison": verified ? [`equal at rev:${verified.revision}, `, time(verified.time)] : "none yet",
+  }), list("gaps", ["Gap", "From", "To"], gaps.slice(-LISTED).reverse().map(row)),
+  gaps.length > LISTED ? faint("p", `and ${gaps.length - LISTED} older gaps`) : null);
+}
+
+/** Whether a line of a history is a gap, and no change. */
+export const isGap = ({ action }) => action === "GAP";
+
+export const cause = (gap) => `${gap.cause === "first" ? "First copy" : "Gap"}: ${CAUSES[gap.cause] ?? gap.cause}`;
+
+/** Renders a gap as a line of a history. */
+export const gapLine = (gap) => el("p", { className: "gap" }, cause(gap),
+  faint("small", gap.since && [time(gap.since), " to "], gap.to ? time(gap.to.time) : "now"));
+
+/** Returns the gap in which a command was recorded, if there is one. */
+export const gapOf = (index) => mirror.gaps.find(({ from, to }) => index > from.index && index <= (to?.index ?? index));
+
+/** Returns an index, or if a gap hides its state, the one on a side of the gap: `from` or `to`. */
+export function beside(index, side) {
+  const gap = gapOf(index);
+  return !gap || gap.cause === "late" || index === gap.to?.index ? index : gap[side]?.index ?? index;
+}
+
+/** Returns the index at which the first copy was complete; undefined on any other cluster. */
+export const firstCopy = () => mirror.gaps.find((gap) => gap.cause === "first")?.to?.index;
+
+/** Renders the command that writes a revert to the source. It takes the fields of /v1/restore. */
+export function revertCommand({ key = undefined, exact = undefined, ...fields }) {
+  const name = key ?? exact;
+  // A word that begins with a dash would be taken for a flag.
+  const flag = (option, value) => (value === true ? option : /^-/.test(value) ? `${option}=${quoted(value)}` : `${option} ${quoted(String(value))}`);
+  const flags = Object.entries({ exact: exact !== undefined, ...fields, "write-to": mirror.source })
+    .flatMap(([option, values]) => [values].flat().filter((value) => value || value === 0).map((value) => flag(`--${option}`, value)));
+  if ([name, fields.match].join().includes("\0")) return el("p", { className: "bad" }, "A command cannot name a key with a NUL byte. Revert its directory.");
+  const words = [...flags, flag("-u", location.origin)];
+  const text = ["etcd revert", ...(!name ? words : name[0] === "-" ? [...words, "--", quoted(name)] : [quoted(name), ...words])].join(" ");
+  return el("div", { id: "command" },
+    el("p", { className: "title" }, "A mirror only reads. To change etcd, run this with your credentials:", button({ onclick: () => copy(text) }, "Copy")),
+    el("pre", { tabIndex: 0 }, text));
+}
+
+/** Leaves a dialog only the button that closes it. */
+export function withoutSending(send, cancel) {
+  [send.hidden, send.disabled, cancel.textContent] = [true, true, "Close"];
+}
