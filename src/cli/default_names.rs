@@ -9,6 +9,9 @@ use crate::storage::data_dir::Identity;
 /// The default name, and that of the data directory without its extension.
 pub(super) const DEFAULT_NAME: &str = "default";
 
+/// The default data directory of a mirror.
+pub(super) const MIRROR_DIR: &str = "mirror.etcd";
+
 /// Returns the default data directory. With the settings of etcd, it has the name of the machine,
 /// unless that already lives in this program's default one.
 pub(super) fn default_dir(name: Option<&str>) -> PathBuf {
@@ -27,7 +30,8 @@ const COMMON_NAMES: [&str; 2] = ["default", "etcd"];
 /// must be unique there, and `host` is the name of the computer.
 pub(super) fn default_name(dir: &Path, host: Option<String>) -> String {
     let name = name_of(dir);
-    let is_usable = |host: &String| COMMON_NAMES.contains(&&*name) && machine_key(host).is_some();
+    let is_common = COMMON_NAMES.contains(&&*name) || dir == Path::new(MIRROR_DIR);
+    let is_usable = |host: &String| is_common && machine_key(host).is_some();
     host.filter(is_usable).unwrap_or(name)
 }
 
@@ -60,6 +64,7 @@ mod tests {
         assert_eq!(name("default.etcd", None), "default");
         assert_eq!(name("default.etcd", Some("db1.example")), "db1.example");
         assert_eq!(name("/var/lib/etcd", Some("db1")), "db1");
+        assert_eq!(name("mirror.etcd", Some("db1")), "db1");
         assert_eq!(name("nodes/node1", Some("db1")), "node1");
         assert_eq!(name("default.etcd", Some("")), "default");
     }

@@ -1,11 +1,14 @@
 //! The flags that make a machine a mirror of an etcd.
 
+use std::error::Error;
 use std::path::PathBuf;
 
 use clap::Args;
 
-use super::trust_args::{first_line, may_have_password};
-use crate::etcd_client::{Connection, Login};
+use super::settings::SettingError;
+use super::trust_args::first_line;
+use super::values::parse_host_and_port;
+use crate::etcd_client::{Connection, Login, socket_of};
 use crate::mirror::MirrorOptions;
 use crate::tools::TrustError;
 
@@ -15,31 +18,32 @@ const HEADING: &str = "Mirror";
 #[derive(Debug, Args)]
 pub(super) struct MirrorArgs {
     /// Record the history of the etcd with these
-    /// client URLs, and refuse writes of keys
+    /// client URLs, in ./mirror.etcd or -d, and
+    /// refuse writes of keys
     #[arg(long, value_name = "URL,...", value_delimiter = ',', verbatim_doc_comment)]
     #[arg(help_heading = HEADING)]
     mirror: Vec<String>,
 
-    /// Trust this CA for that etcd
+    /// Accept etcd's certificate from this CA
     #[arg(long, value_name = "FILE", requires = "mirror", help_heading = HEADING)]
     mirror_ca_file: Option<PathBuf>,
 
-    /// Show it this certificate
+    /// Authenticate to etcd with this certificate
     #[arg(long, value_name = "FILE", requires_all = ["mirror_ca_file", "mirror_key_file"])]
     #[arg(help_heading = HEADING)]
     mirror_cert_file: Option<PathBuf>,
 
-    /// Private key of that certificate
+    /// Private key of --mirror-cert-file
     #[arg(long, value_name = "FILE", requires = "mirror_cert_file", help_heading = HEADING)]
     mirror_key_file: Option<PathBuf>,
 
-    /// Log in as this user, who must be able to
-    /// read all keys
+    /// Authenticate to etcd as this user, who
+    /// must be able to read all keys
     #[arg(long, value_name = "USER", requires_all = ["mirror", "mirror_password_file"])]
     #[arg(help_heading = HEADING, verbatim_doc_comment)]
     mirror_user: Option<String>,
 
-    /// Read its password from this file
+    /// Read that user's password from this file
     #[arg(long, value_name = "FILE", requires = "mirror_user", help_heading = HEADING)]
     mirror_password_file: Option<PathBuf>,
 
@@ -52,22 +56,75 @@ pub(super) struct MirrorArgs {
 }
 
 impl MirrorArgs {
-    /// Returns the options, if the machine is a mirror. Reads the password.
-    pub(super) fn into_options(self) -> Result<Option<MirrorOptions>, TrustError> {
-        if self.mirror.is_empty() {
+    pub(super) fn is_given(&self) -> bool {
+        !self.mirror.is_empty()
+    }
+
+    /// Returns the options, if the machine is a mirror. Reads the password, and checks the files for TLS.
+    pub(super) fn into_options(self) -> Result<Option<MirrorOptions>, Box<dyn Error>> {
+        if !self.is_given() {
             return Ok(None);
         }
-        if self.mirror.iter().any(|url| may_have_password(url)) {
-            return Err(TrustError::Address);
-        }
+        let urls = parse_urls(&self.mirror, self.mirror_ca_file.is_some())?;
         let password = self.mirror_password_file.map(|path| first_line("password", &path));
         let login = self.mirror_user.zip(password.transpose()?);
         let source = Connection {
-            urls: self.mirror,
+            urls,
             authority: self.mirror_ca_file,
             identity: self.mirror_cert_file.zip(self.mirror_key_file),
             login: login.map(|(user, password)| Login::Password(user, password)),
         };
+        source.read_tls().map_err(TrustError::Tls)?;
         Ok(Some(MirrorOptions { source, max_backlog: self.mirror_backlog }))
+    }
+}
+
+/// Parses a list, in which spaces and empty items do not count. Unlike an error of clap, this one does not show
+/// the URL, which may have a password.
+fn parse_urls(items: &[String], has_authority: bool) -> Result<Vec<String>, SettingError> {
+    let items = items.iter().map(|it| it.trim()).filter(|it| !it.is_empty());
+    let urls = items.zip(1_usize..).map(|(url, number)| {
+        parse_url(url, has_authority)
+            .map_err(|why| SettingError(format!("URL {number} of --mirror {why}")))
+    });
+    let urls = urls.collect::<Result<Vec<_>, _>>()?;
+    if urls.is_empty() {
+        return Err(SettingError("--mirror needs a URL like http://10.0.0.1:2379".to_owned()));
+    }
+    Ok(urls)
+}
+
+/// Returns a URL with its scheme in lower case. The scheme and the port may be missing.
+fn parse_url(url: &str, has_authority: bool) -> Result<String, &'static str> {
+    let (scheme, address) = socket_of(url).or_else(|| url.split_once("://")).unwrap_or(("", url));
+    let (scheme, address) = (scheme.to_lowercase(), address.trim_end_matches('/'));
+    let is_host = parse_host_and_port(address).is_ok()
+        || parse_host_and_port(&format!("{address}:1")).is_ok();
+    match &*scheme {
+        "https" | "unixs" if !has_authority => Err("uses TLS; set --mirror-ca-file"),
+        "unix" | "unixs" if address.is_empty() => Err("lacks the path of the socket"),
+        "" | "http" | "https" if address.contains('@') => {
+            Err("has a user; set --mirror-user and --mirror-password-file instead")
+        }
+        "" | "http" | "https" if address.contains('/') => Err("has a path; remove it"),
+        "" | "http" | "https" if !is_host => Err("has an invalid host or port"),
+        "" => Ok(address.to_owned()),
+        "http" | "https" | "unix" | "unixs" => Ok(format!("{scheme}://{address}")),
+        _ => Err("has an unknown scheme; use http, https, unix or unixs"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn urls_are_read_as_people_write_them() {
+        let items = ["HTTPS://a:1/", " b ", "", "[::1]", "unix:/run/s"].map(str::to_owned);
+        let urls = parse_urls(&items, true).unwrap();
+        assert_eq!(urls, ["https://a:1", "b", "[::1]", "unix:///run/s"]);
+        for url in ["https://a", "tcp://a:1", "a:1/v3", "a:b", "a b", "http://", "unix:", "u:p@a"] {
+            assert!(parse_url(url, false).is_err(), "{url}");
+        }
     }
 }

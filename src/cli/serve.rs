@@ -13,7 +13,7 @@ use etcd_projections::{WatchRing, machine_key};
 use tracing::level_filters::LevelFilter;
 
 use super::backup::parse_backup_age;
-use super::default_names::{DEFAULT_NAME, default_dir, default_name};
+use super::default_names::{DEFAULT_NAME, MIRROR_DIR, default_dir, default_name};
 use super::etcd_settings::{EtcdArgs, HAS_NETWORK, parse_switch};
 use super::mirror_args::MirrorArgs;
 use super::output::LineFormat;
@@ -52,6 +52,7 @@ pub(super) struct ServeArgs {
     ///
     /// 0 picks a free port.
     #[arg(short = 's', long, value_name = "PORT", verbatim_doc_comment, default_value_t = 7001)]
+    #[arg(default_value_if("mirror", ArgPredicate::IsPresent, "7001"))]
     #[arg(default_value_if(HAS_NETWORK, ArgPredicate::IsPresent, "2380"))]
     pub(super) peer_port: u16,
 
@@ -59,12 +60,14 @@ pub(super) struct ServeArgs {
     ///
     /// 0 picks a free port.
     #[arg(short = 'c', long, value_name = "PORT", verbatim_doc_comment, default_value_t = CLIENT_PORT)]
+    #[arg(default_value_if("mirror", ArgPredicate::IsPresent, "4001"))]
     #[arg(default_value_if(HAS_NETWORK, ArgPredicate::IsPresent, "2379"))]
     pub(super) client_port: u16,
 
     /// Second port for clients, which those of
     /// etcd use; 0 picks a free port
-    /// [default: 2379 if -c is 4001, else none]
+    /// [default: 2379 if -c is 4001, else none;
+    /// none for a mirror]
     #[arg(long, value_name = "PORT", verbatim_doc_comment)]
     #[arg(help_heading = "Network")]
     etcd_port: Option<u16>,
@@ -407,8 +410,7 @@ impl ServeArgs {
             let scheme = if has_tls { "https" } else { "http" };
             options.client_url = Some(format!("{scheme}://{address}"));
         }
-        let of_mirror =
-            self.mirror.into_options().map(|it| options.mirror = it).err().map(Into::into);
+        let of_mirror = self.mirror.into_options().map(|it| options.mirror = it).err();
         let errors = errors_in(&options, has_client_urls).map(Box::<dyn Error>::from);
         let errors =
             contradictions.into_iter().map(Into::into).chain(errors).chain(of_mirror).collect();
@@ -417,7 +419,8 @@ impl ServeArgs {
 
     fn name_and_data_dir(&self) -> (String, PathBuf) {
         let of_etcd = self.etcd.has_network().then(|| self.name.as_deref().unwrap_or(DEFAULT_NAME));
-        let data_dir = self.data_dir.clone().unwrap_or_else(|| default_dir(of_etcd));
+        let of_mirror = self.mirror.is_given().then(|| PathBuf::from(MIRROR_DIR));
+        let data_dir = self.data_dir.clone().or(of_mirror).unwrap_or_else(|| default_dir(of_etcd));
         let name = match self.name.as_deref().or(of_etcd) {
             Some(name) => name.to_owned(),
             None => default_name(&data_dir, (!self.join.is_empty()).then(host_name)),
@@ -437,7 +440,9 @@ impl ServeArgs {
             |at, is_etcd, is_plain| (ListenAddress::Port(at), PortRole { is_etcd, is_plain });
         let own = port(at(self.client_port), self.client_port == ETCD_PORT, false);
         let of_etcd = self.etcd_port.map(|number| port(at(number), true, false));
-        let has_defaults = self.client_port == CLIENT_PORT && of_etcd.is_none();
+        // A mirror must not take the port of an etcd that is restarting.
+        let has_defaults =
+            self.client_port == CLIENT_PORT && of_etcd.is_none() && !self.mirror.is_given();
         ListenAddresses {
             clients: [own].into_iter().chain(of_etcd).collect(),
             clients_if_free: has_defaults.then(|| at(ETCD_PORT)),
@@ -486,6 +491,16 @@ mod tests {
         assert_eq!(defaults("etcd --name a --log-level warn"), "4001 7001 a default.etcd");
         assert_eq!(defaults("etcd --name a --initial-cluster-state new"), "2379 2380 a a.etcd");
         assert_eq!(defaults("etcd -d b --listen-peer-urls http://:1"), "2379 1 default b");
+    }
+
+    #[test]
+    fn mirror_has_no_default_of_etcd() {
+        for line in ["etcd --mirror a", "etcd --mirror a --initial-cluster-state new"] {
+            let Options { listen, data_dir, .. } = options(line);
+            let ports = (listen.first_port().unwrap().0.port(), listen.peers[0].port());
+            assert_eq!((ports, listen.clients.len()), ((4001, 7001), 1), "{line}");
+            assert_eq!((listen.clients_if_free, data_dir), (None, PathBuf::from("mirror.etcd")));
+        }
     }
 
     #[test]

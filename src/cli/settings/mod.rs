@@ -9,6 +9,8 @@
 //!
 //! The topmost source wins, and within a source the last setting. An unknown name in the TOML file is an error. In the
 //! environment it may belong to another program, and in the YAML file etcd ignores it, too.
+//!
+//! A mirror ignores the variables that etcd has: it often starts in the environment of the etcd that it follows.
 
 mod files;
 mod line;
@@ -113,19 +115,13 @@ pub(super) fn merge(
     let variables = variables
         .into_iter()
         .map(|it| Setting::new(Source::Variable, &it.flag, it.value, &it.name));
-    let variables: Vec<_> = variables.collect();
-    let mut of_file = |name: &str, read: fn(&Path) -> Result<Vec<Setting>, SettingError>| {
-        let last = |all: &[Setting]| {
-            all.iter().rfind(|it| it.name == name)?.value.clone().filter(|it| !it.is_empty())
-        };
-        // A path that cannot be resolved is reported when the line is parsed.
-        let path = PathResolver::default()
-            .resolve(last(&of_line).or_else(|| last(&variables))?.into())
-            .ok()?;
-        read(&path).map_err(|error| merged.errors.push(error)).ok()
-    };
-    let (yaml, toml) =
-        (of_file("config-file", files::read_yaml), of_file("config", files::read_toml));
+    let mut variables: Vec<_> = variables.collect();
+    let toml = read_file("config", files::read_toml, [&of_line, &variables], &mut merged);
+    let mut own = of_line.iter().chain(&variables).chain(toml.iter().flatten());
+    if own.any(|it| it.name == "mirror") {
+        merged.warnings.extend(drop_variables_of_etcd(&mut variables));
+    }
+    let yaml = read_file("config-file", files::read_yaml, [&of_line, &variables], &mut merged);
     let mut all = Merger { command, merged, applied: Vec::new(), ignored: Vec::new() };
     for source in [Some(of_line), yaml, Some(variables), toml].into_iter().flatten() {
         all.add_all(&source);
@@ -139,6 +135,33 @@ pub(super) fn merge(
     }
     merged.warnings.extend(environment::warnings(&of_others));
     merged
+}
+
+/// Reads the file that a flag names, in the first source that has it.
+fn read_file(
+    flag: &str,
+    read: fn(&Path) -> Result<Vec<Setting>, SettingError>,
+    sources: [&Vec<Setting>; 2],
+    merged: &mut MergedSettings,
+) -> Option<Vec<Setting>> {
+    let named = sources.into_iter().find_map(|all| {
+        all.iter().rfind(|it| it.name == flag)?.value.clone().filter(|it| !it.is_empty())
+    })?;
+    // A path that cannot be resolved is reported when the line is parsed.
+    let path = PathResolver::default().resolve(named.into()).ok()?;
+    read(&path).map_err(|error| merged.errors.push(error)).ok()
+}
+
+/// Removes the variables that etcd has, too. Returns a warning with their names.
+fn drop_variables_of_etcd(variables: &mut Vec<Setting>) -> Option<String> {
+    let of_etcd = variables.iter().filter(|it| it.rule.is_some());
+    let names = of_etcd.map(|it| &it.place).join(", ");
+    variables.retain(|it| it.rule.is_none());
+    (!names.is_empty()).then(|| {
+        format!(
+            "a mirror ignores the environment variables of etcd: {names}; use flags or --config instead"
+        )
+    })
 }
 
 struct Merger<'c> {
