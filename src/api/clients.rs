@@ -311,7 +311,8 @@ impl Clients {
         let shows_nothing = self.port.service == Service::Monitoring;
         let principal = if shows_nothing { Principal::Owner } else { Principal::Anonymous };
         let awaits_authentication = self.port.config.awaits_authentication(&stream);
-        self.visitor = Arc::new(Visitor { address, principal, awaits_authentication });
+        self.visitor =
+            Arc::new(Visitor { awaits_authentication, ..Visitor::new(address, principal) });
         let role = stream.role();
         self.is_etcd_port = role.is_etcd;
         if let Some(tls) = self.port.config.tls.clone().filter(|_| !role.is_plain) {
@@ -340,8 +341,11 @@ impl Clients {
         };
         match accepted {
             Ok(Some((socket, session))) => {
-                if let Some(principal) = self.port.config.certificate_user(session.as_ref()) {
-                    self.visitor = Arc::new(Visitor { principal, ..*self.visitor });
+                if session.is_some() {
+                    let user = self.port.config.certificate_user(session.as_ref());
+                    let principal = user.unwrap_or_else(|| self.visitor.principal.clone());
+                    self.visitor =
+                        Arc::new(Visitor { principal, has_certificate: true, ..*self.visitor });
                 }
                 let expired = until_expired(session);
                 self.serve_http(service, socket, shutdown, evicted, expired).await;
@@ -383,6 +387,9 @@ impl Clients {
         {
             return Err(NotAdmitted::OtherHost);
         }
+        if !is_open && !visitor.is_trusted() && node.is_closed_mirror() {
+            return Err(NotAdmitted::ClosedMirror);
+        }
         let principal = match node.recall(visitor, shown) {
             Some(principal) => principal,
             None if is_open => Principal::Anonymous,
@@ -403,7 +410,7 @@ impl Clients {
                 return Err(NotAdmitted::Rate(wait));
             }
         }
-        Ok(node.client(principal).at_address(visitor.address))
+        Ok(node.client(principal).at_address(visitor.address).trusted_if(visitor.is_trusted()))
     }
 }
 
@@ -416,6 +423,8 @@ pub(super) enum NotAdmitted {
     Rate(Duration),
     /// It has to wait until authentication is enabled.
     OtherHost,
+    /// The same, on a mirror whose source needs credentials.
+    ClosedMirror,
 }
 
 impl From<NotAdmitted> for Failure {
@@ -426,6 +435,10 @@ impl From<NotAdmitted> for Failure {
             NotAdmitted::OtherHost => Self(
                 Code::Unavailable,
                 "ETCD_ROOT_PASSWORD is set, but authentication is disabled: enable it on the host of this member",
+            ),
+            NotAdmitted::ClosedMirror => Self(
+                Code::PermissionDenied,
+                "the source of this mirror needs credentials, but authentication is disabled here: on its host, give commands -d DIR, or run etcd user add root -d DIR and etcd auth enable -d DIR",
             ),
         }
     }
@@ -441,6 +454,10 @@ impl From<NotAdmitted> for Problem {
             NotAdmitted::OtherHost => Self::unavailable(
                 ErrorCode::NotReady,
                 "ETCD_ROOT_PASSWORD Is Set, But Authentication Is Disabled: Enable It On The Host Of This Machine",
+            ),
+            NotAdmitted::ClosedMirror => Self::new(
+                ErrorCode::NotPermitted,
+                "The Source Of This Mirror Needs Credentials, But Authentication Is Disabled Here: On Its Host, Give Commands -d DIR, Or Run etcd user add root -d DIR And etcd auth enable -d DIR",
             ),
         }
     }

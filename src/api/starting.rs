@@ -205,7 +205,9 @@ impl EarlyPort {
         };
         let user = self.port.as_ref().and_then(|port| port.certificate_user(session.as_ref()));
         let principal = user.unwrap_or(Principal::Anonymous);
-        let visitor = Arc::new(Visitor { address, principal, awaits_authentication });
+        let has_certificate = session.is_some();
+        let visitor =
+            Arc::new(Visitor { address, principal, awaits_authentication, has_certificate });
         let state = ConnectionState::new(self.memory.clone());
         let handler = |request| {
             self.respond(&state, &visitor, role.is_etcd, request).map(|mut response| {

@@ -81,6 +81,7 @@ impl Client {
         timeout: Duration,
     ) -> Result<Access, ReadError> {
         let now = self.node.inner.reads.state(Freshness::Linearizable, timeout).await?;
+        self.require_open()?;
         let access = now.state.access();
         let is_own = self.principal.name(access).is_some_and(|own| match requested {
             Accounts::All => false,

@@ -45,6 +45,8 @@ pub struct Client {
     pub(super) principal: Principal,
     /// The address that the log names if there is no user.
     pub(super) address: Option<IpAddr>,
+    /// Whether a closed mirror serves it.
+    pub(super) is_trusted: bool,
     pub(super) proposed: Proposed,
 }
 
@@ -56,7 +58,8 @@ impl Node {
 
     /// Returns a client that acts for a principal.
     pub fn client(&self, principal: Principal) -> Client {
-        Client { node: self.clone(), principal, address: None, proposed: Proposed::default() }
+        let (is_trusted, proposed) = (principal == Principal::Owner, Proposed::default());
+        Client { node: self.clone(), principal, address: None, is_trusted, proposed }
     }
 }
 
@@ -129,6 +132,7 @@ impl Client {
         timeout: Duration,
     ) -> Result<StateGuard, ReadError> {
         let now = self.node.inner.reads.state(freshness, timeout).await?;
+        self.require_open()?;
         let access = now.state.access();
         if access.is_enabled() {
             self.principal.permit(access, &required(now.state.tree()))?;
@@ -393,7 +397,7 @@ impl Client {
 
     /// Checks a permission against the current state.
     pub(super) fn permit(&self, required: Permission) -> Result<Permit, Denied> {
-        Permit::of(&self.principal, &self.node.access(), required)
+        Permit::of(&self.principal, self.is_trusted, &self.node.inner.published, required)
     }
 
     /// Checks the permission to read a scope. Its reader must omit the keys that the permit excludes.

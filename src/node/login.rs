@@ -20,12 +20,19 @@ pub struct Visitor {
     pub principal: Principal,
     /// Whether it is refused while authentication is disabled.
     pub awaits_authentication: bool,
+    /// Whether the port has verified its certificate, which need not name a user.
+    pub has_certificate: bool,
 }
 
 impl Visitor {
     /// Returns a visitor that need not wait for authentication to be enabled.
     pub fn new(address: IpAddr, principal: Principal) -> Self {
-        Self { address, principal, awaits_authentication: false }
+        Self { address, principal, awaits_authentication: false, has_certificate: false }
+    }
+
+    /// Returns whether a closed mirror serves it.
+    pub(crate) fn is_trusted(&self) -> bool {
+        self.has_certificate || self.principal == Principal::Owner
     }
 }
 

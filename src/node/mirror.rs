@@ -1,9 +1,12 @@
 //! A machine of a mirror: how it becomes one, and which reads it serves. `crate::mirror` does the recording.
+//!
+//! A mirror is *closed* while its source needs credentials and its own authentication is disabled. It then serves only
+//! trusted clients: the owner of its directory, and those with a verified certificate.
 
 use std::time::Duration;
 
 use etcd_log::{Command, KeyPath, MirrorStep};
-use etcd_projections::{KeyTree, is_reserved};
+use etcd_projections::{Denied, KeyTree, is_reserved};
 use tokio::time::sleep;
 
 use super::client::Client;
@@ -11,6 +14,7 @@ use super::handle::Node;
 use super::reads::Freshness;
 use crate::mirror::{MirrorContext, MirrorOptions, Recorder};
 use crate::past::check_complete;
+use crate::replica::permit::require_open;
 use crate::replica::{Proposed, Unavailable};
 use crate::util::task;
 
@@ -41,6 +45,15 @@ impl Node {
         task::spawn(async move { shutdown.allows(Box::pin(recorder.run())).await });
     }
 
+    /// Returns whether this machine is of a closed mirror. Its own credentials count before the log has them.
+    pub(crate) fn is_closed_mirror(&self) -> bool {
+        let recorder = self.inner.recorder.get();
+        if recorder.is_some_and(|it| it.options.source.has_credentials()) {
+            return !self.current().state.access().is_enabled();
+        }
+        self.inner.published.is_closed_mirror()
+    }
+
     /// Returns whether the cluster is a mirror or can become one, once this machine has applied its own log.
     pub(crate) async fn can_mirror(&self) -> bool {
         while self.inner.reads.startup_gate.wait_until_open(TIMEOUT).await.is_err() {}
@@ -68,6 +81,17 @@ impl Node {
 }
 
 impl Client {
+    /// Lets a closed mirror serve the client, if it is trusted.
+    #[must_use]
+    pub(crate) fn trusted_if(self, is_trusted: bool) -> Self {
+        Self { is_trusted, ..self }
+    }
+
+    /// Fails if the mirror has closed since the request was admitted. It belongs to each check of a permission.
+    pub(super) fn require_open(&self) -> Result<(), Denied> {
+        require_open(self.is_trusted, &self.node.inner.published)
+    }
+
     /// On a mirror, makes a linearizable read of etcd v3 wait for the changes that the source has now.
     pub(crate) async fn reach_source(
         &self,

@@ -222,6 +222,7 @@ impl Client {
     /// Fails if authentication is enabled and the client is not a user. Every user may list the
     /// machines, to be able to contact another one.
     pub(crate) fn require_user(&self) -> Result<(), Denied> {
+        self.require_open()?;
         let access = self.node.access();
         if access.is_enabled() && self.principal.name(&access).is_none() {
             return Err(Denied { by: None, wanted: Permission::Read(KeyPath::root()) });

@@ -31,6 +31,7 @@ impl Client {
 
     /// Returns the ranges of the selected keys that the client may read.
     fn readable_ranges(&self, access: &Access, query: &TopQuery) -> Result<Vec<KeyRange>, Denied> {
+        self.require_open()?;
         let by = self.principal.name(access);
         let granted = if self.principal.permit(access, &Permission::Everything).is_ok() {
             vec![KeyRange::all()]

@@ -160,6 +160,7 @@ impl Client {
     ///
     /// If it may not.
     pub fn permit_range(&self, range: &KeyRange) -> Result<(), Denied> {
+        self.require_open()?;
         let now = self.node.current();
         self.principal.permit(now.state.access(), &Permission::ReadRange(range.clone()))
     }
@@ -258,6 +259,7 @@ impl Client {
         timeout: Duration,
     ) -> Result<(), ReadError> {
         let permit = |state: &State| {
+            self.require_open()?;
             permissions.iter().try_for_each(|it| self.principal.permit(state.access(), it))
         };
         self.permit_current(permit, timeout).await
@@ -266,6 +268,7 @@ impl Client {
     /// Checks what the log leaves to this machine: the ranges that a response contains, and the leases
     /// of all branches. The log checks only those that a key gets.
     fn permit_txn(&self, state: &State, txn: &Txn, reads: &[KeyRange]) -> Result<(), Denied> {
+        self.require_open()?;
         if !state.access().is_enabled() {
             return Ok(());
         }

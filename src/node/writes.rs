@@ -160,6 +160,7 @@ impl Client {
 
     /// Checks a command against the current permissions. Returns the user that it will name.
     fn permitted_author(&self, command: &Command) -> Result<Option<UserName>, Denied> {
+        self.require_open()?;
         let now = self.node.current();
         let (by, access) = (self.author(&now.state), now.state.access());
         access.permit_command(by.as_ref(), command)?;

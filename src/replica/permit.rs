@@ -1,7 +1,7 @@
 //! Permits: permissions that are checked again while a long request runs.
 
 use etcd_log::{AuthenticatedCommand, Command, EventNumber, KeyPath, KeyRange, UserName};
-use etcd_projections::{Access, Denied, Permission};
+use etcd_projections::{Denied, Permission};
 
 use crate::security::Principal;
 use crate::state::published::StateReader;
@@ -10,6 +10,8 @@ use crate::state::published::StateReader;
 #[derive(Clone, Debug)]
 pub(crate) struct Permit {
     principal: Principal,
+    /// Whether a closed mirror serves the client.
+    is_trusted: bool,
     required: Permission,
     /// The last event that had changed permissions when this was checked.
     checked_at: EventNumber,
@@ -19,11 +21,19 @@ impl Permit {
     /// Checks a permission against the current state.
     pub(crate) fn of(
         principal: &Principal,
-        access: &Access,
+        is_trusted: bool,
+        published: &StateReader,
         required: Permission,
     ) -> Result<Self, Denied> {
-        principal.permit(access, &required)?;
-        Ok(Self { principal: principal.clone(), required, checked_at: access.changed() })
+        let access = published.access();
+        principal.permit(&access, &required)?;
+        require_open(is_trusted, published)?;
+        Ok(Self {
+            principal: principal.clone(),
+            is_trusted,
+            required,
+            checked_at: access.changed(),
+        })
     }
 
     /// Returns the range to which the read is limited, if the permission is for one.
@@ -38,6 +48,7 @@ impl Permit {
 
     /// Checks the permission again if any permission has changed.
     pub(crate) fn check(&mut self, published: &StateReader) -> Result<(), Denied> {
+        require_open(self.is_trusted, published)?;
         if published.access_changed() != self.checked_at {
             let access = published.access();
             self.principal.permit(&access, &self.required)?;
@@ -45,6 +56,15 @@ impl Permit {
         }
         Ok(())
     }
+}
+
+/// Refuses a client that is not trusted while the cluster is a closed mirror. Without authentication, it would have
+/// every permission.
+pub(crate) fn require_open(is_trusted: bool, published: &StateReader) -> Result<(), Denied> {
+    if !is_trusted && published.is_closed_mirror() {
+        return Err(Denied { by: None, wanted: Permission::Read(KeyPath::root()) });
+    }
+    Ok(())
 }
 
 /// Adds the user to a command.

@@ -296,6 +296,13 @@ impl StateReader {
         self.current.borrow().state.access().changed()
     }
 
+    /// Returns whether the cluster mirrors an etcd that needs credentials, and has no authentication of its own.
+    pub(crate) fn is_closed_mirror(&self) -> bool {
+        let now = self.current.borrow();
+        let is_protected = now.state.tree().mirror().is_some_and(|it| it.source.is_protected);
+        is_protected && !now.state.access().is_enabled()
+    }
+
     /// Compares the state with a proposer's check.
     ///
     /// # Errors
