@@ -10,6 +10,7 @@ use super::bootstrap::{bootstrap, follow_restore, name_restored};
 use super::early::EarlyPorts;
 use super::error::ServeError;
 use super::listen::{Listeners, Ports, describe};
+use super::mirror::protect_peer_port;
 use super::options::Options;
 use super::plan::StartPlan;
 use super::prepare::{Preparation, StartTools};
@@ -65,6 +66,7 @@ impl LocalParts {
         if matches!(plan, StartPlan::New | StartPlan::Resume) {
             follow_restore(data_dir, options)?;
         }
+        block_in_place(|| protect_peer_port(data_dir, options))?;
         let (ports, metrics) = (Ports::bind(&options.listen)?, Metrics::default());
         let is_joining =
             !options.join.is_empty() && (options.start_empty || data_dir.identity()?.is_none());

@@ -1,11 +1,83 @@
-//! What `--mirror` adds to a start: it refuses other data, and makes a new cluster a mirror.
+//! What `--mirror` adds to a start: it refuses other data, protects the peer port, and makes a new cluster a mirror.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
+use etcd_log::{LogReader, Payload, RaftIndex};
+use etcd_projections::{KeyTree, State};
+
+use super::earlier_cluster::stored_members;
 use super::error::ServeError;
+use super::options::Options;
+use super::plan::PlanError;
 use crate::mirror::MirrorOptions;
 use crate::node::Node;
+use crate::storage::checkpoint::CheckpointStore;
 use crate::storage::data_dir::{DataDir, Identity};
+use crate::storage::other_etcd::OtherEtcd;
+use crate::storage::recovery::RecoveryError;
+use crate::tls::authorities_of;
+use crate::util::printable::Printable;
+
+/// Refuses the directory of an etcd, which may be running. Call this before locking it, which changes it.
+pub(super) fn refuse_directory_of_etcd(options: &Options) -> Result<(), PlanError> {
+    if options.mirror.is_some() && OtherEtcd::find(&options.data_dir).is_some() {
+        return Err(PlanError::MirrorInEtcd(options.data_dir.clone()));
+    }
+    Ok(())
+}
+
+/// Enables `--peer-auto-tls` for a mirror with credentials and no TLS between machines. Otherwise any process could
+/// join it, and read its log.
+pub(super) fn protect_peer_port(dir: &DataDir, options: &mut Options) -> Result<(), ServeError> {
+    let has_credentials = options.mirror.as_ref().is_some_and(|it| it.source.has_credentials());
+    if !has_credentials || options.tls.is_for_peers() || authorities_of(dir.path())?.is_some() {
+        return Ok(());
+    }
+    // A directory keeps this TLS for good, so one that is refused must not get it. If its log cannot be read, the
+    // recovery reports that.
+    if !options.start_empty && dir.identity()?.is_some() {
+        if has_other_data(dir).unwrap_or_default() {
+            return Err(ServeError::NoMirror(dir.path().to_owned()));
+        }
+        let members = stored_members(dir).unwrap_or_default();
+        if members.len() > 1 && !dir.tls_required().exists() {
+            return Err(PlanError::MirrorWithoutTls.into());
+        }
+    }
+    tracing::info!("using --peer-auto-tls, since the mirror has credentials");
+    options.tls.own = true;
+    Ok(())
+}
+
+/// Returns whether a directory has had keys, and is no mirror. Replays its log only until that is known.
+fn has_other_data(dir: &DataDir) -> Result<bool, RecoveryError> {
+    let (log, _) = LogReader::open(&dir.wal(), &dir.archive(), &mut |_| {})?;
+    let newest = CheckpointStore::new(dir.checkpoints(), 1).newest(|_| true)?;
+    let (next, mut state) = newest.map_or_else(
+        || (log.first(), State::new(1)),
+        |(checkpoint, file)| (file.raft_index.next(), checkpoint.state),
+    );
+    let is_undecided = |tree: &KeyTree| tree.mirror().is_none() && tree.is_unused();
+    for entry in log.iter(next..RaftIndex(u64::MAX)).map_while(Result::ok) {
+        if !is_undecided(state.tree()) {
+            break;
+        }
+        if let Payload::Batch(batch) = &entry.payload {
+            state.commit(batch);
+        }
+    }
+    Ok(state.tree().mirror().is_none() && !state.tree().is_unused())
+}
+
+/// Logs how to open a mirror that refuses its clients.
+pub(super) fn warn_if_closed(node: &Node, dir: &Path) {
+    if node.is_closed_mirror() {
+        let dir = Printable(dir.display());
+        tracing::warn!(
+            "refusing clients while authentication is disabled, since the source of this mirror needs credentials; give commands -d {dir}, or run etcd user add root -d {dir} and etcd auth enable -d {dir}"
+        );
+    }
+}
 
 /// The start of a machine with `--mirror`.
 pub(super) struct MirrorStart {

@@ -34,8 +34,8 @@ pub enum StartPlan {
     Adopt(RestoredMember),
 }
 
-/// Why a start cannot adopt a member of etcd, or force a new cluster. The data is unchanged, or the start can
-/// be repeated.
+/// Why a start cannot adopt a member of etcd, force a new cluster, or run a mirror. The data is unchanged, or the
+/// start can be repeated.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum PlanError {
@@ -71,6 +71,14 @@ pub enum PlanError {
         "cannot force a new cluster: this machine was just restored as one of several members; start without --force-new-cluster, or restore it as the only member"
     )]
     RestoredWithOthers,
+    /// `--mirror` names the directory of an etcd.
+    #[error("{} has the data of etcd; give the mirror a directory of its own with -d", .0.display())]
+    MirrorInEtcd(PathBuf),
+    /// TLS on one machine would cut it off from the others.
+    #[error(
+        "a mirror with credentials needs TLS between its machines, and these have none; start each with --cluster-secret and --peer-plain-too, and then without --peer-plain-too"
+    )]
+    MirrorWithoutTls,
     /// The conversion or the recovery has failed.
     #[error("cannot {0}")]
     Failed(&'static str, #[source] Box<dyn Error + Send + Sync>),
