@@ -27,7 +27,7 @@ use crate::util::printable::Printable;
 use crate::util::rate_limit::RateLimit;
 
 /// The routes that are counted separately; the last one stands for all others.
-pub(super) const ROUTES: [&str; 36] = [
+pub(super) const ROUTES: [&str; 37] = [
     "/v1/keys",
     "/v1/testAndSet",
     "/v1/list",
@@ -45,6 +45,7 @@ pub(super) const ROUTES: [&str; 36] = [
     "/v1/timeline",
     "/v1/top",
     "/v1/pulse",
+    "/v1/mirror",
     "/v1/machines",
     "/v1/leader",
     "/etcdserverpb.KV",

@@ -23,7 +23,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
     ("Keys", &["get", "set", "delete", "list", "watch", "import"]),
     ("Coordination", &["lock", "register"]),
     ("History", &["history", "diff", "revert", "erase", "retain", "log"]),
-    ("Cluster", &["status", "top", "machine", "quota", "bench"]),
+    ("Cluster", &["status", "top", "machine", "mirror", "quota", "bench"]),
     ("Security", &["user", "role", "token", "auth", "cert", "ca", "join-token"]),
     ("Operations", &["backup", "check", "restore", "recover", "pages"]),
 ];

@@ -25,6 +25,7 @@ mod lock;
 mod log;
 mod log_args;
 mod machine;
+mod mirror;
 mod mirror_args;
 mod output;
 mod pages;
@@ -79,6 +80,7 @@ use joining::{CaCommand, JoinTokenArgs};
 use keys::KeyCommand;
 use log::LogCommand;
 use machine::MachineCommand;
+use mirror::MirrorCommand;
 use output::start_logging;
 use pages::PagesCommand;
 use quota::QuotaCommand;
@@ -153,6 +155,9 @@ enum Command {
     /// List or change the machines of a cluster
     #[command(subcommand, visible_alias = "member")]
     Machine(MachineCommand),
+    /// Show or verify a mirror of another etcd
+    #[command(subcommand)]
+    Mirror(MirrorCommand),
     /// List, add, change or remove users
     #[command(subcommand)]
     User(UserCommand),
@@ -277,6 +282,7 @@ impl Cli {
             Some(Command::Key(command)) => command.run(),
             Some(Command::Log(command)) => command.run(),
             Some(Command::Machine(command)) => command.run(),
+            Some(Command::Mirror(command)) => command.run(),
             Some(Command::Pages(command)) => {
                 command.run(&mut Self::command().version(version::VERSION))
             }

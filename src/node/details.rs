@@ -82,6 +82,7 @@ impl Node {
         let damaged = inner.log.damaged_file().map(|file| format!("sealed file damaged: {file}"));
         let unerased =
             inner.past.erasure_failure().map(|why| format!("cannot remove erased values: {why}"));
+        let faults = faults.chain(damaged).chain(self.data_limit_fault()).chain(unerased);
         let bytes = self.current().state.quotas().total();
         Details {
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -89,10 +90,11 @@ impl Node {
             authentication: self.access().is_enabled(),
             backup,
             certificates: certificates.map(|(port, until)| (port, until.into())).collect(),
-            faults: faults.chain(damaged).chain(self.data_limit_fault()).chain(unerased).collect(),
+            faults: faults.chain(self.mirror_fault()).collect(),
             warnings: self.warnings(),
             erasure: self.erasure_status(),
             history: Some(Box::new(self.history_status())),
+            mirror: self.recording().map(Box::new),
         }
     }
 

@@ -19,6 +19,7 @@ mod leases;
 mod login;
 mod members;
 mod mirror;
+mod mirror_status;
 mod operator;
 mod readings;
 mod reads;
@@ -48,13 +49,16 @@ pub use transactions::{RaftStatus, Responder, TxnError, TxnReceipt};
 pub use crate::members::{
     JoinError, JoinPolicy, LeaveError, MemberError, MemberStatus, MetricsPolicy,
 };
+pub use crate::mirror::VerifyError;
 pub use crate::past::{
     CommitStream, CommitsError, Conflict, ConflictReason, Cursor, Diff, Erasable, HistoryQuery,
     Items, KeySelection, NetChange, PastError, PastEvents, PointInTime, Preview, RangeLookup,
     RangeView, RangeWatch, RevertQuery, RevertTarget, Reverted, Seen, Start, Step, TimelinePart,
     Traversal, TreeView, TtlPolicy, Undone, Watch, WatchError,
 };
-pub use crate::peers::{Details, MemberAction, MemberRefusal};
+pub use crate::peers::{
+    Details, GapStatus, MemberAction, MemberRefusal, MirrorState, MirrorStatus,
+};
 pub use crate::replica::data_limit::Limits;
 pub use crate::replica::{ReadError, ReadPermit, Shutdown, Unavailable, View, WriteError};
 

@@ -91,7 +91,12 @@ impl Client {
     pub(crate) async fn details_of(&self, listed: &MemberStatus) -> Option<Details> {
         // A machine that has just failed to respond is not waited for again.
         listed.status.as_ref()?;
-        self.node.details_of(listed.machine.node).await
+        let mut details = self.node.details_of(listed.machine.node).await?;
+        if let Some(recording) = &mut details.mirror {
+            // It may name a key, and any user may read the details.
+            recording.reason = None;
+        }
+        Some(details)
     }
 
     /// Returns all machines that this one knows, once it serves stale reads.

@@ -41,6 +41,7 @@ impl Node {
         self.read_state(&mut read);
         self.read_history(&mut read);
         self.read_memory(&mut read);
+        self.read_mirror(&mut read);
         read
     }
 

@@ -46,6 +46,9 @@ pub enum PastError {
         /// The gap.
         gap: Box<MirrorGap>,
     },
+    /// The changes of a user are requested from a mirror.
+    #[error("a mirror knows no users")]
+    NoUsers,
     /// The time to revert is before the first command.
     #[error("{moment} is before the first command")]
     BeforeFirst {

@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_log::{Index, KeyPath, LogId, LogTime};
-use etcd_projections::{Position, TreeChange, TreeEvent};
+use etcd_projections::{Gap, Position, TreeChange, TreeEvent};
 
 use super::deadline::Deadline;
 use super::error::PastError;
 use super::handle::Past;
+use super::mirror_gaps::gaps_within;
 use super::moment::{PointInTime, Reached};
 use super::reader::Reader;
 use crate::memory::Hold;
@@ -53,6 +54,8 @@ pub struct PastEvents {
     permit: Option<Permit>,
     /// The memory of the reader.
     pub(crate) hold: Hold,
+    /// The gaps of a mirror that overlap the span of the query, the oldest first.
+    pub(crate) gaps: Vec<Gap>,
 }
 
 impl Past {
@@ -120,6 +123,7 @@ impl Past {
         view: View,
     ) -> Result<PastEvents, PastError> {
         let (newest, applied) = (view.position, view.applied);
+        let gaps = view.tree.mirror().map(|mirror| mirror.gaps.clone()).unwrap_or_default();
         // The permit is held up to the end of this. After that, only one chunk at a time is in memory.
         let (reached, _permit) = (Reached::new(newest, now), view.into_permit(0));
         let begin = match query.from {
@@ -132,6 +136,7 @@ impl Past {
         {
             return Err(PastError::Backwards { from, to });
         }
+        let gaps = gaps_within(gaps, begin, query.to.map(|to| to.fixed(now)));
         let interest = Interest::Below(query.key.clone());
         let (reader, end) = if query.reverse {
             (events.before(end, interest), begin)
@@ -139,7 +144,7 @@ impl Past {
             (events.after(begin, interest), end)
         };
         hold.release(Hold::BASE_BYTES - CHUNK_BYTES);
-        Ok(PastEvents { hold, ..PastEvents::new(reader, query, end, (newest, applied)) })
+        Ok(PastEvents { hold, gaps, ..PastEvents::new(reader, query, end, (newest, applied)) })
     }
 }
 
@@ -162,12 +167,18 @@ impl PastEvents {
             source: None,
             permit: None,
             hold: Hold::default(),
+            gaps: Vec::new(),
         }
     }
 
     /// Returns the newest position when the query began, and the last entry applied then.
     pub fn newest(&self) -> (Position, Option<LogId>) {
         (self.newest, self.applied)
+    }
+
+    /// Returns the command that was read last.
+    pub(crate) fn reached(&self) -> Index {
+        self.reached.index
     }
 
     /// Returns the query parameter with which another query continues from here. The last command

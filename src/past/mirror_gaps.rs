@@ -31,12 +31,16 @@ pub(crate) fn check_complete(tree: &KeyTree) -> Result<(), Unavailable> {
     if tree.mirror().is_none_or(Mirror::is_complete) { Ok(()) } else { Err(Unavailable::Listing) }
 }
 
-/// Refuses a revert that begins or ends in a gap. These are the positions before and after what it undoes.
+/// Refuses a revert that selects a user, or begins or ends in a gap. These are the positions before and after what
+/// it undoes.
 pub(super) fn check_undone(
     tree: &KeyTree,
     (undone, now): (&Undone, LogTime),
     (begin, end): (Position, Position),
 ) -> Result<(), PastError> {
+    if tree.mirror().is_some() && matches!(undone, Undone::Commands { by: Some(_), .. }) {
+        return Err(PastError::NoUsers);
+    }
     check_complete(tree)?;
     let (before, last) = match undone {
         Undone::After(at) => (*at, None),
@@ -47,6 +51,20 @@ pub(super) fn check_undone(
     };
     check_outside_gaps(tree, (before, now), begin)?;
     last.map_or(Ok(()), |last| check_outside_gaps(tree, (last, now), end))
+}
+
+/// Returns the gaps that overlap the history after a position, up to a point in time. That may be within a gap and
+/// yet before its first command.
+pub(super) fn gaps_within(mut gaps: Vec<Gap>, begin: Position, to: Option<Fixed>) -> Vec<Gap> {
+    gaps.retain(|gap| {
+        let has_begun = to.is_none_or(|to| match to {
+            Fixed::Index(index) => gap.start.position.index < index,
+            Fixed::Time(time) => gap.since < time,
+            Fixed::Revision(revision) => gap.start.revision < revision,
+        });
+        has_begun && gap.end.is_none_or(|end| end.position.index > begin.index)
+    });
+    gaps
 }
 
 /// Returns the position at which a listing has completed a revision, if one has.

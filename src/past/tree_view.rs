@@ -345,7 +345,11 @@ impl TreeView {
             deadline = first.map_or(deadline, |(_, earlier)| *earlier);
         }
         let lease = || replaced.map_or_else(|| self.now.tree.key_ref(&key)?.lease, |(_, it)| it);
-        if shows_leases && let Some(lease) = lease() {
+        // A mirror does not know when a lease ends.
+        if shows_leases
+            && self.now.tree.mirror().is_none()
+            && let Some(lease) = lease()
+        {
             // One that is missing has ended since.
             let ends = self.lease_deadline(lease)?.unwrap_or(self.time());
             deadline = deadline.into_iter().chain([ends]).min();

@@ -208,6 +208,11 @@ impl Watch {
         self.next_in(self.past.published.now().state.ring()).is_none()
     }
 
+    /// Returns whether the watch will end at a gap of a mirror.
+    pub(crate) fn has_gap_ahead(&self) -> bool {
+        gap_from_cursor(self.past.published.now().state.tree(), self.first).is_some()
+    }
+
     /// Advances to the next event in the ring, and not past it.
     fn advance(&mut self) -> RingLookup {
         let now = self.past.published.now();

@@ -9,6 +9,7 @@ use chrono::{DateTime, Utc};
 use etcd_log::Index;
 use serde::{Deserialize, Serialize};
 
+use super::mirror::Recording;
 use crate::retention::{HistoryLimit, HistoryStatus};
 
 /// The details of a machine. The API shows them in the same form.
@@ -25,7 +26,7 @@ pub struct Details {
     pub backup: Option<BackupAge>,
     /// When the certificate of each port with TLS expires: `clients`, `peers`.
     pub certificates: BTreeMap<String, DateTime<Utc>>,
-    /// The faults of its storage, for people.
+    /// The faults of its storage or its mirror, for people.
     pub faults: Vec<String>,
     /// Where the cluster is less protected than its operator may assume, for people.
     pub warnings: Vec<String>,
@@ -35,6 +36,9 @@ pub struct Details {
     /// How far back it can read; absent in earlier versions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub history: Option<Box<HistoryStatus>>,
+    /// How it records; absent unless the cluster is a mirror.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mirror: Option<Box<Recording>>,
 }
 
 /// Describes the history that a cluster loses with a machine, from the details of those that have responded.

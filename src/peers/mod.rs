@@ -22,6 +22,7 @@ mod error;
 mod frame;
 mod hints;
 mod message;
+mod mirror;
 mod network;
 mod progress;
 mod protocol;
@@ -41,6 +42,9 @@ pub use frame::{Frame, FrameError, MAX_BYTES, VERSION as PROTOCOL_VERSION};
 pub use message::{
     Appended, HistoryPart, HistoryRequest, LeaderHint, LogPosition, MemberAction, Request,
     Response, Secret, Status,
+};
+pub use mirror::{
+    GapEnd, GapStart, GapStatus, LastComparison, MirrorState, MirrorStatus, Recording,
 };
 pub use network::{Connect, Connecting, Sockets, Stream, transfer_time};
 pub use progress::ProgressTimeout;

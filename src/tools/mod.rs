@@ -15,6 +15,7 @@ mod key_name;
 pub mod keys;
 pub mod log;
 pub mod machines;
+pub mod mirror;
 mod new_cluster;
 mod previous_tls;
 mod proxies;

@@ -15,8 +15,8 @@ use serde::Serialize;
 use super::client::{LONG_TIMEOUT, ask};
 use super::keys::KeyError;
 use super::machines::MachineRow;
-use super::table;
-use crate::peers::{BackupAge, Details};
+use super::{mirror, table};
+use crate::peers::{BackupAge, Details, MirrorStatus};
 use crate::retention::{HistoryLimit, HistoryStatus};
 use crate::util::printable::Printable;
 
@@ -69,6 +69,8 @@ pub struct ClusterStatus {
     /// Whether authentication is enabled; `None` if no machine reports it.
     authentication: Option<bool>,
     machines: Vec<MachineRow>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    mirror: Option<MirrorStatus>,
     problems: Vec<String>,
     /// What any machine warns of. The health does not depend on it.
     warnings: BTreeSet<String>,
@@ -104,6 +106,9 @@ impl ClusterStatus {
             (response, machines) = list(client).await?;
             outage = (!machines.iter().any(is_leader)).then(|| "no leader responds".to_owned());
         }
+        let is_mirror =
+            machines.iter().any(|it| it.status.as_ref().is_some_and(|it| it.mirror.is_some()));
+        let mirror = if is_mirror { mirror::read(client).await.ok() } else { None };
         let now = Utc::now();
         let mut problems: Vec<_> = outage.iter().cloned().collect();
         problems.extend(machines.iter().flat_map(|machine| problems_of(machine, now)));
@@ -133,6 +138,7 @@ impl ClusterStatus {
             authentication: newest.and_then(|it| Some(it.status.as_ref()?.authentication)),
             warnings: details.flat_map(|it| it.warnings.clone()).chain(shortfalls).collect(),
             machines,
+            mirror,
             problems,
         })
     }
@@ -185,6 +191,10 @@ impl ClusterStatus {
         table::write(out, titles, self.machines.iter().map(|machine| cells(machine, now)))?;
         write_erasure(&self.machines, out)?;
         write_history(&self.machines, out)?;
+        if let Some(status) = &self.mirror {
+            writeln!(out, "\nmirror")?;
+            mirror::write_summary(status, "  ", out)?;
+        }
         if !self.problems.is_empty() || !self.warnings.is_empty() {
             writeln!(out)?;
         }

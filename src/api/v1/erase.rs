@@ -92,7 +92,9 @@ pub(super) async fn retention(
     let fields = Fields::of_request(request).await?;
     let timeout = fields.timeout()?.unwrap_or(REQUEST_TIMEOUT);
     let line = |range: &KeyRange, seconds, erased| {
-        let (prefix, compacted) = (escape_key(range.start()), client.compacted());
+        // On a mirror, retention waits for no compaction.
+        let compacted = client.mirrored_revision().or_else(|| client.compacted());
+        let prefix = escape_key(range.start());
         to_vec(&RetentionLine { prefix, seconds, erased, compacted })
     };
     let seconds = match *request.method() {

@@ -105,6 +105,7 @@ fn fields_of(route: &str) -> &'static [&'static str] {
         ],
         "/v1/pulse" => &["prefix", "exact", "timeout"],
         "/v1/quotas" => &["stale", "min_index", "timeout"],
+        "/v1/mirror" => &["timeout"],
         "/v1/machines" => &["detail", "verbose", "timeout"],
         _ if route.starts_with("/readyz") => &["exclude", "verbose", "timeout"],
         "/health" => &["timeout", "exclude", "serializable"],

@@ -108,9 +108,10 @@ fn streamed_line(event: &TreeEvent) -> EventLine<'_> {
 
 #[deny(clippy::wildcard_enum_match_arm)]
 fn event_line(event: &TreeEvent, written: fn(LogTime) -> String) -> EventLine<'_> {
-    let expiration = event.change.deadline().map(written);
+    let deadline = shown_deadline(&event.key, event.change.deadline());
+    let expiration = deadline.map(written);
     match &event.change {
-        TreeChange::Set { value, prev, deadline } => EventLine {
+        TreeChange::Set { value, prev, .. } => EventLine {
             value: Some(value),
             prev_value: prev.as_ref().and_then(shown),
             new_key: prev.is_none(),
@@ -133,6 +134,11 @@ fn event_line(event: &TreeEvent, written: fn(LogTime) -> String) -> EventLine<'_
         },
         change => unknown_variant(change),
     }
+}
+
+/// Returns the deadline of a key, unless that is a lease that never ends, as those of a mirror.
+fn shown_deadline(key: &KeyPath, deadline: Option<LogTime>) -> Option<LogTime> {
+    deadline.filter(|it| *it != LogTime::MAX || !key.as_bytes().starts_with(b"/_etcd/leases/"))
 }
 
 /// Returns a previous value, unless it was removed because the client may not read it.
@@ -158,12 +164,15 @@ fn node_line<'a>(
 ) -> EventLine<'a> {
     let line = EventLine::new("GET", key, index);
     match node {
-        TreeEntry::File { value, deadline } => EventLine {
-            value: Some(value),
-            expiration: deadline.map(written),
-            ttl: deadline.map_or(0, |deadline| remaining(deadline, now)),
-            ..line
-        },
+        TreeEntry::File { value, deadline } => {
+            let deadline = shown_deadline(key, *deadline);
+            EventLine {
+                value: Some(value),
+                expiration: deadline.map(written),
+                ttl: deadline.map_or(0, |deadline| remaining(deadline, now)),
+                ..line
+            }
+        }
         TreeEntry::Directory => EventLine { dir: true, ..line },
     }
 }

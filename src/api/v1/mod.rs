@@ -20,6 +20,7 @@ mod json_object;
 mod keys;
 mod listing;
 mod machines;
+mod mirror;
 mod past;
 mod precondition;
 pub mod problem;
@@ -48,6 +49,7 @@ use problem::Problem;
 
 pub(super) use admin::version;
 pub(super) use health::{NEW_CLUSTER, Probe, live, probe};
+pub use mirror::VERIFY_TIMEOUT;
 
 /// The result of a route.
 pub(super) enum Reply {
@@ -141,6 +143,7 @@ async fn respond(client: &Client, request: &mut ApiRequest) -> Result<Response, 
         ("/v1/retention", _) if rest.len() <= 1 => {
             Box::pin(erase::retention(client, request)).await
         }
+        ("/v1/mirror", _) => Box::pin(mirror::route(client, request)).await,
         ("/v1/auth", _) => {
             let path = rest.to_owned();
             Box::pin(accounts::route(client, &path, request)).await

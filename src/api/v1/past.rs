@@ -17,6 +17,7 @@ use tokio::time::Instant;
 use super::api_request::ApiRequest;
 use super::json;
 use super::listing::{Listing, ListingKind, Selection};
+use super::mirror::GapLines;
 use super::problem::Problem;
 use super::request::{Fields, REQUEST_TIMEOUT};
 use crate::api::transport::response::{Response, TruncatedBody};
@@ -74,14 +75,19 @@ pub(super) async fn history(
         to: fields.point_in_time("to", "To")?,
         reverse: fields.flag("reverse")?,
     };
-    let (from, timeout) = (query.from, fields.timeout()?.unwrap_or(REQUEST_TIMEOUT));
+    let (from, reverse) = (query.from, query.reverse);
+    let timeout = fields.timeout()?.unwrap_or(REQUEST_TIMEOUT);
     let (by, left) = (fields.by()?, fields.limit()?.unwrap_or(usize::MAX));
     let first_by = Instant::now() + timeout;
     let events = client.history_of(&scope, query, fields.freshness()?, timeout).await;
-    let events = events.map_err(|error| Problem::past(field_of(from, &error), error))?;
+    let mut events = events.map_err(|error| Problem::past(field_of(from, &error), error))?;
+    if by.is_some() && client.mirrored_revision().is_some() {
+        return Err(Problem::past("By", PastError::NoUsers));
+    }
+    let gaps = GapLines::new(std::mem::take(&mut events.gaps), reverse);
     let (newest, applied) = events.newest();
     let mut lines =
-        HistoryLines { events, by, left, pending_error: None, first_by: Some(first_by) };
+        HistoryLines { events, gaps, by, left, pending_error: None, first_by: Some(first_by) };
     // An error before the first event becomes the status, so it must be known before the body
     // begins.
     let response = match lines.next().await.map_err(|error| Problem::past("History", error))? {
@@ -99,9 +105,10 @@ pub(super) async fn history(
 /// The lines of a history, read on demand.
 struct HistoryLines {
     events: PastEvents,
+    gaps: GapLines,
     /// The user whose events are wanted; `None` for all events.
     by: Option<UserName>,
-    /// The remaining number of events.
+    /// The remaining number of events. Gaps do not count.
     left: usize,
     /// An error that is reported after the events before it.
     pending_error: Option<PastError>,
@@ -127,7 +134,10 @@ impl HistoryLines {
             }
             let events = match self.events.next_with_origins().await {
                 Ok(Some(events)) => events,
-                Ok(None) => break,
+                Ok(None) => {
+                    self.gaps.write_rest(&mut piece);
+                    break;
+                }
                 Err(error) if piece.is_empty() => return Err(error),
                 Err(error) => {
                     self.pending_error = Some(error);
@@ -136,9 +146,13 @@ impl HistoryLines {
             };
             let is_selected = |event: &TreeEvent| self.by.is_none() || event.by == self.by;
             for (event, origin) in events.iter().filter(|(it, _)| is_selected(it)).take(self.left) {
+                self.gaps.write_before(event.index, &mut piece);
                 piece.extend(json::past_event(event, origin));
                 piece.push(b'\n');
                 self.left -= 1;
+                if self.left == 0 {
+                    self.gaps.write_around(event.index, &mut piece);
+                }
             }
         }
         Ok((!piece.is_empty()).then_some(piece))
@@ -155,18 +169,19 @@ impl HistoryLines {
             match self.next().await {
                 Ok(None) => return Ok(()),
                 Ok(Some(piece)) => output.piece(piece).await?,
-                Err(error) => return output.piece(self.last_line(&error)).await,
+                Err(error) => return output.piece(self.last_lines(&error)).await,
             }
         }
     }
 
-    /// Returns the last line after an error: the reason, and where to continue.
-    fn last_line(&self, error: &PastError) -> Vec<u8> {
-        let continuation = self.events.continuation();
-        let mut line =
-            json::error(&format!("History Incomplete: {error}; Resume With {continuation}"));
-        line.push(b'\n');
-        line
+    /// Returns the last lines after an error: the gaps that were passed, then the reason and where to continue.
+    fn last_lines(&mut self, error: &PastError) -> Vec<u8> {
+        let (continuation, mut lines) = (self.events.continuation(), Vec::new());
+        self.gaps.write_before(self.events.reached(), &mut lines);
+        let reason = format!("History Incomplete: {error}; Resume With {continuation}");
+        lines.extend(json::error(&reason));
+        lines.push(b'\n');
+        lines
     }
 }
 

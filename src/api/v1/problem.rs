@@ -142,6 +142,7 @@ impl Problem {
             PastError::InGap { moment, gap } => {
                 Self::new(ErrorCode::MirrorGap, read_in_gap(subject, moment, &gap))
             }
+            PastError::NoUsers => Self::invalid("By: A Mirror Knows No Users"),
             PastError::Erased(erased) => Self::new(
                 ErrorCode::HistoryExpired,
                 format!("{subject}: The Value Was Erased By Command {}", erased.index.0),

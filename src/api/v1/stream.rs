@@ -152,14 +152,14 @@ impl EventStream {
     }
 
     /// Creates a stream, and reads its first event if it starts in the past. If that event is no
-    /// longer kept, the error becomes the status of the response.
+    /// longer kept or in a gap, the error becomes the status of the response.
     pub(super) async fn begin(
         watch: Watch,
         deadline: Option<Instant>,
         format: StreamFormat,
     ) -> Result<Self, Problem> {
         let mut stream = Self::new(watch, deadline, format);
-        if stream.watch.is_behind() {
+        if stream.watch.is_behind() || stream.watch.has_gap_ahead() {
             let until = deadline.into_iter().chain([Instant::now() + FIRST_EVENT_TIMEOUT]).min();
             let until = until.expect("the iterator is not empty");
             stream.first = match tokio::time::timeout_at(until, stream.watch.next()).await {

@@ -1,7 +1,7 @@
 //! Finds out from a running cluster which key a [`KeyName`] means, and what a result omits.
 //!
 //! Each question reads one key or one event. An absolute path needs none. What the user may not read
-//! counts as absent.
+//! counts as absent, and so does the present of a mirror that is listing.
 
 use std::time::Duration;
 
@@ -10,6 +10,7 @@ use etcd_log::KeyPath;
 use serde::Deserialize;
 
 use super::gateway;
+use crate::peers::GapStatus;
 use crate::tools::client::{lines, read_request};
 use crate::tools::key_name::{KeyName, warn_of_keys_outside_root};
 use crate::util::point_in_time::PointInTime;
@@ -150,7 +151,11 @@ pub async fn check_write(
 ///
 /// As [`key_to_read`].
 pub async fn never_existed(client: &mut Client, key: &KeyPath) -> Result<bool, ClientError> {
-    if key.is_top() || key.is_root() || exists(client, key, None).await? {
+    if key.is_top() || key.is_root() {
+        return Ok(false);
+    }
+    let present = ask(client, first_below("/v1/keys", key)).await?;
+    if has_lines(&present) || is_listing(&present) {
         return Ok(false);
     }
     Ok(first_event(client, key)
@@ -207,7 +212,14 @@ async fn is_denied(client: &mut Client, key: &KeyPath) -> Result<bool, ClientErr
 
 /// Sends a request. A response with which the command itself would fail is an error.
 async fn ask(client: &mut Client, request: Request) -> Result<Response, ClientError> {
-    let mut response = client.send(request).await?;
+    // A listing may never end, so it is not waited for.
+    let mut response = client.send(request.clone().retry_for(Duration::ZERO)).await?;
+    if is_listing(&response) {
+        return Ok(response);
+    }
+    if response.status.is_server_error() {
+        response = client.send(request).await?;
+    }
     if response.status == StatusCode::UNAUTHORIZED && client.credentials().is_none() {
         // A guest may have permissions for other keys.
         response.status = StatusCode::FORBIDDEN;
@@ -226,8 +238,15 @@ fn first_below(route: &str, key: &KeyPath) -> Request {
     Request::for_key(Method::GET, route, key).query("recursive", true).query("limit", 1)
 }
 
+/// Returns whether a response has a key or an event.
 fn has_lines(response: &Response) -> bool {
-    response.is_ok() && !response.body.trim_ascii().is_empty()
+    let mut lines = response.body.trim_ascii().split(|byte| *byte == b'\n');
+    response.is_ok() && lines.any(|line| !line.is_empty() && !GapStatus::is_line(line))
+}
+
+/// Returns whether a mirror refuses a read of its present.
+fn is_listing(response: &Response) -> bool {
+    response.code() == "behind"
 }
 
 /// Logs the number of keys outside `/`, as far as the user may read them. If there are none now,

@@ -94,6 +94,7 @@ pub fn history(
     let mut newest = Newest { max: left, events: VecDeque::new() };
     let mut has_events = false;
     while let Some(step) = walk.next()? {
+        walk.check_user(query.by.as_ref())?;
         let Payload::Batch(batch) = &step.payload else { continue };
         let node = step.id.map(|id| id.node).unwrap_or_default();
         let records = Record::of_batch(&step.commits, batch, node, walk.state());
@@ -110,10 +111,12 @@ pub fn history(
             }
         }
         if left == 0 {
+            walk.warn_of_gaps();
             return Ok(has_events);
         }
     }
     walk.check_end()?;
+    walk.warn_of_gaps();
     let mut events = newest.events.iter().rev();
     events.try_for_each(|(event, origin)| query.write_decoded(event, origin, out))?;
     Ok(has_events)

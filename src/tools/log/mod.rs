@@ -101,6 +101,9 @@ pub enum ToolError {
     /// The log does not record which machine proposed an entry.
     #[error("{}: an exported log does not record which machine proposed a command", .0.display())]
     NoProposers(PathBuf),
+    /// The changes of a user are requested from a mirror.
+    #[error("cannot select changes with --by: a mirror knows no users")]
+    NoUsers,
     /// A point in time precedes the beginning of the log.
     #[error("{point} is no longer kept; the oldest command is {oldest}")]
     NoLongerKept {

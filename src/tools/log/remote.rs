@@ -12,7 +12,7 @@
 
 use std::io::Write;
 
-use etcd_follow::{Client, ClientError, FollowError, Lines, Request, Start, read_event};
+use etcd_follow::{Client, ClientError, FollowError, Lines, Method, Request, Start, read_event};
 use etcd_log::{ClusterId, Erased, EventNumber, KeyPath, Value};
 use etcd_projections::{TreeChange, TreeEvent};
 use serde::Deserialize;
@@ -23,9 +23,11 @@ use super::action::Action;
 use super::diff::{DiffQuery, write_change};
 use super::history::HistoryQuery;
 use super::show::Selection;
+use super::text::write_lines;
 use crate::past::NetChange;
+use crate::peers::GapStatus;
 use crate::storage::events::Origin;
-use crate::tools::client::{SERVER_TIMEOUT_SECONDS, follower, lines, read_request};
+use crate::tools::client::{SERVER_TIMEOUT_SECONDS, ask, follower, lines, read_request};
 use crate::util::scope::Scope;
 
 /// Whether to follow new events.
@@ -50,6 +52,12 @@ pub async fn show(
     following: Following,
     out: &mut dyn Write,
 ) -> Result<(), ToolError> {
+    // The events are selected here, so the machine cannot refuse that.
+    if selection.by.is_some()
+        && ask(client, Request::new(Method::GET, "/v1/mirror")).await.is_ok_and(|it| it.is_ok())
+    {
+        return Err(ToolError::NoUsers);
+    }
     let query = query_of(selection);
     let follower = follower(client, &query.scope);
     let follower = match following {
@@ -89,6 +97,10 @@ async fn show_past(
     let (mut last, cluster) = newest.unwrap_or((EventNumber(0), lines.cluster()));
     of_cluster(&lines, cluster)?;
     while let Some(line) = lines.next().await? {
+        if GapStatus::is_line(&line) {
+            write_gap(&line, &query, out)?;
+            continue;
+        }
         let event = read(&line)?;
         last = last.max(event.number);
         if shows(selection, &event) {
@@ -132,9 +144,14 @@ pub async fn history(
 ) -> Result<bool, ToolError> {
     let mut lines = lines(client, history_request(query)).await?;
     let mut count = 0;
-    while query.limit != Some(count)
+    // Without `by`, the machine applies the limit, and a gap may follow the last event.
+    while (query.by.is_none() || query.limit != Some(count))
         && let Some(line) = lines.next().await?
     {
+        if GapStatus::is_line(&line) {
+            write_gap(&line, query, out)?;
+            continue;
+        }
         let event = read(&line)?;
         if query.matches(&event) {
             query.write_decoded(&event, &origin(&line)?, out)?;
@@ -182,6 +199,16 @@ pub(in crate::tools) fn write_net_change(
     mark_erased(line, from.as_mut(), to.as_mut())?;
     let change = NetChange { key, from, to };
     if change.differs() { write_change(&change, query, out) } else { Ok(()) }
+}
+
+/// Writes the line of a gap of a mirror; as text, in the columns of the events.
+fn write_gap(line: &[u8], query: &HistoryQuery, out: &mut dyn Write) -> Result<(), ToolError> {
+    if query.json {
+        return write_lines(out, line);
+    }
+    let gap: GapStatus = serde_json::from_slice(line).map_err(|_| broken(line))?;
+    let since = gap.since.map(|since| since.to_string()).unwrap_or_default();
+    Ok(writeln!(out, "{:>8}  {since:<30}  {}", gap.from.index.next().0, gap.text())?)
 }
 
 /// Returns a query for the events that a selection may show.

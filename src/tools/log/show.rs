@@ -95,6 +95,7 @@ pub fn show(from: &LogPath, selection: &Selection, out: &mut dyn Write) -> Resul
     let called = selection.machine.as_deref();
     let proposers = called.map(|_| Proposers::of(&source, walk.state())).transpose()?;
     while let Some(step) = walk.next()? {
+        walk.check_user(selection.by.as_ref())?;
         let node = step.id.map(|id| id.node);
         let is_called = |proposers: &Proposers| proposers.is(node, called.unwrap_or_default());
         if proposers.as_ref().is_none_or(is_called)

@@ -11,12 +11,13 @@
 //! Missing parts of a span are reported as errors: the start is checked before a walk, and the end
 //! after it.
 
-use etcd_log::{Index, LogTime, Payload, Revision};
+use etcd_log::{GapCause, Index, LogTime, Payload, Revision, UserName};
 use etcd_projections::{Position, State};
 
 use super::ToolError;
 use super::source::Source;
 use super::walk::{AppliedEntry, Walk, check_end, check_start, report_end};
+use crate::peers::GapStatus;
 use crate::util::clock::Clock;
 use crate::util::point_in_time::{Bound, PointInTime};
 
@@ -155,6 +156,24 @@ impl SpanWalk {
     /// Returns the current state.
     pub(super) fn state(&self) -> &State {
         self.walk.state()
+    }
+
+    /// Refuses to select the changes of a user, once the log is that of a mirror.
+    pub(super) fn check_user(&self, by: Option<&UserName>) -> Result<(), ToolError> {
+        let is_unknown = by.is_some() && self.state().tree().mirror().is_some();
+        if is_unknown { Err(ToolError::NoUsers) } else { Ok(()) }
+    }
+
+    /// Logs the gaps of a mirror in what was read of the span, apart from its first copy.
+    pub(super) fn warn_of_gaps(&self) {
+        for gap in self.state().tree().mirror().iter().flat_map(|mirror| &mirror.gaps) {
+            if gap.cause != GapCause::First
+                && gap.start.position.index < self.reached.index
+                && gap.end.is_none_or(|end| self.span.has_begun(end.position))
+            {
+                tracing::warn!("{}", GapStatus::from(gap).text());
+            }
+        }
     }
 
     /// Returns an error if the log does not contain the whole span. Call it at the end.

@@ -1,0 +1,174 @@
+//! What operators and monitoring ask of a mirror: its status, its faults, its metrics, and a comparison.
+
+use std::time::Duration;
+
+use etcd_log::{GapCause, KeyPath, LogTime, Revision};
+use etcd_projections::{Gap, Mirror, Permission};
+
+use super::client::Client;
+use super::handle::Node;
+use super::reads::Freshness;
+use crate::metrics::Readings;
+use crate::mirror::{Comparison, Progress, VerifyError};
+use crate::peers::{GapStatus, LastComparison, MirrorState, MirrorStatus, Recording};
+use crate::replica::ReadError;
+
+/// From this lag on, an interruption is a fault. An election in the source is shorter.
+const TOLERATED_MILLIS: u64 = 5000;
+
+const NO_RECORDER: &str = "the mirror does not follow: its leader was started without --mirror";
+
+fn interrupted(problem: &str) -> Recording {
+    Recording { problem: Some(problem.to_owned()), ..Recording::default() }
+}
+
+/// Returns what a leader with this progress does.
+fn recording_with(progress: Progress, mirror: &Mirror) -> Recording {
+    let Progress { member, source_revision, lag, problem: reason } = progress;
+    let (state, problem) = match (member, &reason) {
+        // The failure that has led to a listing is kept until its end.
+        (Some(_), _) if !mirror.is_complete() => (MirrorState::Listing, None),
+        (Some(_), None) => (MirrorState::Following, None),
+        (None, None) => (MirrorState::Interrupted, Some("the mirror is not connected yet")),
+        (_, Some(_)) => (MirrorState::Interrupted, Some("the mirror does not follow")),
+    };
+    Recording {
+        state,
+        reason: problem.and(reason),
+        problem: problem.map(str::to_owned),
+        source_revision,
+        lag_millis: lag.and_then(|lag| u64::try_from(lag.as_millis()).ok()),
+    }
+}
+
+impl Node {
+    /// Returns the state of a mirror, and the last revision of which it has all keys.
+    fn mirror(&self) -> Option<(Mirror, Revision)> {
+        let now = self.current();
+        let tree = now.state.tree();
+        let mirror = tree.mirror()?;
+        let listing = mirror.open_gap().filter(|gap| gap.lacks_changes());
+        Some((mirror.clone(), listing.map_or(tree.revision(), |gap| gap.start.revision)))
+    }
+
+    /// Returns how this machine records, if the cluster is a mirror.
+    pub(super) fn recording(&self) -> Option<Recording> {
+        let (mirror, _) = self.mirror()?;
+        Some(match (&mirror.diverged, self.inner.recorder.get()) {
+            (Some(evidence), _) => Recording {
+                state: MirrorState::Diverged,
+                reason: Some(evidence.to_string()),
+                ..interrupted("the mirror has stopped, because its source has another history")
+            },
+            _ if !self.inner.consensus.leads() => interrupted("only the leader records"),
+            (None, Some(recorder)) => recording_with(recorder.progress(), &mirror),
+            (None, None) => interrupted(NO_RECORDER),
+        })
+    }
+
+    /// Returns how the leader records.
+    async fn recording_of_leader(&self) -> Recording {
+        let own = self.recording().filter(|own| own.state == MirrorState::Diverged);
+        let recording = match (own, self.inner.consensus.leader()) {
+            (None, Some(leader)) => self.details_of(leader).await.and_then(|it| Some(*it.mirror?)),
+            (own, _) => own,
+        };
+        recording.unwrap_or_else(|| interrupted("the mirror has no leader that responds"))
+    }
+
+    /// Describes what an operator has to act on. Any user may read that, so it names no key.
+    pub(super) fn mirror_fault(&self) -> Option<String> {
+        let has_recorder = self.inner.recorder.get().is_some();
+        let Some(Recording { state, problem, reason, lag_millis, .. }) = self.recording() else {
+            let fault = "started with --mirror, but its cluster is no mirror; remove that flag";
+            return has_recorder.then(|| fault.to_owned());
+        };
+        let problem = problem.filter(|_| self.inner.consensus.leads())?;
+        if state == MirrorState::Interrupted && !has_recorder {
+            return Some(format!("{problem}; restart it with that flag"));
+        }
+        let lasts = lag_millis.map_or(reason.is_some(), |lag| lag > TOLERATED_MILLIS);
+        lasts.then(|| format!("{problem}; for the reason, run etcd mirror status"))
+    }
+
+    /// Reads the metrics of a mirror. Only its leader knows whether it follows, and the lag.
+    pub(super) fn read_mirror(&self, read: &mut Readings) {
+        let Some((mirror, revision)) = self.mirror() else { return };
+        let seconds = |time: LogTime| time.0 / 1_000_000_000;
+        let help = "Whether the mirror has stopped, because its source has another history.";
+        read.flag("etcd_mirror_is_diverged", help, mirror.diverged.is_some());
+        let is_loss = |gap: &&Gap| gap.lacks_changes() && gap.cause != GapCause::First;
+        let gaps: Vec<_> = mirror.gaps.iter().filter(is_loss).collect();
+        let help = "Number of gaps that lack changes, without the first copy.";
+        read.count("etcd_mirror_gaps", help, gaps.len() as u64);
+        if let Some(end) = gaps.iter().rev().find_map(|gap| gap.end) {
+            let help = "Unix time at which the last of those gaps was closed.";
+            read.count("etcd_mirror_last_gap_time_seconds", help, seconds(end.position.time));
+        }
+        if let Some(time) = mirror.compared_at() {
+            let help = "Unix time at which all keys were last compared with the source, or copied.";
+            read.count("etcd_mirror_compared_time_seconds", help, seconds(time));
+        }
+        let Some(own) = self.recording().filter(|_| self.inner.consensus.leads()) else { return };
+        let help = "Whether this leader records each change of the source.";
+        read.flag("etcd_mirror_is_following", help, own.state == MirrorState::Following);
+        if let Some(lag) = own.lag_millis {
+            let help = "Time for which changes of the source may be missing.";
+            read.seconds("etcd_mirror_lag_seconds", help, Duration::from_millis(lag));
+        }
+        if let Some(source) = own.source_revision {
+            let help = "Revisions that the source has reported, and the mirror lacks.";
+            read.count("etcd_mirror_lag_revisions", help, source.0.saturating_sub(revision.0));
+        }
+    }
+}
+
+impl Client {
+    /// Returns the revision of the keys, if the cluster is a mirror. Requires no permission.
+    pub(crate) fn mirrored_revision(&self) -> Option<Revision> {
+        let now = self.node.current();
+        now.state.tree().mirror().map(|_| now.state.tree().revision())
+    }
+
+    /// Returns the status of a mirror to any user, also without a majority; `None` for another cluster.
+    pub(crate) async fn mirror_status(
+        &self,
+        timeout: Duration,
+    ) -> Result<Option<MirrorStatus>, ReadError> {
+        drop(self.node.inner.reads.state(Freshness::Stale, timeout).await?);
+        self.require_user()?;
+        if self.mirrored_revision().is_none() {
+            return Ok(None);
+        }
+        let Recording { state, problem, reason, source_revision, lag_millis } =
+            self.node.recording_of_leader().await;
+        let reads_all = self.permit(Permission::ReadBelow(KeyPath::top())).is_ok();
+        let problem = match (problem, reason.filter(|_| reads_all)) {
+            (Some(problem), Some(reason)) => Some(format!("{problem}: {reason}")),
+            (problem, _) => problem,
+        };
+        Ok(self.node.mirror().map(|(mirror, revision)| MirrorStatus {
+            source: mirror.source.urls.to_string(),
+            cluster: mirror.source.cluster,
+            protected: mirror.source.is_protected,
+            state,
+            problem,
+            revision,
+            // The watch is faster than the questions for the revision.
+            source_revision: source_revision.map(|source| source.max(revision)),
+            lag_seconds: lag_millis.map(|lag| Duration::from_millis(lag).as_secs_f64()),
+            verified: mirror.verified.map(|it| LastComparison {
+                revision: it.revision,
+                keys: it.keys,
+                time: it.time,
+            }),
+            gaps: mirror.gaps.iter().map(GapStatus::from).collect(),
+        }))
+    }
+
+    /// Compares all keys with the source. The caller checks the permission.
+    pub(crate) async fn verify_mirror(&self) -> Result<Comparison, VerifyError> {
+        let recorder = self.node.inner.recorder.get().ok_or(VerifyError::NoSource)?;
+        Box::pin(recorder.verify()).await
+    }
+}
