@@ -247,3 +247,58 @@ tests:
         eval_time: 1h
         exp_samples:
           - {labels: 'ALERTS{alertname="EtcdCertificateEnds", alertstate="firing", instance="a", port="clients", severity="ticket"}', value: 1}
+
+  - name: a mirror diverges, which is its only alert
+    interval: 1m
+    input_series:
+      - {series: 'etcd_mirror_is_diverged{instance="a"}', values: '0x9 1x50'}
+      - {series: 'etcd_mirror_is_following{instance="a"}', values: '1x9 0x50'}
+      - {series: 'etcd_mirror_compared_time_seconds{instance="a"}', values: '0x9 -200000x50'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 5m, exp_samples: []}
+      - expr: 'ALERTS{alertstate="firing"}'
+        eval_time: 1h
+        exp_samples:
+          - {labels: 'ALERTS{alertname="EtcdMirrorDiverged", alertstate="firing", instance="a", severity="page"}', value: 1}
+
+  - name: a mirror is interrupted, catches up, and is current again
+    interval: 1m
+    input_series:
+      - {series: 'etcd_mirror_is_diverged{instance="a"}', values: '0x60'}
+      - {series: 'etcd_mirror_is_following{instance="a"}', values: '1x9 0x9 1x40'}
+      - {series: 'etcd_mirror_lag_seconds{instance="a"}', values: '1x19 600x9 1x30'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 12m, exp_samples: []}
+      - expr: 'ALERTS{alertstate="firing"}'
+        eval_time: 18m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="EtcdMirrorBehind", alertstate="firing", instance="a", severity="ticket"}', value: 1}
+      - expr: 'ALERTS{alertstate="firing"}'
+        eval_time: 28m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="EtcdMirrorBehind", alertstate="firing", instance="a", severity="ticket"}', value: 1}
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 35m, exp_samples: []}
+
+  - name: a mirror returns with a gap
+    interval: 1m
+    input_series:
+      - {series: 'etcd_mirror_last_gap_time_seconds{instance="a"}', values: '_x10 600x80'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 5m, exp_samples: []}
+      - expr: 'ALERTS{alertstate="firing"}'
+        eval_time: 15m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="EtcdMirrorGap", alertstate="firing", instance="a", severity="ticket"}', value: 1}
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 80m, exp_samples: []}
+
+  - name: a mirror is not compared
+    interval: 1m
+    input_series:
+      - {series: 'etcd_mirror_is_diverged{instance="a"}', values: '0x60'}
+      - {series: 'etcd_mirror_compared_time_seconds{instance="a"}', values: '-171000x60'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 20m, exp_samples: []}
+      - expr: 'ALERTS{alertstate="firing"}'
+        eval_time: 1h
+        exp_samples:
+          - {labels: 'ALERTS{alertname="EtcdMirrorNotCompared", alertstate="firing", instance="a", severity="ticket"}', value: 1}

@@ -114,3 +114,33 @@ groups:
         annotations:
           summary: "the backup of {{ $labels.instance }} is {{ $value | humanizeDuration }} old"
           todo: "Its log names the reason, such as a full or missing disk."
+
+      - alert: EtcdMirrorDiverged
+        expr: etcd_mirror_is_diverged == 1
+        labels: {severity: page}
+        annotations:
+          summary: "the mirror {{ $labels.instance }} has stopped: its source has another history, and may have lost writes"
+          todo: "Keep the data directory of the mirror, which may have the only copy of those writes, and start a new mirror in another one. For the evidence, run etcd mirror status."
+
+      - alert: EtcdMirrorBehind
+        expr: (etcd_mirror_is_following == 0 or etcd_mirror_lag_seconds > 60) unless etcd_mirror_is_diverged == 1
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "the mirror {{ $labels.instance }} does not keep up with its source"
+          todo: "Changes that the source compacts meanwhile will be missing. For the reason, run etcd mirror status."
+
+      - alert: EtcdMirrorGap
+        # The count would not show a rise after a long absence.
+        expr: time() - etcd_mirror_last_gap_time_seconds < 3600
+        labels: {severity: ticket}
+        annotations:
+          summary: "the history of the mirror {{ $labels.instance }} has a new gap"
+          todo: "If this recurs, let the source compact later, or raise --mirror-backlog. For the cause, run etcd mirror status."
+
+      - alert: EtcdMirrorNotCompared
+        expr: time() - etcd_mirror_compared_time_seconds > 2 * 86400 unless etcd_mirror_is_diverged == 1
+        labels: {severity: ticket}
+        annotations:
+          summary: "the mirror {{ $labels.instance }} was not compared with its source for {{ $value | humanizeDuration }}"
+          todo: "To compare now, or to see why that fails, run etcd mirror verify."

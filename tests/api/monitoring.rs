@@ -103,7 +103,8 @@ fn metrics_used_by_alerts_and_dashboard_exist() {
             .filter(|word| word.starts_with("etcd_") || word.starts_with("process_"))
             .collect();
         assert!(names.len() > 5, "{file}: {names:?}");
-        for name in names {
+        // Those of a mirror need a source: `tests/clients/mirror/reports.rs` checks them.
+        for name in names.into_iter().filter(|name| !name.starts_with("etcd_mirror_")) {
             let family = name.trim_end_matches("_bucket").trim_end_matches("_count");
             assert!(types.contains_key(family), "{file} uses {name}, which does not exist");
         }
