@@ -9,6 +9,7 @@ use etcd_follow::Client;
 use super::environment::{self, is_of_environment};
 use super::trust_args::{CONNECTION, TrustArgs};
 use super::values::with_client_port;
+use crate::storage::lock::is_in_use;
 use crate::tools::{TrustError, admin_client, admin_socket_url, has_machine};
 
 /// The address of a machine in the cluster.
@@ -61,7 +62,14 @@ impl ClusterArg {
         self.machines_unless(|dir| is_of_environment(dir) && !has_machine(dir))
     }
 
-    /// The same, without the data directory if `is_unused` holds for it.
+    /// Returns the data directory that [`Self::machines`] would use, if no machine runs there.
+    pub(super) fn stopped(&self) -> Option<&Path> {
+        let is_used = self.url.is_empty() && !self.trust.has_credentials();
+        let dir = self.dir.as_deref().filter(|dir| is_used && !is_in_use(dir))?;
+        (!is_of_environment(dir) || has_machine(dir)).then_some(dir)
+    }
+
+    /// As [`Self::machines`], without the data directory if `is_unused` holds for it.
     fn machines_unless(self, is_unused: impl Fn(&Path) -> bool) -> Result<Client, TrustError> {
         let Self { url: urls, dir, trust } = self;
         if urls.is_empty()

@@ -25,7 +25,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
     ("History", &["history", "diff", "revert", "erase", "retain", "log"]),
     ("Cluster", &["status", "top", "machine", "mirror", "quota", "bench"]),
     ("Security", &["user", "role", "token", "auth", "cert", "ca", "join-token"]),
-    ("Operations", &["backup", "check", "restore", "recover", "pages"]),
+    ("Operations", &["backup", "check", "snapshot", "restore", "recover", "pages"]),
 ];
 
 /// The default template of clap, with the text "before" the help in the place of the commands.

@@ -38,6 +38,7 @@ mod revert;
 mod secrets_arg;
 mod serve;
 mod settings;
+mod snapshot;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -188,6 +189,8 @@ enum Command {
     Check(check::CheckArgs),
     /// Create a new cluster from a backup, or a snapshot of etcd
     Restore(RestoreArgs),
+    /// Write the keys of a point in time as a snapshot for etcdutl
+    Snapshot(snapshot::SnapshotArgs),
     /// Create a new cluster from one surviving machine
     Recover(RecoverArgs),
     /// Measure the throughput and latency of a cluster
@@ -291,6 +294,7 @@ impl Cli {
             Some(Command::Retain(args)) => args.run(),
             Some(Command::Restore(args)) => args.run(),
             Some(Command::Role(command)) => command.run(),
+            Some(Command::Snapshot(args)) => args.run(),
             Some(Command::Status(args)) => args.run(),
             Some(Command::Token(command)) => command.run(),
             Some(Command::Top(args)) => args.run(),

@@ -25,8 +25,8 @@ use super::mirror::check_complete_at;
 use super::reads::Freshness;
 use crate::memory::Memory;
 use crate::past::{
-    Diff, HistoryQuery, PastError, PastEvents, PointInTime, Preview, RevertQuery, RevertTarget,
-    Reverted, Start, TimelinePart, TreeView, Watch,
+    Diff, HistoryQuery, PastError, PastEvents, PastState, PointInTime, Preview, RevertQuery,
+    RevertTarget, Reverted, Start, StateError, TimelinePart, TreeView, Watch,
 };
 use crate::replica::error::{ReadError, Unavailable, WriteError};
 use crate::replica::permit::Permit;
@@ -256,6 +256,21 @@ impl Client {
         self.permit(scope.range().map_or_else(of_key, Permission::ReadRange))?;
         let (view, read) = self.node.inner.past.view_at((moment, now), &scope, left, first).await?;
         Ok((self.permit_view(view)?, read))
+    }
+
+    /// Returns the whole state at a point in time or now, if the client is `root`.
+    pub(crate) async fn state_at(
+        &self,
+        at: Option<PointInTime>,
+        timeout: Duration,
+    ) -> Result<PastState, StateError> {
+        let (moments, freshness) = ([at.or(Some(PointInTime::Ago(0)))], Freshness::Linearizable);
+        let (_, now, _) =
+            self.permit_at(Permission::Everything, &moments, freshness, timeout).await?;
+        let state = self.node.inner.past.state_at(at, now).await?;
+        // The replay may have taken long.
+        self.permit(Permission::Everything).map_err(PastError::from)?;
+        Ok(state)
     }
 
     /// Waits until a view that has met damaged events can be read again.

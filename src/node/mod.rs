@@ -62,6 +62,6 @@ pub use crate::peers::{
 pub use crate::replica::data_limit::Limits;
 pub use crate::replica::{ReadError, ReadPermit, Shutdown, Unavailable, View, WriteError};
 
-pub(crate) use crate::past::{Measure, Top, TopQuery, check_complete};
+pub(crate) use crate::past::{Measure, StateError, Top, TopQuery, check_complete};
 pub(crate) use accounts::Accounts;
 pub(crate) use redact::is_removed;

@@ -14,10 +14,11 @@ use std::time::Duration;
 
 use etcd_log::{Index, RaftIndex};
 use etcd_projections::{Bookmark, BookmarkSearch, Commit, Denied};
-use tokio::sync::mpsc;
+use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
 use super::fill::{ReplayStart, next_entry};
 use super::handle::Past;
+use crate::memory::Reservation;
 use crate::replica::Permit;
 use crate::state::recent_commits::Ticket;
 use crate::state::replay::{Replay, ReplayError};
@@ -87,20 +88,22 @@ impl Past {
         Ok(CommitStream { past: self.clone(), permit, after, ticket, erasure, replay: None })
     }
 
+    /// Waits for a turn to replay, and for the memory of a second state.
+    pub(super) async fn admit_replay(&self) -> (Option<OwnedSemaphorePermit>, Reservation) {
+        let turn = Arc::clone(&self.limits.replays).acquire_owned().await.ok();
+        let memory = self.published.memory();
+        let bytes = memory.of_replay(&self.published.now().state);
+        // It must not wait for all memory: the commits that its own stream keeps have some.
+        let half = usize::try_from(memory.max_read() / 2).unwrap_or(usize::MAX);
+        let mut reserved = self.published.reserve_read(bytes.min(half)).await;
+        reserved.set(bytes as u64);
+        (turn, reserved)
+    }
+
     /// Waits for a turn and for memory, and only then takes a thread: the running replays need further ones.
     async fn replay_in_turn(self, after: Bookmark, sender: mpsc::Sender<Commits>) {
-        let admission = async {
-            let turn = Arc::clone(&self.limits.replays).acquire_owned().await;
-            let memory = self.published.memory();
-            let bytes = memory.of_replay(&self.published.now().state);
-            // It must not wait for all memory: the commits that its own stream keeps have some.
-            let half = usize::try_from(memory.max_read() / 2).unwrap_or(usize::MAX);
-            let mut reserved = self.published.reserve_read(bytes.min(half)).await;
-            reserved.set(bytes as u64);
-            (turn, reserved)
-        };
         let admitted = tokio::select! {
-            admitted = admission => admitted,
+            admitted = self.admit_replay() => admitted,
             () = sender.closed() => return,
         };
         spawn_busy(async move {
@@ -146,7 +149,10 @@ impl Past {
     }
 
     /// Returns the newest state that is not after a bookmark, and from which the log can be replayed.
-    async fn checkpoint_before(&self, after: Bookmark) -> Result<ReplayStart, CommitsError> {
+    pub(super) async fn checkpoint_before(
+        &self,
+        after: Bookmark,
+    ) -> Result<ReplayStart, CommitsError> {
         let this = self.clone();
         match blocking(move || this.start_before(after.position)).await? {
             Some(start) => Ok(start),

@@ -68,7 +68,7 @@ pub(super) fn gaps_within(mut gaps: Vec<Gap>, begin: Position, to: Option<Fixed>
 }
 
 /// Returns the position at which a listing has completed a revision, if one has.
-pub(super) fn end_of_listing(tree: &KeyTree, revision: Revision) -> Option<Position> {
+pub(crate) fn end_of_listing(tree: &KeyTree, revision: Revision) -> Option<Position> {
     let ends =
         tree.mirror()?.gaps.iter().filter(|gap| gap.lacks_changes()).filter_map(|gap| gap.end);
     ends.filter(|end| end.revision == revision).map(|end| end.position).next()

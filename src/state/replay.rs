@@ -56,7 +56,8 @@ impl SecondState {
         self.partial.state()
     }
 
-    fn apply(&mut self, entry: &Entry) -> Result<Vec<Commit>, ReplayError> {
+    /// Applies the next entry.
+    pub(crate) fn apply(&mut self, entry: &Entry) -> Result<Vec<Commit>, ReplayError> {
         let commits = self.partial.replay_entry(entry)??;
         let live = self.live.now();
         for event in commits.iter().flat_map(|commit| &commit.changes).map(KeyChange::event) {

@@ -22,6 +22,7 @@ mod proxies;
 pub mod quotas;
 pub mod restore;
 mod scratch_dir;
+pub(crate) mod snapshot;
 mod starting;
 pub mod status;
 mod table;

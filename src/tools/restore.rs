@@ -20,9 +20,10 @@ use etcd_projections::{Position, State};
 
 use super::backup::{BackupCommandError, BackupSeries, found};
 use super::force_new_cluster::replay;
-use super::log::{Fork, LogPath, ToolError, fork_into};
+use super::log::{Fork, LogPath, StateAt, ToolError, fork_into, state_at};
 use super::new_cluster::{LogWriter, NewCluster, NewMachine, report_founder};
 use super::previous_tls::PreviousTls;
+use super::scratch_dir::ScratchDir;
 use crate::backup::{
     BackupError, BackupStore, BackupUrl, FetchAttempts, Identities, Purpose, Series, fetch,
 };
@@ -134,42 +135,86 @@ struct RestoredMachine {
 /// If there is no intact backup, or if the directory is in use or not empty. The directory is then
 /// left unchanged.
 pub fn restore(restore: &Restore, out: &mut impl Write) -> Result<(), RestoreError> {
-    let destination = restore.from.open()?;
-    let all = found(&*destination, &restore.from).map_err(Box::new)?;
-    let newest = all.iter().map(|found| found.last).max().unwrap_or_default();
-    let all = best_first(all, restore)?;
+    let backups = Backups::find(&restore.from)?;
     NewMachine::check_unused(&restore.into)?;
-    let mut skipped = Vec::new();
-    for found in &all {
-        // A duration would count from another end there.
-        if matches!(restore.at, Some(PointInTime::Ago(_)))
-            && found.last < newest
-            && skipped.iter().any(|(_, error)| !is_of_backup(error))
-        {
-            break;
-        }
-        let mut attempts = FetchAttempts::begin(&*destination, &found.folder);
-        let restored = loop {
-            match restore_from(&*destination, found, newest, restore) {
-                Err(error) if is_of_backup(&error) && attempts.retry() => {}
-                restored => break restored,
-            }
-        };
-        match restored {
-            Ok(restored) => {
-                for (folder, error) in skipped {
-                    let location = restore.from.below(folder);
-                    writeln!(out, "skipped backup {location}: {}", ErrorChain(&error))?;
-                }
-                return Ok(report(&restored, &restore.into, out)?);
-            }
-            Err(error) if is_of_backup(&error) || lacks_point(&error, found, newest) => {
-                skipped.push((&found.folder, error));
-            }
-            Err(error) => return Err(error),
-        }
+    let restored = backups.read_best(restore.at, out, |found| {
+        restore_from(&*backups.destination, found, backups.newest, restore)
+    })?;
+    Ok(report(&restored, &restore.into, out)?)
+}
+
+/// Returns the state at a point in time, from the backup that a restore would use.
+pub(super) fn state_in_backups(
+    (from, identities): (&BackupUrl, &Identities),
+    at: Option<PointInTime>,
+    out: &mut impl Write,
+) -> Result<StateAt, RestoreError> {
+    let backups = Backups::find(from)?;
+    backups.read_best(at, out, |found| {
+        let fetched = ScratchDir::create()?;
+        fetch(&*backups.destination, &found.folder, fetched.path(), Purpose::Read, identities)?;
+        let log = LogPath { path: fetched.path().to_owned(), without_end: false };
+        Ok(state_at(&log, at, found.last < backups.newest)?)
+    })
+}
+
+/// The backups of one cluster.
+struct Backups<'u> {
+    url: &'u BackupUrl,
+    destination: Box<dyn BackupStore>,
+    /// The best one first.
+    all: Vec<BackupSeries>,
+    /// The last command in any of them.
+    newest: Index,
+}
+
+impl<'u> Backups<'u> {
+    fn find(url: &'u BackupUrl) -> Result<Self, RestoreError> {
+        let destination = url.open()?;
+        let all = found(&*destination, url).map_err(Box::new)?;
+        let newest = all.iter().map(|found| found.last).max().unwrap_or_default();
+        Ok(Self { url, destination, all: best_first(all, url)?, newest })
     }
-    Err(skipped.swap_remove(0).1)
+
+    /// Reads the best one that is intact and has a point in time, and reports those that it has skipped.
+    fn read_best<T>(
+        &self,
+        at: Option<PointInTime>,
+        out: &mut impl Write,
+        read: impl Fn(&BackupSeries) -> Result<T, RestoreError>,
+    ) -> Result<T, RestoreError> {
+        let mut skipped = Vec::new();
+        for found in &self.all {
+            // A duration would count from another end there.
+            if matches!(at, Some(PointInTime::Ago(_)))
+                && found.last < self.newest
+                && skipped.iter().any(|(_, error)| !is_of_backup(error))
+            {
+                break;
+            }
+            let mut attempts = FetchAttempts::begin(&*self.destination, &found.folder);
+            let result = loop {
+                match read(found) {
+                    Err(error) if is_of_backup(&error) && attempts.retry() => {}
+                    result => break result,
+                }
+            };
+            match result {
+                Ok(contents) => {
+                    for (folder, error) in skipped {
+                        let location = self.url.below(folder);
+                        writeln!(out, "skipped backup {location}: {}", ErrorChain(&error))?;
+                    }
+                    return Ok(contents);
+                }
+                Err(error) if is_of_backup(&error) || lacks_point(&error, found, self.newest) => {
+                    skipped.push((&found.folder, error));
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Err(skipped.swap_remove(0).1)
+    }
 }
 
 /// Returns whether an error concerns this backup alone, so that another one may succeed. A full
@@ -233,13 +278,13 @@ fn restore_from(
 /// earlier may have values that were erased since.
 fn best_first(
     mut all: Vec<BackupSeries>,
-    restore: &Restore,
+    url: &BackupUrl,
 ) -> Result<Vec<BackupSeries>, RestoreError> {
     let mut clusters: Vec<_> = all.iter().map(|found| found.cluster.clone()).collect();
     clusters.dedup();
     if clusters.len() > 1 {
         let clusters = format!("{} clusters: {}", clusters.len(), clusters.join(", "));
-        return Err(RestoreError::Clusters { destination: restore.from.clone(), clusters });
+        return Err(RestoreError::Clusters { destination: url.clone(), clusters });
     }
     // Among equals, prefer the one with the longest history.
     all.sort_by_key(|found| (Reverse(found.last), found.first));

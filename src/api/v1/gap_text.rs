@@ -6,7 +6,7 @@ use etcd_projections::Gap;
 use crate::node::PointInTime;
 
 /// Describes that a point in time is in a gap, and names the nearest ones that can be read.
-pub(super) fn read_in_gap(subject: &str, moment: PointInTime, gap: &Gap) -> String {
+pub(crate) fn read_in_gap(subject: &str, moment: PointInTime, gap: &Gap) -> String {
     let before = PointInTime::Revision(gap.start.revision);
     let after = gap.end.map(|end| (PointInTime::Revision(end.revision), end.position.time));
     let text = match (gap.cause, after) {

@@ -11,7 +11,7 @@ mod escapes;
 mod event_line;
 mod form;
 pub mod frozen;
-mod gap_text;
+pub(crate) mod gap_text;
 mod health;
 pub(super) mod idempotency;
 mod ignored;
@@ -29,6 +29,7 @@ mod quotas;
 pub(super) mod request;
 mod revert;
 mod search;
+mod state;
 mod stream;
 mod subtree;
 mod top;
@@ -123,7 +124,10 @@ async fn respond(client: &Client, request: &mut ApiRequest) -> Result<Response, 
         ("/v1/commits", &Method::GET) if rest.is_empty() => {
             Box::pin(commits::commits(client, request)).await
         }
-        ("/v1/commits", _) if rest.is_empty() => Err(Problem::method("GET")),
+        ("/v1/state", &Method::GET) if rest.is_empty() => {
+            Box::pin(state::state(client, request)).await
+        }
+        ("/v1/commits" | "/v1/state", _) if rest.is_empty() => Err(Problem::method("GET")),
         ("/v1/decode", &Method::POST) if rest.is_empty() => {
             Box::pin(decode::decode(client, request)).await
         }

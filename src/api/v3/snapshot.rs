@@ -14,8 +14,8 @@ use crate::api::transport::grpc_request::Requests;
 use crate::api::transport::message_stream::ResponseSender;
 use crate::memory::Hold;
 use crate::node::View;
-use crate::node::{Client, Freshness};
-use crate::storage::etcd_snapshot::SnapshotWriter;
+use crate::node::{Client, Freshness, check_complete};
+use crate::storage::etcd_snapshot::{SnapshotSettings, SnapshotWriter};
 use crate::util::blocking::blocking_on_client;
 
 /// The size of the file's piece in one response.
@@ -28,6 +28,11 @@ const MAJORITY_TIMEOUT: Duration = Duration::from_secs(2);
 const MEMORY_TIMEOUT: Duration = Duration::from_mins(1);
 
 const INCOMPLETE: Failure = Failure(Code::Internal, "the snapshot is incomplete");
+
+const LACKS_ACCOUNTS: Failure = Failure(
+    Code::FailedPrecondition,
+    "etcdserver: a mirror lacks the accounts of its source; use etcd snapshot FILE --accounts-from SNAPSHOT",
+);
 
 messages! {
     SnapshotResponse {
@@ -53,11 +58,21 @@ pub(super) async fn snapshot(
     };
     let view = client.read_lasting(MEMORY_TIMEOUT, with_memory).await?;
     client.permit_range(&KeyRange::all())?;
+    check_complete(&view.tree)?;
+    if view.tree.mirror().is_some_and(|mirror| mirror.source.is_protected) {
+        return Err(LACKS_ACCOUNTS);
+    }
     let (access, quotas) = client.accounts_and_quotas();
     let send = move || {
         // All of it, since its permit limits the number of snapshots in progress.
         let view = view;
-        let writer = SnapshotWriter::new(&view.tree, &access, &quotas, view.time)?;
+        // Those of a mirror are not those of its source.
+        let settings = if view.tree.mirror().is_some() {
+            SnapshotSettings::none()
+        } else {
+            SnapshotSettings::of(&view.tree, &access, &quotas)
+        };
+        let writer = SnapshotWriter::new(&view.tree, settings, view.time)?;
         let pieces = Pieces { responses, hold: view.hold(), remaining: writer.database_bytes() };
         writer.write(&mut BufWriter::with_capacity(PIECE_BYTES, pieces))
     };

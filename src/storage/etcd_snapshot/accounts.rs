@@ -72,7 +72,7 @@ pub(crate) struct PermissionRecord {
 /// Users and roles as etcd stores them, each sorted by name.
 #[derive(Default)]
 pub(super) struct SnapshotAccounts {
-    is_enabled: bool,
+    pub(super) is_enabled: bool,
     users: Vec<UserRecord>,
     roles: Vec<RoleRecord>,
 }

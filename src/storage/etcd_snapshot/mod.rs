@@ -28,7 +28,7 @@ mod writer;
 pub(crate) use accounts::{PermissionRecord, passwords_without_bcrypt};
 pub(crate) use page::is_database as is_snapshot;
 pub(crate) use reader::{SnapshotKey, SnapshotReader, read_snapshot};
-pub(crate) use settings::RestoredSettings;
+pub(crate) use settings::{RestoredSettings, SnapshotSettings};
 pub(crate) use writer::SnapshotWriter;
 
 const KEYS: &str = "key";

@@ -78,11 +78,50 @@ impl Setting {
     }
 }
 
-/// The settings of a state, to be written into a snapshot.
-pub(super) struct OwnSettings(Vec<Setting>);
+/// What is written into a snapshot beside keys and leases.
+pub(crate) struct SnapshotSettings {
+    accounts: SnapshotAccounts,
+    /// Without them, a restore here reads the accounts.
+    own: Option<OwnSettings>,
+}
+
+impl SnapshotSettings {
+    /// Returns the accounts and the other settings of a state.
+    pub(crate) fn of(tree: &KeyTree, access: &Access, quotas: &Quotas) -> Self {
+        let own = Some(OwnSettings::of(tree, access, quotas));
+        Self { accounts: SnapshotAccounts::of(access), own }
+    }
+
+    /// Returns no accounts and no settings.
+    pub(crate) fn none() -> Self {
+        Self { accounts: SnapshotAccounts::default(), own: Some(OwnSettings(Vec::new())) }
+    }
+
+    /// Returns the accounts that etcd reads in another snapshot.
+    pub(crate) fn accounts_in(file: impl Read + Seek) -> io::Result<Self> {
+        let accounts = SnapshotAccounts::read(&mut SnapshotReader::open(file)?)?;
+        // A name that is not possible here must not fail a restore by etcdutl.
+        let commands = accounts.commands().ok();
+        let own = commands.map(|all| OwnSettings(all.into_iter().map(Setting::from).collect()));
+        Ok(Self { accounts, own })
+    }
+
+    /// Returns whether etcd will require authentication.
+    pub(crate) fn has_authentication(&self) -> bool {
+        self.accounts.is_enabled
+    }
+
+    pub(super) fn write(&self, database: &mut PageWriter<'_>) -> io::Result<()> {
+        self.accounts.write(database)?;
+        self.own.as_ref().map_or(Ok(()), |own| own.write(database))
+    }
+}
+
+/// The contents of the bucket.
+struct OwnSettings(Vec<Setting>);
 
 impl OwnSettings {
-    pub(super) fn of(tree: &KeyTree, access: &Access, quotas: &Quotas) -> Self {
+    fn of(tree: &KeyTree, access: &Access, quotas: &Quotas) -> Self {
         let quotas = quotas.iter().map(|quota| Command::Quota {
             prefix: quota.prefix.clone(),
             bytes: NonZeroU64::new(quota.most),
@@ -97,7 +136,7 @@ impl OwnSettings {
         Self(commands.map(Setting::from).chain(tokens(access)).chain(enable).collect())
     }
 
-    pub(super) fn write(&self, database: &mut PageWriter<'_>) -> io::Result<()> {
+    fn write(&self, database: &mut PageWriter<'_>) -> io::Result<()> {
         let values: Vec<_> = self.0.iter().map(serde_json::to_vec).collect::<Result<_, _>>()?;
         let numbers = (0..=u64::MAX).map(|number| number.to_be_bytes().to_vec());
         database.bucket(BUCKET, numbers.zip(values))

@@ -6,7 +6,7 @@ use etcd_log::{Batch, ClusterId, Command, KeyPath, LogFormat, LogTime, Ttl};
 use etcd_projections::State;
 
 use super::page_writer::PAGE;
-use super::{SnapshotKey, SnapshotWriter, read_snapshot};
+use super::{SnapshotKey, SnapshotSettings, SnapshotWriter, read_snapshot};
 
 /// Returns a snapshot of this many keys, and the keys. Most of them fill a page or two.
 fn snapshot(count: u16) -> (Vec<u8>, Vec<SnapshotKey>) {
@@ -30,10 +30,8 @@ fn snapshot(count: u16) -> (Vec<u8>, Vec<SnapshotKey>) {
     }
     let (mut state, mut file) = (State::new(1), Vec::new());
     state.commit(&Batch::new(LogTime(0), commands));
-    SnapshotWriter::new(state.tree(), state.access(), state.quotas(), LogTime(0))
-        .unwrap()
-        .write(&mut file)
-        .unwrap();
+    let settings = SnapshotSettings::of(state.tree(), state.access(), state.quotas());
+    SnapshotWriter::new(state.tree(), settings, LogTime(0)).unwrap().write(&mut file).unwrap();
     (file, keys)
 }
 

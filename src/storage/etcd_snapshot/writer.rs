@@ -1,4 +1,4 @@
-//! Writes the current keys as a snapshot, with their revisions and leases, the accounts and the other settings.
+//! Writes the keys of a state as a snapshot, with their revisions and leases, the accounts and the other settings.
 //!
 //! Earlier revisions count as compacted.
 
@@ -7,13 +7,12 @@ use std::io::{self, Write};
 use std::iter::empty;
 
 use etcd_log::{KeyRange, LeaseId, LogTime, Revision};
-use etcd_projections::{Access, KeyRef, KeyRevisions, KeyTree, Quotas};
+use etcd_projections::{KeyRef, KeyRevisions, KeyTree};
 use prost::Message as _;
 use ring::digest::{Context, SHA256};
 
-use super::accounts::SnapshotAccounts;
 use super::page_writer::{Layout, PAGE, PageWriter, Pair};
-use super::settings::OwnSettings;
+use super::settings::SnapshotSettings;
 use super::{COMPACTIONS, KEYS, KeyRecord, LEASES, LeaseRecord, META};
 
 /// The other buckets that etcd expects.
@@ -26,8 +25,7 @@ pub(crate) struct SnapshotWriter<'t> {
     keys: Vec<KeyRef<'t>>,
     /// The lifetime of each lease, in seconds.
     leases: BTreeMap<LeaseId, u64>,
-    accounts: SnapshotAccounts,
-    settings: OwnSettings,
+    settings: SnapshotSettings,
     layout: Layout,
 }
 
@@ -36,16 +34,16 @@ impl<'t> SnapshotWriter<'t> {
     pub(crate) const KEY_BYTES: usize = 2 * size_of::<KeyRef<'_>>();
 
     /// Plans a snapshot. A key with a TTL of the v1 API gets a lease for what remains of it at `now`.
+    /// A key whose value is erased is left out.
     pub(crate) fn new(
         tree: &'t KeyTree,
-        access: &Access,
-        quotas: &Quotas,
+        settings: SnapshotSettings,
         now: LogTime,
     ) -> io::Result<Self> {
         let lifetime = |id| Some((id, tree.leases().get(id)?.ttl.get()));
         let mut leases: BTreeMap<_, _> = tree.leases().ids().filter_map(lifetime).collect();
         let mut keys = Vec::with_capacity(tree.count(&KeyRange::all()));
-        keys.extend(tree.keys_in(&KeyRange::all()));
+        keys.extend(tree.keys_in(&KeyRange::all()).filter(|found| !found.value.is_erased()));
         keys.sort_by_key(|found| found.revisions.modified);
         let mut by_lifetime = BTreeMap::new();
         for found in keys.iter_mut().filter(|found| found.lease.is_none()) {
@@ -55,15 +53,14 @@ impl<'t> SnapshotWriter<'t> {
             leases.insert(id, ttl);
             found.lease = Some(id);
         }
-        let planned = Self {
-            revision: tree.revision(),
-            keys,
-            leases,
-            accounts: SnapshotAccounts::of(access),
-            settings: OwnSettings::of(tree, access, quotas),
-            layout: Layout::default(),
-        };
+        let planned =
+            Self { revision: tree.revision(), keys, leases, settings, layout: Layout::default() };
         Ok(Self { layout: planned.write_database(&mut io::sink())?, ..planned })
+    }
+
+    /// Returns the number of keys in the file.
+    pub(crate) fn key_count(&self) -> usize {
+        self.keys.len()
     }
 
     /// Returns the length of the file without its hash.
@@ -92,7 +89,6 @@ impl<'t> SnapshotWriter<'t> {
         // etcd continues after the compacted revision, even if the last one has only deleted keys.
         let compacted = |name: &str| (name.into(), revision_key(self.revision, 0));
         database.bucket(META, COMPACTIONS.into_iter().map(compacted))?;
-        self.accounts.write(&mut database)?;
         self.settings.write(&mut database)?;
         for name in EMPTY_BUCKETS {
             database.bucket(name, empty())?;

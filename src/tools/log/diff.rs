@@ -15,6 +15,7 @@ use std::io::Write;
 use etcd_projections::{KeyChange, TreeChange};
 
 use super::ToolError;
+use super::mirror_gaps::MirrorGaps;
 use super::progress::Progress;
 use super::source::{LogPath, Source};
 use super::span;
@@ -57,7 +58,7 @@ pub fn diff(log: &LogPath, query: &DiffQuery, out: &mut dyn Write) -> Result<(),
     walk.go(Some(from))?;
     walk.check_end(Some(query.from), Some(from))?;
     check_order(&walk, query, to)?;
-    let then = walk.state().tree().clone();
+    let (then, begin) = (walk.state().tree().clone(), walk.position());
     let mut written = HashSet::new();
     while let Some(entry) = walk.next(to)? {
         let events = entry.commits.iter().flat_map(|it| &it.changes).map(KeyChange::event);
@@ -73,6 +74,9 @@ pub fn diff(log: &LogPath, query: &DiffQuery, out: &mut dyn Write) -> Result<(),
         }
     }
     walk.check_end(query.to, to)?;
+    let gaps = MirrorGaps::of(&source, walk.state());
+    gaps.check("From", Some(query.from), begin)?;
+    gaps.check("To", query.to, walk.position())?;
     let changes = written.into_iter().map(|key| NetChange {
         from: then.value(&key).cloned(),
         to: walk.state().tree().value(&key).cloned(),

@@ -16,6 +16,7 @@ use etcd_log::{Batch, Check, Command, Index, Payload, RaftIndex};
 use etcd_projections::Position;
 
 use super::ToolError;
+use super::mirror_gaps::MirrorGaps;
 use super::progress::Progress;
 use super::source::{LogPath, Source};
 use super::walk::{Read, Walk, check_start};
@@ -90,6 +91,7 @@ pub(in crate::tools) fn fork_into(
         return Err(ToolError::BeforeAll(fork.at));
     }
     walk.check_end(Some(fork.at), bound)?;
+    MirrorGaps::of(source, walk.state()).check("At", Some(fork.at), walk.position())?;
     log.close(cluster.batches(walk.state(), &machine.identity))?;
     Ok((machine.finish(cluster.format(walk.state()))?, walk.position()))
 }

@@ -18,6 +18,7 @@ mod fork;
 mod history;
 mod import;
 mod lookup;
+mod mirror_gaps;
 mod opened;
 mod progress;
 mod proposers;
@@ -61,6 +62,7 @@ pub use lookup::{key_to_read, never_existed};
 pub(super) use opened::Opened;
 pub use remote::Following;
 pub(super) use remote::write_net_change;
+pub(super) use replay::{StateAt, state_at};
 pub use replay::{print, replay, write_lines};
 pub use serve::serve;
 pub use show::{Selection, show};
@@ -130,6 +132,9 @@ pub enum ToolError {
         /// The index of the next change.
         index: Index,
     },
+    /// A mirror does not know the keys of its source at a point in time. The text names the nearest known ones.
+    #[error("{0}")]
+    InGap(String),
     /// Finding a revision takes a pass of its own over the log.
     #[error("cannot find {0} in a log that can be read only once; save the log to a file")]
     NotRereadable(PointInTime),

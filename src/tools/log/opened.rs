@@ -13,7 +13,7 @@ use etcd_projections::State;
 
 use super::ToolError;
 use super::walk::{Read, Reads, Walk};
-use crate::storage::checkpoint::{self, Checkpoint, CheckpointStore};
+use crate::storage::checkpoint::{self, Checkpoint, CheckpointFile, CheckpointStore};
 use crate::storage::data_dir::{DataDir, DataDirError, identity_of};
 
 /// How long to wait until a running machine has recorded that its last entries are committed. In a
@@ -140,6 +140,14 @@ impl Opened {
         let index = oldest.state.position().index;
         tracing::warn!("history begins at {first}: starting from the checkpoint at index {index}");
         Ok(oldest)
+    }
+
+    /// Returns the newest checkpoint from which the committed entries can be replayed.
+    pub(super) fn newest_checkpoint(&self) -> Result<Option<Checkpoint>, ToolError> {
+        let (first, end) = (self.settled.start, self.settled.end);
+        let fits =
+            |file: &CheckpointFile| checkpoint::leads_into(file, first) && file.raft_index < end;
+        Ok(self.checkpoints(1).newest(fits)?.map(|(checkpoint, _)| checkpoint))
     }
 
     /// Starts a replay of the committed entries, with a ring of `ring` events.

@@ -2,16 +2,18 @@
 
 use std::io::Write;
 
-use etcd_log::KeyPath;
+use etcd_log::{KeyPath, LogTime};
 use etcd_projections::{KeyTree, State, TreeEntry, WatchRing};
 
 use super::ToolError;
+use super::mirror_gaps::MirrorGaps;
 use super::progress::Progress;
 use super::source::{LogPath, Source};
 use super::span::report_last;
 use super::text;
 use crate::api::v1::json;
-use crate::util::point_in_time::PointInTime;
+use crate::past::KeyOrigin;
+use crate::util::point_in_time::{Bound, PointInTime};
 use crate::util::printable::Printable;
 
 /// Replays a log up to a point in time.
@@ -33,7 +35,43 @@ pub fn replay(from: &LogPath, to: Option<PointInTime>) -> Result<State, ToolErro
         }
         checked => checked?,
     }
+    if to.is_some() {
+        MirrorGaps::of(&source, walk.state()).check("To", to, walk.position())?;
+    } else if walk.state().tree().mirror().is_some_and(|mirror| !mirror.is_complete()) {
+        tracing::warn!("the log ends in a gap of the mirror: its source has never had this state");
+    }
     Ok(walk.into_state())
+}
+
+/// The state at a point in time.
+pub(in crate::tools) struct StateAt {
+    pub(in crate::tools) state: State,
+    /// The time for which expiries are computed.
+    pub(in crate::tools) time: LogTime,
+    pub(in crate::tools) origin: KeyOrigin,
+}
+
+/// Replays a log up to a point in time that it must contain, or to its end. If another log has later
+/// commands, this one `is_outdated`, and a time after its end is an error.
+pub(in crate::tools) fn state_at(
+    from: &LogPath,
+    at: Option<PointInTime>,
+    is_outdated: bool,
+) -> Result<StateAt, ToolError> {
+    let source = Source::open(from)?;
+    let bound = at.map(|at| source.bound(at)).transpose()?;
+    let walk = if at.is_some() { source.walk(1)? } else { source.walk_from_newest()? };
+    let mut walk = walk.shown(Progress::of("replay", &source));
+    if is_outdated {
+        walk = walk.reject_times_after_end();
+    }
+    walk.check_start(at, bound)?;
+    walk.go(bound)?;
+    walk.check_end(at, bound)?;
+    let gaps = MirrorGaps::of(&source, walk.state());
+    gaps.check("At", at, walk.position())?;
+    let time = if let Some(Bound::Time(time)) = bound { time } else { walk.position().time };
+    Ok(StateAt { state: walk.into_state(), time, origin: gaps.origin() })
 }
 
 /// Writes all keys of a state as JSON lines, in the format of a listing of the API.

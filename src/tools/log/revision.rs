@@ -7,6 +7,7 @@ use etcd_log::Revision;
 
 use super::ToolError;
 use super::walk::Walk;
+use crate::past::end_of_listing;
 use crate::util::point_in_time::{Bound, PointInTime};
 
 /// Returns where a replay stops to have the keys of a revision.
@@ -17,6 +18,13 @@ pub(super) fn bound_of(revision: Revision, mut walk: Walk) -> Result<Bound, Tool
     }
     let (mut bound, mut reached) = (Bound::Index(start), walk.state().tree().revision());
     while let Some(step) = walk.next(None)? {
+        // The listing of a mirror has its revision before it has all keys.
+        let tree = walk.state().tree();
+        if tree.revision() >= revision
+            && let Some(listed) = end_of_listing(tree, revision)
+        {
+            return Ok(Bound::Index(listed.index.max(start)));
+        }
         for commit in &step.commits {
             let at = commit.position;
             if commit.revision > revision {

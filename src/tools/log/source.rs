@@ -21,7 +21,7 @@ use super::opened::Opened;
 use super::recorded;
 use super::revision::bound_of;
 use super::walk::{Read, Reads, Walk};
-use crate::storage::checkpoint::{Checkpoint, CheckpointFile, leads_into};
+use crate::storage::checkpoint::{Checkpoint, CheckpointFile};
 use crate::util::point_in_time::{Bound, Fixed, PointInTime};
 
 /// The path of a log.
@@ -99,6 +99,16 @@ impl Source {
         Ok(Walk::new(checkpoint.state.with_log_end(opened.log.last_command()), opened.reads(next)))
     }
 
+    /// Starts a replay as near to the end as possible.
+    pub(super) fn walk_from_newest(&self) -> Result<Walk, ToolError> {
+        if let Self::Directory(opened) = self
+            && let Some(newest) = opened.newest_checkpoint()?
+        {
+            return Ok(opened.walk_from(newest));
+        }
+        self.walk(1)
+    }
+
     /// Returns all retained entries without replaying them, and the last command before them.
     pub(super) fn unfolded(&self) -> Result<(Index, Reads), ToolError> {
         match self {
@@ -126,10 +136,8 @@ impl Source {
         // The time of the last entry may be lower, because the proposer's clock went back. Start
         // from the newest checkpoint, which knows the latest time before it.
         let (first, end) = (opened.settled.start, opened.settled.end);
-        let fits = |file: &CheckpointFile| leads_into(file, first) && file.raft_index < end;
-        let newest = opened.checkpoints(1).newest(fits)?.map(|(checkpoint, _)| checkpoint);
         let (mut time, mut next) = (LogTime(0), first);
-        if let Some(Checkpoint { state, applied, .. }) = newest {
+        if let Some(Checkpoint { state, applied, .. }) = opened.newest_checkpoint()? {
             time = state.position().time;
             next = applied.map_or(first, |id| id.index.next()).max(first);
         }

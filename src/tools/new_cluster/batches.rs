@@ -11,10 +11,10 @@
 use std::sync::Arc;
 
 use etcd_log::{
-    AuthenticatedCommand, Batch, ClusterId, Command, Digest, GapCause, Index, KeyRange, LogFormat,
-    MemberChange, MemberRole, MirrorStep, MirroredChange, Txn, TxnStep, UserName,
+    AuthenticatedCommand, Batch, ClusterId, Command, Digest, GapCause, Index, KeyPath, KeyRange,
+    LogFormat, MemberChange, MemberRole, MirrorStep, MirroredChange, Txn, TxnStep, UserName,
 };
-use etcd_projections::{Skipped, State};
+use etcd_projections::{KeyTree, Skipped, State};
 
 use crate::storage::data_dir::Identity;
 use crate::util::printable::Printable;
@@ -83,9 +83,9 @@ impl NewCluster {
     }
 }
 
-/// Returns the commands that delete the keys whose values a later command has erased.
-fn delete_erased(state: &State) -> Vec<Command> {
-    let keys = state.tree().keys_in(&KeyRange::all()).filter(|found| found.value.is_erased());
+/// Warns that the keys whose values a later command has erased are left out, and returns them.
+pub(in crate::tools) fn warn_of_erased(tree: &KeyTree) -> Vec<&KeyPath> {
+    let keys = tree.keys_in(&KeyRange::all()).filter(|found| found.value.is_erased());
     let keys: Vec<_> = keys.map(|found| found.key).collect();
     if let Some(first) = keys.first() {
         let (count, first) = (keys.len(), Printable(first));
@@ -93,6 +93,12 @@ fn delete_erased(state: &State) -> Vec<Command> {
             "leaving out the keys whose values at that time are erased: {count}, the first is {first}"
         );
     }
+    keys
+}
+
+/// Returns the commands that delete the keys whose values a later command has erased.
+fn delete_erased(state: &State) -> Vec<Command> {
+    let keys = warn_of_erased(state.tree());
     if state.tree().mirror().is_some() && !keys.is_empty() {
         // Its source has never had this state, so it is a gap until the keys are listed again.
         let (after, since) = (state.tree().revision(), state.position().time);

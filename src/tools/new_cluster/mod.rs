@@ -10,6 +10,6 @@ mod batches;
 mod log_writer;
 mod new_machine;
 
-pub(super) use batches::NewCluster;
+pub(super) use batches::{NewCluster, warn_of_erased};
 pub(super) use log_writer::LogWriter;
 pub(super) use new_machine::{NewMachine, report_founder};

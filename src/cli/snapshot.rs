@@ -1,0 +1,91 @@
+//! The arguments of `etcd snapshot`.
+
+use std::error::Error;
+use std::path::PathBuf;
+
+use clap::Args;
+use clap::error::ErrorKind;
+
+use super::backup::IdentityArg;
+use super::cluster_arg::ClusterArg;
+use super::output::wait;
+use crate::backup::BackupUrl;
+use crate::tools::log::LogPath;
+use crate::tools::snapshot::{AccountChoice, Snapshot, SnapshotSource};
+use crate::util::point_in_time::PointInTime;
+
+/// The subcommands of `etcdctl snapshot`, each with what does the same here.
+const OF_ETCDCTL: [(&str, &str); 3] = [
+    ("save", "to write a snapshot, run etcd snapshot FILE"),
+    ("restore", "to restore a snapshot, run etcd restore FILE"),
+    ("status", "to describe a snapshot, run etcdutl snapshot status FILE"),
+];
+
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Save the keys as they were at two o'clock, from a running machine:
+  etcd snapshot --at 02:00 before.db
+
+The same from the directory of a stopped machine, and from a backup:
+  etcd snapshot --at 02:00 -d node1 before.db
+  etcd snapshot --at 02:00 --backup /mnt/backups before.db")]
+pub(super) struct SnapshotArgs {
+    /// New file for the snapshot
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+    /// The file of a command line for etcdctl
+    #[arg(hide = true)]
+    surplus: Option<String>,
+    /// Point in time: an index, rev:376,
+    /// 02:00, or -1h30m [default: the newest]
+    #[arg(long, value_name = "WHEN", allow_hyphen_values = true, verbatim_doc_comment)]
+    at: Option<PointInTime>,
+    /// Read these backups, not a machine
+    #[arg(long, value_name = "PATH|URL", conflicts_with_all = ["url", "dir"])]
+    backup: Option<BackupUrl>,
+    /// Copy the users and roles of this
+    /// snapshot; a mirror does not know them
+    #[arg(long, value_name = "SNAPSHOT", verbatim_doc_comment)]
+    accounts_from: Option<PathBuf>,
+    /// Omit users, roles and settings: any
+    /// client can then read and write
+    #[arg(long, conflicts_with = "accounts_from", verbatim_doc_comment)]
+    without_accounts: bool,
+    #[command(flatten)]
+    identity: IdentityArg,
+    #[command(flatten)]
+    cluster: ClusterArg,
+}
+
+impl SnapshotArgs {
+    pub(super) fn run(self) -> Result<(), Box<dyn Error>> {
+        let Self { file, surplus, at, backup, accounts_from, without_accounts, identity, cluster } =
+            self;
+        if let Some((verb, advice)) = OF_ETCDCTL.iter().find(|(verb, _)| file.as_os_str() == *verb)
+        {
+            return Err(usage(&format!("snapshot {verb} is a command of etcdctl; {advice}")).into());
+        }
+        if surplus.is_some() {
+            return Err(
+                usage("expected one FILE; name what to read with -u, -d or --backup").into()
+            );
+        }
+        let from = if let Some(url) = backup {
+            SnapshotSource::Backups(url, identity.read()?)
+        } else if let Some(dir) = cluster.stopped() {
+            SnapshotSource::Log(LogPath { path: dir.to_owned(), without_end: false })
+        } else {
+            SnapshotSource::Machine(Box::new(cluster.machines()?))
+        };
+        let accounts = match accounts_from {
+            Some(path) => AccountChoice::OfSnapshot(path),
+            None if without_accounts => AccountChoice::Without,
+            None => AccountChoice::OfThatTime,
+        };
+        wait(async |out| Snapshot { from, at, accounts, file }.run(out).await)
+    }
+}
+
+fn usage(text: &str) -> clap::Error {
+    clap::Error::raw(ErrorKind::InvalidValue, format!("{text}\n"))
+}

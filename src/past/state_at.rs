@@ -1,0 +1,188 @@
+//! The whole state at a point in time, from which `etcd snapshot` writes its file.
+//!
+//! ```text
+//! checkpoint before it ─▶ replay ─▶ keys, revisions, leases, accounts ─┬─▶ the items of a checkpoint
+//! event store ────────────────────▶ values ────────────────────────────┘
+//! ```
+//!
+//! Only a replay has earlier passwords. But it holds no long values, and the log may still have erased ones.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use etcd_log::{Entry, KeyPath, LogTime, Payload};
+use etcd_projections::{Bookmark, CheckpointItem, KeyTree, Position, SnapshotHeader, is_reserved};
+use itertools::Itertools as _;
+use serde::{Deserialize, Serialize};
+use tokio::sync::oneshot;
+use tokio_stream::StreamExt as _;
+
+use super::commits::CommitsError;
+use super::deadline::Deadline;
+use super::error::PastError;
+use super::fill::{ReplayStart, next_entry};
+use super::handle::Past;
+use super::mirror_gaps::{check_complete, check_outside_gaps};
+use super::moment::{PointInTime, Reached};
+use super::reader::Reader;
+use super::tree_view::{Traversal, TreeView};
+use crate::memory::{Hold, Reservation};
+use crate::replica::View;
+use crate::state::replay::{ReplayError, SecondState};
+use crate::util::blocking::spawn_busy;
+
+/// The timeout of each use of the event store.
+const TIMEOUT: Duration = Duration::from_mins(5);
+
+/// Where the keys of a cluster come from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum KeyOrigin {
+    /// From its own clients.
+    Clients,
+    /// From an etcd that it mirrors without credentials.
+    OpenSource,
+    /// From an etcd that it mirrors with credentials.
+    ProtectedSource,
+}
+
+impl KeyOrigin {
+    /// Returns the origin according to the newest keys. Earlier ones may precede the mirror or the protection.
+    pub(crate) fn of(tree: &KeyTree) -> Self {
+        match tree.mirror() {
+            None => Self::Clients,
+            Some(mirror) if mirror.source.is_protected => Self::ProtectedSource,
+            Some(_) => Self::OpenSource,
+        }
+    }
+}
+
+/// What precedes the items of a state.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct StateHeader {
+    pub(crate) state: SnapshotHeader,
+    /// The time for which expiries are computed.
+    pub(crate) time: LogTime,
+    pub(crate) origin: KeyOrigin,
+}
+
+/// Why there is no state.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum StateError {
+    #[error(transparent)]
+    Past(#[from] PastError),
+    #[error(transparent)]
+    Replay(#[from] CommitsError),
+    /// An expiry has made the revision, and further keys expired at the same time.
+    #[error("a replay cannot stop at that point")]
+    InsideBatch(Position),
+    #[error("the event store lacks a key of the replayed state")]
+    MissingKey,
+}
+
+/// A state of the past.
+pub(crate) struct PastState {
+    pub(crate) header: StateHeader,
+    replayed: SecondState,
+    values: TreeView,
+    _memory: Reservation,
+}
+
+impl Past {
+    /// Returns the state at a point in time, or the newest one. A relative point refers to `now`.
+    pub(crate) async fn state_at(
+        &self,
+        at: Option<PointInTime>,
+        now: LogTime,
+    ) -> Result<PastState, StateError> {
+        let find = move |past: &Self, reader: Reader, view: View| -> Result<_, PastError> {
+            let origin = KeyOrigin::of(&view.tree);
+            let Some(at) = at else {
+                check_complete(&view.tree)?;
+                return Ok((view.position, origin));
+            };
+            let then = past.position_at(&reader.events, at, Reached::new(view.position, now))?;
+            check_outside_gaps(&view.tree, (at, now), then)?;
+            Ok((then, origin))
+        };
+        let (then, origin) = self.look(Deadline::after(TIMEOUT), find).await?;
+        let ((turn, memory), past) = (self.admit_replay().await, self.clone());
+        let (sender, replayed) = oneshot::channel();
+        spawn_busy(async move {
+            let state = past.replay_to(then, || sender.is_closed()).await;
+            drop(turn);
+            drop(sender.send((state, memory)));
+        });
+        let (replayed, memory) = replayed.await.map_err(|_| CommitsError::Shutdown)?;
+        let replayed = replayed?;
+        let state = SnapshotHeader { events: 0, requests: 0, ..replayed.state().snapshot_header() };
+        if state.position.event != then.event {
+            return Err(StateError::InsideBatch(then));
+        }
+        let view = move |_: &Self, reader: Reader, view: View| {
+            TreeView::at(reader, view, KeyPath::top(), then)
+        };
+        let values = self.look(Deadline::after(TIMEOUT), view).await?.lasting(TIMEOUT);
+        let time = at.map_or(now, |at| at.time(now).unwrap_or(then.time));
+        let header = StateHeader { state, time, origin };
+        Ok(PastState { header, replayed, values, _memory: memory })
+    }
+
+    /// Replays the log up to the command and the event of a position.
+    async fn replay_to(
+        &self,
+        then: Position,
+        is_cancelled: impl Fn() -> bool,
+    ) -> Result<SecondState, CommitsError> {
+        let end = next_entry(self.published.applied());
+        let bookmark = Bookmark { position: then, ..Bookmark::default() };
+        let ReplayStart { applied, mut state } = self.checkpoint_before(bookmark).await?;
+        let mut entries = self.log.read(next_entry(applied)..end);
+        loop {
+            let Position { index, event, .. } = state.state().position();
+            if (index, event) >= (then.index, then.event) {
+                return Ok(state);
+            }
+            if is_cancelled() {
+                return Err(CommitsError::Shutdown);
+            }
+            // The entries end early if a received checkpoint has replaced the log.
+            let entry = entries.next().await.ok_or(CommitsError::Fetching)?;
+            let entry = entry.map_err(ReplayError::from)?;
+            let left = usize::try_from(then.index.0 - index.0).unwrap_or(usize::MAX);
+            let part = entry.batch().filter(|batch| batch.commands.len() > left).map(|batch| {
+                Entry { id: entry.id, payload: Payload::Batch(Arc::new(batch.part(0, left))) }
+            });
+            state.apply(part.as_ref().unwrap_or(&*entry))?;
+        }
+    }
+}
+
+impl PastState {
+    /// Returns the memory of the reader.
+    pub(crate) fn hold(&self) -> Hold {
+        self.values.hold()
+    }
+
+    /// Returns the items that the header counts, with placeholders for erased values. Blocks on disk reads.
+    pub(crate) fn items(&self) -> impl Iterator<Item = Result<CheckpointItem, StateError>> {
+        // Both have the keys in byte order.
+        let mut files = self.values.files(Traversal::default()).flatten_ok();
+        let mut value_of = move |key: &KeyPath| -> Result<_, StateError> {
+            let found = files.find(|file| !matches!(file, Ok((other, _)) if other != key));
+            let value = found.transpose()?.and_then(|(_, entry)| entry.value().cloned());
+            value.ok_or(StateError::MissingKey)
+        };
+        self.replayed.state().checkpoint_items().filter_map(move |item| match item {
+            CheckpointItem::File { key, deadline, revisions, .. } if !is_reserved(&key) => {
+                let value = value_of(&key);
+                Some(value.map(|value| CheckpointItem::File { key, value, deadline, revisions }))
+            }
+            CheckpointItem::File { .. }
+            | CheckpointItem::Directory { .. }
+            | CheckpointItem::Secret { .. }
+            | CheckpointItem::Revision(_) => Some(Ok(item)),
+            _ => None,
+        })
+    }
+}

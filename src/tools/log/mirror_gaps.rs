@@ -1,0 +1,68 @@
+//! The gaps in the log of a mirror, in which no tool returns a state.
+//!
+//! A state knows neither later gaps nor the end of an open one, so they are read at the end of the log.
+
+use etcd_projections::{KeyTree, Position, State};
+
+use super::ToolError;
+use super::source::Source;
+use crate::api::v1::gap_text::read_in_gap;
+use crate::past::{KeyOrigin, PastError, check_outside_gaps};
+use crate::util::error_chain::ErrorChain;
+use crate::util::point_in_time::PointInTime;
+
+/// The last state of a mirror's log, or any state of another log.
+pub(super) struct MirrorGaps(State);
+
+impl MirrorGaps {
+    /// Reads the gaps of a log that has a state. It reads nothing if that shows an ordinary cluster.
+    pub(super) fn of(source: &Source, reached: &State) -> Self {
+        let mut gaps = Self(reached.clone());
+        // Damage must not keep the tools from the history before it.
+        if may_be_mirror(reached.tree())
+            && let Err(error) = gaps.read_to_end(source)
+            && gaps.0.tree().mirror().is_some()
+        {
+            let (index, error) = (gaps.0.position().index, ErrorChain(&error));
+            tracing::warn!("cannot look for gaps of the mirror after command {index}: {error}");
+        }
+        gaps
+    }
+
+    fn read_to_end(&mut self, source: &Source) -> Result<(), ToolError> {
+        let (mut walk, mut read) = (source.walk_from_newest()?, Ok(true));
+        while matches!(read, Ok(true)) && may_be_mirror(walk.state().tree()) {
+            read = walk.next(None).map(|entry| entry.is_some());
+        }
+        if walk.position() > self.0.position() {
+            self.0 = walk.into_state();
+        }
+        read.map(drop)
+    }
+
+    /// Refuses the state at a position, which is that of a point in time or else the end of the log, if a gap
+    /// hides it. `subject` names the point in the error.
+    pub(super) fn check(
+        &self,
+        subject: &str,
+        point: Option<PointInTime>,
+        at: Position,
+    ) -> Result<(), ToolError> {
+        let point = point.unwrap_or(PointInTime::Index(at.index));
+        match check_outside_gaps(self.0.tree(), (point, self.0.position().time), at) {
+            Err(PastError::InGap { moment, gap }) => {
+                Err(ToolError::InGap(read_in_gap(subject, moment, &gap)))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns where the keys of the log come from.
+    pub(super) fn origin(&self) -> KeyOrigin {
+        KeyOrigin::of(self.0.tree())
+    }
+}
+
+fn may_be_mirror(tree: &KeyTree) -> bool {
+    tree.mirror().is_some() || tree.is_unused()
+}

@@ -1,0 +1,178 @@
+//! `etcd snapshot`: writes the state at a point in time as a file that `etcdutl snapshot restore` accepts.
+//!
+//! ```text
+//! running machine ─▶ GET /v1/state ─┐
+//! directory       ─▶ replay ────────┼─▶ state ─┬─▶ file
+//! backups ─▶ fetch ─▶ replay ───────┘          │
+//!                  its accounts, others, or none
+//! ```
+
+use std::error::Error;
+use std::fs::File;
+use std::io::{self, BufReader, BufWriter, Write};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use etcd_follow::{Client, Method, Request};
+use etcd_log::{DurableFile, Index, IoError};
+use etcd_projections::{CheckpointItem, Position, State};
+
+use super::client::SERVER_TIMEOUT_SECONDS;
+use super::log::{LogPath, StateAt, ToolError, state_at};
+use super::new_cluster::warn_of_erased;
+use super::restore::{RestoreError, state_in_backups};
+use crate::backup::{BackupUrl, Identities};
+use crate::past::{KeyOrigin, StateHeader};
+use crate::storage::etcd_snapshot::{SnapshotSettings, SnapshotWriter};
+use crate::util::point_in_time::PointInTime;
+use crate::util::printable::Printable;
+
+/// How long a machine may replay its log before it responds.
+const REPLAY_TIMEOUT: Duration = Duration::from_hours(1);
+
+/// The arguments of a snapshot.
+pub(crate) struct Snapshot {
+    pub(crate) from: SnapshotSource,
+    /// The point in time; `None` for the newest.
+    pub(crate) at: Option<PointInTime>,
+    pub(crate) accounts: AccountChoice,
+    /// The new file.
+    pub(crate) file: PathBuf,
+}
+
+/// What has the history.
+pub(crate) enum SnapshotSource {
+    Machine(Box<Client>),
+    Log(LogPath),
+    Backups(BackupUrl, Identities),
+}
+
+/// The accounts that a snapshot gets.
+pub(crate) enum AccountChoice {
+    /// Those of the point in time. A mirror has none of its source.
+    OfThatTime,
+    /// Those in another snapshot.
+    OfSnapshot(PathBuf),
+    Without,
+}
+
+/// The reason why no snapshot is written.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SnapshotError {
+    #[error("{} exists; remove it, or name another file", .0.display())]
+    Exists(PathBuf),
+    #[error(
+        "the mirror lacks the accounts of its source, which needs credentials; add --accounts-from with a snapshot of the source, or --without-accounts to let any client read and write"
+    )]
+    LacksAccounts,
+    #[error("{0} has a release without this command; upgrade it, or use --backup")]
+    EarlierRelease(String),
+    #[error("cannot read the state that the machine has sent")]
+    Response(#[source] Box<dyn Error + Send + Sync>),
+    #[error(transparent)]
+    Tool(#[from] ToolError),
+    #[error(transparent)]
+    Backups(#[from] RestoreError),
+    #[error(transparent)]
+    File(#[from] IoError),
+    #[error("cannot write the output")]
+    Output(#[from] io::Error),
+}
+
+impl Snapshot {
+    /// Writes the file, and reports how to restore it. After an error, there is no new file.
+    pub(crate) async fn run(self, out: &mut impl Write) -> Result<(), SnapshotError> {
+        let Self { from, at, accounts, file } = self;
+        if file.symlink_metadata().is_ok() {
+            return Err(SnapshotError::Exists(file));
+        }
+        let chosen = accounts.read()?;
+        let StateAt { state, time, origin } = match from {
+            SnapshotSource::Machine(mut client) => state_of_machine(&mut client, at).await?,
+            SnapshotSource::Log(log) => state_at(&log, at, false)?,
+            SnapshotSource::Backups(url, keys) => state_in_backups((&url, &keys), at, out)?,
+        };
+        if let Some(at) = at.filter(|_| state.position().index == Index(0)) {
+            return Err(ToolError::BeforeAll(at).into());
+        }
+        let tree = state.tree();
+        let settings = match (chosen, origin) {
+            (Some(chosen), _) => chosen,
+            (None, KeyOrigin::Clients) => {
+                SnapshotSettings::of(tree, state.access(), state.quotas())
+            }
+            (None, KeyOrigin::OpenSource) => SnapshotSettings::none(),
+            (None, KeyOrigin::ProtectedSource) => return Err(SnapshotError::LacksAccounts),
+        };
+        let authentication = if settings.has_authentication() { "enabled" } else { "disabled" };
+        warn_of_erased(tree);
+        let writer =
+            SnapshotWriter::new(tree, settings, time).map_err(IoError::at("write", &file))?;
+        let new = DurableFile::at(&file).with_mode(0o600).only_new();
+        new.write(|draft| writer.write(&mut BufWriter::new(draft)))?;
+        Ok(report(&file, &state, (writer.key_count(), authentication), out)?)
+    }
+}
+
+impl AccountChoice {
+    /// Returns the settings of the snapshot; `None` if they depend on the state.
+    fn read(&self) -> Result<Option<SnapshotSettings>, IoError> {
+        match self {
+            Self::OfThatTime => Ok(None),
+            Self::Without => Ok(Some(SnapshotSettings::none())),
+            Self::OfSnapshot(path) => {
+                let file = File::open(path).map(BufReader::new);
+                let read = file.and_then(SnapshotSettings::accounts_in);
+                read.map(Some).map_err(IoError::at("read the accounts in", path))
+            }
+        }
+    }
+}
+
+async fn state_of_machine(
+    client: &mut Client,
+    at: Option<PointInTime>,
+) -> Result<StateAt, SnapshotError> {
+    let request = Request::new(Method::GET, "/v1/state").query_some("at", at);
+    let request = request.query("timeout", SERVER_TIMEOUT_SECONDS).streamed();
+    let request = request.timeout(REPLAY_TIMEOUT).retry_for(Duration::ZERO);
+    let response = client.send(request).await.map_err(ToolError::from)?;
+    if response.status.as_u16() == 404 {
+        return Err(SnapshotError::EarlierRelease(response.url));
+    }
+    let mut lines = response.check().map_err(ToolError::from)?.into_lines();
+    let first = lines.next().await.map_err(ToolError::from)?.unwrap_or_default();
+    let StateHeader { state, time, origin } = serde_json::from_slice(&first).map_err(invalid)?;
+    let mut items = Vec::<CheckpointItem>::new();
+    while let Some(line) = lines.next().await.map_err(ToolError::from)? {
+        items.push(serde_json::from_slice(&line).map_err(invalid)?);
+    }
+    // This fails if items are missing.
+    let state = State::from_checkpoint(&state, items, 1).map_err(invalid)?;
+    Ok(StateAt { state, time, origin })
+}
+
+fn invalid(error: impl Error + Send + Sync + 'static) -> SnapshotError {
+    SnapshotError::Response(Box::new(error))
+}
+
+fn report(
+    file: &Path,
+    state: &State,
+    (keys, authentication): (usize, &str),
+    out: &mut impl Write,
+) -> io::Result<()> {
+    let (file, revision) = (Printable(file.display()), state.tree().revision().0);
+    let Position { index, time, .. } = state.position();
+    let noun = if keys == 1 { "key" } else { "keys" };
+    writeln!(
+        out,
+        "wrote {file}: revision {revision}, {keys} {noun}, authentication {authentication}"
+    )?;
+    writeln!(out, "this is the state after index {index}, at {time}")?;
+    writeln!(out, "restore it on each member, with a raised revision so that clients notice:")?;
+    writeln!(
+        out,
+        "  etcdutl snapshot restore {file} --data-dir DIR --bump-revision 1000000000 --mark-compacted"
+    )
+}
