@@ -19,6 +19,7 @@ mod leases;
 mod login;
 mod members;
 mod mirror;
+mod mirror_revert;
 mod mirror_status;
 mod operator;
 mod readings;
@@ -53,8 +54,9 @@ pub use crate::mirror::VerifyError;
 pub use crate::past::{
     CommitStream, CommitsError, Conflict, ConflictReason, Cursor, Diff, Erasable, HistoryQuery,
     Items, KeySelection, NetChange, PastError, PastEvents, PointInTime, Preview, RangeLookup,
-    RangeView, RangeWatch, RevertQuery, RevertTarget, Reverted, Seen, Start, Step, TimelinePart,
-    Traversal, TreeView, TtlPolicy, Undone, Watch, WatchError,
+    RangeView, RangeWatch, RevertQuery, RevertTarget, Reverted, Seen, SourcePlan, SourceState,
+    SourceWrite, Start, Step, TimelinePart, Traversal, TreeView, TtlPolicy, Undone, Watch,
+    WatchError,
 };
 pub use crate::peers::{
     Details, GapStatus, MemberAction, MemberRefusal, MirrorState, MirrorStatus,

@@ -48,6 +48,7 @@ use super::revert_key::Conflict;
 use super::revert_plan::{Plan, Preview};
 use super::revert_query::{RevertQuery, Undone};
 use super::revert_selection::plan;
+use super::revert_source::SourcePlan;
 use super::revert_stages::stage;
 use crate::memory::Hold;
 use crate::replica::{ReadPermit, Unavailable, WriteError, authored, concerns};
@@ -223,7 +224,7 @@ impl Past {
         by: Option<&UserName>,
         deadline: Deadline,
     ) -> Result<ComputedRevert, PastError> {
-        let Plan { command, guard, fits, preview } =
+        let Plan { command, guard, fits, preview, .. } =
             self.plan(query.clone(), now, deadline).await?;
         let Preview { changes, position: base, permit, permanent, conflicts, .. } = preview;
         let hold = permit.map(ReadPermit::into_hold).unwrap_or_default();
@@ -273,9 +274,12 @@ impl Past {
                 past.check_unchanged(&reader.events, (index, base), key, deadline)?;
             }
             let plan = plan(&reader, (&query, span), (base, &view.tree))?;
+            let (changes, time) =
+                ((&plan.preview.changes[..], &plan.leases[..]), now.max(base.time));
+            let source = SourcePlan::of(&reader, changes, (span.0, base), (&view.tree, time))?;
             let current = plan.preview.changes.iter().flat_map(|change| &change.from);
             let permit = view.into_permit(current.map(Value::len).sum());
-            Ok(Plan { preview: Preview { applied, permit, ..plan.preview }, ..plan })
+            Ok(Plan { preview: Preview { applied, permit, source, ..plan.preview }, ..plan })
         })
         .await
     }

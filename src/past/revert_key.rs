@@ -48,7 +48,7 @@ pub(super) struct KeyTarget {
     /// The current value, and the reverted one.
     pub(super) net: NetChange,
     ttl: Option<Ttl>,
-    lease: Option<LeaseId>,
+    pub(super) lease: Option<LeaseId>,
     /// Whether the key had a lease, and will never expire.
     pub(super) is_permanent: bool,
 }
@@ -81,9 +81,13 @@ impl KeyTarget {
             return Err(ConflictReason::Erased);
         }
         let ttl = seconds.and_then(Ttl::new);
-        let lease = then.lease.filter(|id| query.leases && tree.leases().get(*id).is_some());
+        let exists = |id: LeaseId| tree.leases().get(id).is_some();
+        // The source of a mirror grants an ended lease again.
+        let lease =
+            then.lease.filter(|id| query.leases && (exists(*id) || tree.mirror().is_some()));
+        let has_ended = earlier.lease_deadline.is_some() || lease.is_some_and(|id| !exists(id));
         let is_unchanged = now.filter(|now| *now.value == then.value).is_some_and(|now| {
-            if earlier.lease_deadline.is_some() && now.lease.is_some() {
+            if has_ended && now.lease.is_some() {
                 // Its owner has written it again, and keeps it alive.
                 return true;
             }

@@ -3,13 +3,16 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use etcd_log::{Command, Index, KeyPath, LogFormat, LogId, Restore, RestoreChange, RevertGuard};
+use etcd_log::{
+    Command, Index, KeyPath, LeaseId, LogFormat, LogId, Restore, RestoreChange, RevertGuard,
+};
 use etcd_projections::{KeyTree, Position};
 
 use super::diff::NetChange;
 use super::error::PastError;
 use super::revert_key::{Conflict, Earlier, KeyTarget};
 use super::revert_query::RevertQuery;
+use super::revert_source::SourcePlan;
 use crate::replica::ReadPermit;
 
 /// The command of a revert, and its net changes.
@@ -20,6 +23,8 @@ pub(super) struct Plan {
     /// Whether the log can hold it as it is, and not only in stages.
     pub(super) fits: bool,
     pub(super) preview: Preview,
+    /// On a mirror, the lease that the key of each net change gets.
+    pub(super) leases: Vec<Option<LeaseId>>,
 }
 
 /// What a revert would do.
@@ -37,6 +42,8 @@ pub struct Preview {
     pub permanent: usize,
     /// The keys that it would leave alone.
     pub conflicts: Vec<Conflict>,
+    /// On a mirror, what its source needs to make the changes.
+    pub source: Option<SourcePlan>,
 }
 
 /// Returns whether a revert fits into one command. From log format 9 on, a larger one is staged.
@@ -113,9 +120,17 @@ impl<'a> Planner<'a> {
         let command = Restore { key, at, base: base.index, changes };
         let fits = fits(&command, now.format())?;
         let permanent = targets.iter().filter(|target| target.is_permanent).count();
+        let leases = now.mirror().map(|_| targets.iter().map(|target| target.lease).collect());
         let changes = targets.into_iter().map(|target| target.net).collect();
-        let preview =
-            Preview { changes, position: base, applied: None, permit: None, permanent, conflicts };
-        Ok(Plan { command, guard: None, fits, preview })
+        let preview = Preview {
+            changes,
+            position: base,
+            applied: None,
+            permit: None,
+            permanent,
+            conflicts,
+            source: None,
+        };
+        Ok(Plan { command, guard: None, fits, preview, leases: leases.unwrap_or_default() })
     }
 }

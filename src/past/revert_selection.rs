@@ -88,7 +88,8 @@ pub(super) fn plan(
         }
     }
     let Search { mut selected, mut directories, .. } = search;
-    if query.leases {
+    // The leases of a mirror have no deadlines.
+    if query.leases && now.mirror().is_none() {
         find_lease_deadlines(reader, selected.values_mut().map(|it| &mut **it), (base, now))?;
     }
     let (mut planner, whole) =

@@ -5,12 +5,16 @@
 //! POST /v1/restore?key=/a&match=/b/*&at=3       the same, for several keys
 //! POST /v1/restore/P?from=4&to=5&dry_run=true   {"key":"/p/a","from":"2","to":"1"}
 //!                                               {"key":"/p/b","conflict":"changed","index":7,"by":"eve"}
+//! POST /v1/restore/P?at=3&dry_run=true&for_source=true
+//!                                               {"cluster":"cdf818194e3a8c32","revision":9,"diverged":false,"time":"…"}
+//!                                               {"key":"/p/a","from":"2","to":"1","modRevision":8}
 //! ```
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_log::{KeyPath, UserName};
+use etcd_log::{KeyPath, UserName, Value};
 use etcd_projections::{Refusal, is_reserved};
 use hyper::header::{HeaderName, HeaderValue};
 use serde::Serialize;
@@ -25,17 +29,30 @@ use crate::api::transport::connection_state::ConnectionState;
 use crate::api::transport::response::Response;
 use crate::api::transport::slow_readers::{RESPONSE_TIMEOUT, spawn_writer};
 use crate::node::{
-    Client, Conflict, ConflictReason, PastError, Preview, RevertQuery, RevertTarget as _, Reverted,
-    Undone,
+    Client, Conflict, ConflictReason, NetChange, PastError, Preview, RevertQuery,
+    RevertTarget as _, Reverted, SourcePlan, SourceWrite, Undone, WriteError,
 };
 
 /// The default timeout of a revert, which is enough for a million keys.
 const REVERT_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The fields of a revert.
-const FIELDS: [&str; 14] = [
-    "exact", "all", "key", "match", "at", "from", "to", "by", "deleted", "ttl", "leases",
-    "if_index", "dry_run", "timeout",
+const FIELDS: [&str; 15] = [
+    "exact",
+    "all",
+    "key",
+    "match",
+    "at",
+    "from",
+    "to",
+    "by",
+    "deleted",
+    "ttl",
+    "leases",
+    "if_index",
+    "dry_run",
+    "for_source",
+    "timeout",
 ];
 
 /// The number of conflicts that the result of a revert lists. A preview lists all.
@@ -59,6 +76,18 @@ struct ResultLine<'a> {
     conflicts: Vec<ConflictLine<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     more_conflicts: Option<usize>,
+}
+
+/// A change that a client writes to the source of a mirror.
+#[derive(Serialize)]
+struct WriteLine<'a> {
+    key: Cow<'a, str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    from: Option<Cow<'a, str>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    to: Option<Cow<'a, str>>,
+    #[serde(flatten)]
+    write: SourceWrite,
 }
 
 /// A key that is left alone.
@@ -101,11 +130,16 @@ pub(super) async fn revert(
     };
     let (key, undone) = (query.keys.scope().to_string(), query.undone.clone());
     let problem = |error| Problem::past(subject(&undone, &error), error);
-    if fields.flag("dry_run")? {
-        return Ok(preview(
-            client.preview_revert(query, timeout).await.map_err(problem)?,
-            connection,
-        ));
+    let (dry_run, for_source) = (fields.flag("dry_run")?, fields.flag("for_source")?);
+    let source = client.source_to_revert(&query).map_err(problem)?;
+    check_source(source, &undone, (dry_run, for_source))?;
+    if for_source {
+        let planned = Box::pin(client.preview_for_source(query, timeout)).await.map_err(problem)?;
+        return Ok(preview(planned, connection));
+    }
+    if dry_run {
+        let planned = client.preview_revert(query, timeout).await.map_err(problem)?;
+        return Ok(preview(Preview { source: None, ..planned }, connection));
     }
     let Reverted { at, changed, index, is_repeated, permanent, conflicts } =
         client.revert(query, id, timeout).await.map_err(problem)?;
@@ -147,6 +181,22 @@ fn query(path: KeyPath, fields: &Fields) -> Result<RevertQuery, Problem> {
     })
 }
 
+/// Refuses what a mirror cannot do, and what only a mirror can. `source` has the URLs of its etcd.
+fn check_source(
+    source: Option<Arc<str>>,
+    undone: &Undone,
+    (dry_run, for_source): (bool, bool),
+) -> Result<(), Problem> {
+    match source {
+        None if for_source => Err(Problem::invalid("Restore: This Cluster Is Not A Mirror")),
+        Some(_) if matches!(undone, Undone::Commands { by: Some(_), .. }) => {
+            Err(Problem::invalid("By: A Mirror Does Not Know Who Changed A Key"))
+        }
+        Some(urls) if !dry_run => Err(WriteError::Mirror(urls).into()),
+        _ => Ok(()),
+    }
+}
+
 /// Returns the field that an error refers to, or else the request.
 fn subject(undone: &Undone, error: &PastError) -> &'static str {
     match (error.point_in_time(), undone) {
@@ -158,11 +208,23 @@ fn subject(undone: &Undone, error: &PastError) -> &'static str {
     }
 }
 
-/// Streams the changes as a diff does, then the conflicts.
+fn write_line(NetChange { key, from, to }: &NetChange, write: SourceWrite) -> Vec<u8> {
+    let [from, to] = [from, to].map(|value| value.as_ref().map(Value::encoded));
+    to_vec(&WriteLine { key: key.escaped(), from, to, write })
+}
+
+/// Streams the changes as a diff does, then the conflicts. A plan for a source begins with the state of that.
 fn preview(preview: Preview, connection: Arc<ConnectionState>) -> Response {
-    let Preview { changes, position, applied, permit, permanent, conflicts } = preview;
+    let Preview { changes, position, applied, permit, permanent, conflicts, source } = preview;
+    let (state, writes) =
+        source.map(|SourcePlan { state, writes }| (to_vec(&state), writes)).unzip();
+    let mut writes = writes.into_iter().flatten();
     let conflicts = conflicts.into_iter().map(|conflict| to_vec(&ConflictLine::of(&conflict)));
-    let lines = changes.into_iter().map(|change| change_line(&change)).chain(conflicts);
+    let changes = changes.into_iter().map(move |change| match writes.next() {
+        Some(write) => write_line(&change, write),
+        None => change_line(&change),
+    });
+    let lines = state.into_iter().chain(changes).chain(conflicts);
     let permanent = (permanent > 0).then(|| HeaderValue::from(permanent));
     let hold = permit.as_ref().map(|permit| permit.hold.clone()).unwrap_or_default();
     let pieces = spawn_writer(connection, Some(RESPONSE_TIMEOUT), hold, |output| async move {
