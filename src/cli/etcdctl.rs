@@ -139,7 +139,8 @@ fn login(user: &OsStr, password: Option<OsString>) -> OsString {
 pub(super) fn ignores_variables(command: &Command, line: &[OsString]) -> bool {
     let mut names = std::env::vars_os().filter(|(_, value)| !value.is_empty());
     names.any(|(name, _)| name.as_bytes().starts_with(b"ETCDCTL_"))
-        && Given::of(command, line).is_some_and(|given| given.accepts("url"))
+        && Given::of(command, line)
+            .is_some_and(|given| given.accepts("url") && !given.has("write-to"))
 }
 
 /// Names the flag for the variables in the error of such a command, if it has reached no machine.

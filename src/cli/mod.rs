@@ -49,6 +49,7 @@ mod values;
 mod version;
 mod watch;
 mod when;
+mod write_args;
 
 use std::error::Error;
 use std::ffi::OsString;

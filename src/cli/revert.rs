@@ -10,6 +10,7 @@ use super::cluster_arg::ClusterArg;
 use super::key_arg::ExactArg;
 use super::keys::{report, run, style};
 use super::secrets_arg::SecretsArg;
+use super::write_args::WriteArgs;
 use crate::node::{KeySelection, RevertQuery, TtlPolicy, Undone};
 use crate::tools::KeyName;
 use crate::tools::keys;
@@ -27,6 +28,9 @@ See what would change, and put keys back as they were an hour ago:
 Undo only some changes. Keys that have changed again are listed and left alone:
   etcd revert --command 81..85
   etcd revert --by bob --from 02:00
+
+On a mirror, write to its etcd. Keys that change meanwhile are not overwritten:
+  etcd revert /app --at -10m --write-to http://10.0.0.1:2379
 
 This is a single change, which another revert can undo. To create a new cluster
 from a backup, use etcd restore.
@@ -75,6 +79,8 @@ pub(super) struct RevertArgs {
     secrets: SecretsArg,
     #[command(flatten)]
     cluster: ClusterArg,
+    #[command(flatten)]
+    write: Box<WriteArgs>,
 }
 
 /// The keys to revert.
@@ -136,14 +142,17 @@ impl RevertArgs {
             style: self.secrets.apply(style()),
         };
         let mut client = self.cluster.machines()?;
+        let destination = self.write.destination()?;
         run(async |out| {
             for name in &names {
                 keys::check_write(&mut client, name, Some(from)).await?;
             }
-            if self.dry_run {
-                keys::preview_revert(&mut client, &query, &shown, out).await
-            } else {
-                keys::revert(&mut client, &query, (report(json), out)).await
+            let (client, query) = (&mut client, &query);
+            match (&destination, self.dry_run) {
+                (None, true) => keys::preview_revert(client, query, &shown, out).await,
+                (None, false) => keys::revert(client, query, (report(json), out)).await,
+                (Some(to), true) => Box::pin(to.preview(client, query, &shown, out)).await,
+                (Some(to), false) => Box::pin(to.revert(client, query, (report(json), out))).await,
             }
         })
     }

@@ -63,10 +63,12 @@ impl CallError {
 pub(crate) mod code {
     pub(crate) const CANCELLED: u8 = 1;
     pub(crate) const INVALID_ARGUMENT: u8 = 3;
+    pub(crate) const NOT_FOUND: u8 = 5;
     pub(crate) const PERMISSION_DENIED: u8 = 7;
     pub(crate) const FAILED_PRECONDITION: u8 = 9;
     pub(crate) const OUT_OF_RANGE: u8 = 11;
     pub(crate) const UNIMPLEMENTED: u8 = 12;
+    pub(crate) const UNAVAILABLE: u8 = 14;
     pub(crate) const UNAUTHENTICATED: u8 = 16;
 }
 

@@ -4,10 +4,12 @@ mod channel;
 mod connection;
 mod endpoint;
 mod pages;
+mod txn;
 mod watch;
 
 pub(crate) use channel::{CallError, code};
 pub(crate) use connection::socket_of;
 pub use connection::{Connection, Login};
 pub(crate) use endpoint::{Endpoint, Member};
+pub(crate) use txn::{GuardedWrite, TxnError, Written};
 pub(crate) use watch::{Event, Watch, WatchItem};

@@ -6,6 +6,7 @@ use std::io;
 use etcd_follow::{ClientError, Response, StatusCode};
 use etcd_log::KeyPath;
 
+use crate::tls::TlsFileError;
 use crate::tools::client::RequestError;
 use crate::tools::log::ToolError;
 use crate::util::error_chain::ErrorChain;
@@ -107,6 +108,12 @@ pub enum KeyError {
         /// The error.
         source: io::Error,
     },
+    /// The files for TLS to the source of a mirror cannot be used.
+    #[error("cannot set up TLS for --write-to")]
+    Tls(#[source] TlsFileError),
+    /// The plan of a revert cannot be kept.
+    #[error("cannot keep the plan in a temporary file")]
+    Spool(#[source] io::Error),
     /// The clients of a measurement cannot be started.
     #[error("cannot start threads")]
     Threads(#[source] io::Error),
@@ -147,6 +154,7 @@ impl KeyError {
             | Self::NotErased { .. }
             | Self::NeverExisted(_) => 4,
             Self::Condition(_) | Self::Conflicts { .. } | Self::Locked { .. } => 5,
+            Self::Tls(_) => 2,
             Self::Unreachable(_) => 6,
             Self::LockLost { .. } => 7,
             // As in shells.

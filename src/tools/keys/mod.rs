@@ -20,6 +20,7 @@ mod read;
 mod register;
 mod revert;
 mod write;
+mod write_to;
 
 pub use error::{CommandStatus, KeyError};
 pub use exec::exec;
@@ -32,3 +33,4 @@ pub use read::{Format, ListQuery, get, get_all, history, list};
 pub use register::{Registration, register};
 pub use revert::{preview_revert, revert};
 pub use write::{Condition, Report, delete, delete_prefix, refresh, set};
+pub use write_to::WriteTo;

@@ -4,7 +4,7 @@ use std::fmt;
 use std::io::Write;
 use std::time::Duration;
 
-use etcd_follow::{Client, Method, Request, Response};
+use etcd_follow::{Client, Lines, Method, Request, Response};
 use serde::Deserialize;
 
 use super::error::KeyError;
@@ -16,6 +16,15 @@ use crate::util::printable::Printable;
 
 /// Longer than the minute that a machine gives a revert.
 const REVERT_TIMEOUT: Duration = Duration::from_secs(70);
+
+/// What a request asks for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Mode {
+    Revert,
+    Preview,
+    /// A preview with what is needed to write it to the source of a mirror.
+    ForSource,
+}
 
 /// The response to a revert.
 #[derive(Debug, Deserialize)]
@@ -33,7 +42,7 @@ struct Reverted {
 
 /// A key with a conflict.
 #[derive(Debug, Deserialize)]
-struct LeftAlone {
+pub(super) struct LeftAlone {
     key: String,
     /// The reason: a word such as `changed`.
     conflict: String,
@@ -60,9 +69,24 @@ pub async fn preview_revert(
     shown: &DiffQuery,
     out: &mut dyn Write,
 ) -> Result<(), KeyError> {
-    let response = send(client, query, true).await?;
-    let permanent = response.header("x-etcd-permanent").parse().unwrap_or(0);
-    let (mut lines, mut is_empty) = (response.into_lines(), true);
+    let response = send(client, query, Mode::Preview).await?;
+    let permanent = count_permanent(&response);
+    show_preview((response.into_lines(), permanent), query, shown, out).await
+}
+
+/// Returns the number of keys of a preview that would lose their lease.
+pub(super) fn count_permanent(preview: &Response) -> usize {
+    preview.header("x-etcd-permanent").parse().unwrap_or(0)
+}
+
+/// Prints the lines of a preview.
+pub(super) async fn show_preview(
+    (mut lines, permanent): (Lines, usize),
+    query: &RevertQuery,
+    shown: &DiffQuery,
+    out: &mut dyn Write,
+) -> Result<(), KeyError> {
+    let mut is_empty = true;
     while let Some(line) = lines.next().await? {
         is_empty = false;
         match serde_json::from_slice::<LeftAlone>(&line) {
@@ -91,7 +115,7 @@ pub async fn revert(
     query: &RevertQuery,
     (report, out): (Report, &mut dyn Write),
 ) -> Result<(), KeyError> {
-    let response = send(client, query, false).await?;
+    let response = send(client, query, Mode::Revert).await?;
     let Reverted { index, changed, permanent, mut conflicts, more_conflicts } =
         serde_json::from_slice(&response.body)?;
     let is_replayed = !response.header("x-etcd-replayed").is_empty();
@@ -107,10 +131,7 @@ pub async fn revert(
         writeln!(out, "reverted {}, index {index}", keys(changed))?;
     }
     out.flush()?;
-    if permanent > 0 {
-        let keys = keys(permanent);
-        tracing::warn!("{keys} had a lease, and will now never expire; --leases prevents that");
-    }
+    warn_of_permanent_keys(permanent);
     if !conflicts.is_empty() {
         return Err(KeyError::Conflicts { left: conflicts.len(), reverted: changed });
     }
@@ -125,7 +146,8 @@ async fn remaining_conflicts(
     client: &mut Client,
     query: &RevertQuery,
 ) -> Result<Vec<LeftAlone>, KeyError> {
-    let preview = send(client, &RevertQuery { if_index: None, ..query.clone() }, true).await?;
+    let preview =
+        send(client, &RevertQuery { if_index: None, ..query.clone() }, Mode::Preview).await?;
     let (mut lines, mut conflicts) = (preview.into_lines(), Vec::new());
     while let Some(line) = lines.next().await? {
         conflicts.extend(serde_json::from_slice(&line).ok());
@@ -133,24 +155,35 @@ async fn remaining_conflicts(
     Ok(conflicts)
 }
 
-async fn send(
+pub(super) async fn send(
     client: &mut Client,
     query: &RevertQuery,
-    dry_run: bool,
+    mode: Mode,
 ) -> Result<Response, KeyError> {
     for key in &query.keys.subtrees {
         if never_existed(client, key).await? {
             return Err(KeyError::NeverExisted(key.clone()));
         }
     }
-    let request = request(query);
-    let request = if dry_run { request.query("dry_run", true).streamed() } else { request };
+    let request =
+        request(query).query_some("for_source", (mode == Mode::ForSource).then_some(true));
+    let request =
+        if mode == Mode::Revert { request } else { request.query("dry_run", true).streamed() };
     let response = client.send(request).await?;
     if response.is_ok() {
-        Ok(response)
-    } else {
-        Err(KeyError::of_response(&response, &query.keys.scope()))
+        return Ok(response);
     }
+    let text = response.message();
+    Err(match text.rsplit_once(' ') {
+        // The text ends with the URLs of the source.
+        Some((_, urls)) if response.code() == "mirror" => KeyError::Refused(format!(
+            "a mirror only plans a revert; to write it to the source, add --write-to {urls}"
+        )),
+        _ if text.ends_with("Is Not A Mirror") => {
+            KeyError::Refused(format!("{} is not a mirror; omit --write-to", response.url))
+        }
+        _ => KeyError::of_response(&response, &query.keys.scope()),
+    })
 }
 
 /// Returns the request with only the fields that it needs: machines of earlier versions refuse others.
@@ -179,12 +212,19 @@ fn request(query: &RevertQuery) -> Request {
 }
 
 /// Logs that nothing was found, since a pattern, a user or an index may be mistyped.
-fn warn_of_empty_selection(query: &RevertQuery) {
+pub(super) fn warn_of_empty_selection(query: &RevertQuery) {
     if query.whole_subtree().is_none() {
         tracing::warn!("nothing to revert: no change matches, or all are undone already");
     }
 }
 
-fn keys(count: usize) -> String {
+pub(super) fn warn_of_permanent_keys(count: usize) {
+    if count > 0 {
+        let keys = keys(count);
+        tracing::warn!("{keys} had a lease, and will now never expire; --leases prevents that");
+    }
+}
+
+pub(super) fn keys(count: usize) -> String {
     format!("{count} {}", if count == 1 { "key" } else { "keys" })
 }

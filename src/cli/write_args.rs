@@ -1,0 +1,102 @@
+//! The flags with which `etcd revert` writes to the etcd of a mirror.
+//!
+//! Their defaults are the variables of etcdctl, which name that etcd. So they exclude `--etcdctl-env`, which uses the
+//! variables for the mirror.
+
+use std::error::Error;
+use std::path::PathBuf;
+
+use clap::Args;
+use clap::error::ErrorKind;
+
+use super::trust_args::{ask, first_line, may_have_password};
+use crate::etcd_client::{Connection, Login};
+use crate::tools::TrustError;
+use crate::tools::keys::WriteTo;
+
+const HEADING: &str = "Mirror";
+
+/// Where and how a mirror's revert is written.
+#[derive(Debug, Args)]
+#[expect(clippy::doc_markdown, reason = "the comments are the help")]
+pub(super) struct WriteArgs {
+    /// Plan on a mirror, and write to its etcd at
+    /// these client URLs
+    #[arg(long, value_name = "URL,...", value_delimiter = ',', verbatim_doc_comment)]
+    #[arg(conflicts_with = "etcdctl_env", help_heading = HEADING)]
+    write_to: Vec<String>,
+    /// Use several transactions if one would
+    /// exceed the limits of etcd
+    #[arg(long, requires = "write_to", help_heading = HEADING, verbatim_doc_comment)]
+    in_parts: bool,
+    /// Trust this CA [default: ETCDCTL_CACERT]
+    #[arg(long, value_name = "FILE", requires = "write_to", help_heading = HEADING)]
+    write_ca_file: Option<PathBuf>,
+    /// Show this certificate
+    /// [default: ETCDCTL_CERT]
+    #[arg(long, value_name = "FILE", requires_all = ["write_to", "write_key_file"])]
+    #[arg(help_heading = HEADING, verbatim_doc_comment)]
+    write_cert_file: Option<PathBuf>,
+    /// Its private key [default: ETCDCTL_KEY]
+    #[arg(long, value_name = "FILE", requires = "write_cert_file", help_heading = HEADING)]
+    write_key_file: Option<PathBuf>,
+    /// Log in as this user, and ask for the
+    /// password [default: ETCDCTL_USER, with
+    /// ETCDCTL_PASSWORD]
+    #[arg(long, value_name = "USER", requires = "write_to")]
+    #[arg(help_heading = HEADING, verbatim_doc_comment)]
+    write_user: Option<String>,
+    /// Read the password from this file
+    #[arg(long, value_name = "FILE", requires = "write_user", help_heading = HEADING)]
+    write_password_file: Option<PathBuf>,
+}
+
+impl WriteArgs {
+    /// Returns the destination, if there is one. Reads the password, or asks for it.
+    pub(super) fn destination(&self) -> Result<Option<WriteTo>, Box<dyn Error>> {
+        if self.write_to.is_empty() {
+            return Ok(None);
+        }
+        if self.write_to.iter().any(|url| may_have_password(url)) {
+            let why =
+                "invalid address in --write-to: expected HOST:PORT; for a user, add --write-user\n";
+            return Err(clap::Error::raw(ErrorKind::InvalidValue, why).into());
+        }
+        let file = |flag: &Option<PathBuf>, name: &str| {
+            flag.clone().or_else(|| variable(name).map(PathBuf::from))
+        };
+        let connection = Connection {
+            urls: self.write_to.clone(),
+            authority: file(&self.write_ca_file, "ETCDCTL_CACERT"),
+            identity: file(&self.write_cert_file, "ETCDCTL_CERT")
+                .zip(file(&self.write_key_file, "ETCDCTL_KEY")),
+            login: self.login()?,
+        };
+        Ok(Some(WriteTo { connection, in_parts: self.in_parts }))
+    }
+
+    fn login(&self) -> Result<Option<Login>, TrustError> {
+        // The password of the environment belongs to its user, not to another one.
+        let (login, separate) = match (&self.write_user, variable("ETCDCTL_USER")) {
+            (Some(user), _) => {
+                let file = self.write_password_file.as_ref();
+                (user.clone(), file.map(|path| first_line("password", path)).transpose()?)
+            }
+            (None, Some(user)) => (user, variable("ETCDCTL_PASSWORD")),
+            (None, None) => return Ok(None),
+        };
+        let (user, password) = match (separate, login.split_once(':')) {
+            (Some(password), _) => (login.as_str(), password),
+            (None, Some((user, password))) => (user, password.to_owned()),
+            (None, None) => {
+                let prompt = format!("Password for {login} in etcd: ");
+                (login.as_str(), ask(&prompt).map_err(TrustError::Password)?)
+            }
+        };
+        Ok(Some(Login::Password(user.to_owned(), password)))
+    }
+}
+
+fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.is_empty())
+}
