@@ -124,7 +124,7 @@ impl Endpoint {
         // the permissions checked without relying on how etcd treats nested ones.
         let mut pending: Vec<&GuardedWrite> = Vec::new();
         for chunk in writes.chunks(width) {
-            let never = Compare { result: LESS, ..Compare::modified(&chunk[0].key, 0) };
+            let never = Compare { result: LESS, ..Compare::of_revision(&chunk[0].key, 0) };
             let chunk: Vec<_> = chunk.iter().collect();
             let response = self.txn(&Txn::of(vec![never], &chunk)).await.map_err(without_effect)?;
             pending.extend(response.still_needed(&chunk)?);
@@ -190,7 +190,7 @@ impl GuardedWrite {
             value: Some(value),
             ..Compare::default()
         });
-        std::iter::once(Compare::modified(&self.key, self.modified)).chain(value).collect()
+        std::iter::once(Compare::of_revision(&self.key, self.modified)).chain(value).collect()
     }
 
     fn operation(&self) -> Operation {
@@ -215,7 +215,7 @@ impl Txn {
 }
 
 impl Compare {
-    fn modified(key: &[u8], revision: u64) -> Self {
+    fn of_revision(key: &[u8], revision: u64) -> Self {
         Self { target: MODIFIED, key: key.to_vec(), modified: Some(revision), ..Self::default() }
     }
 }

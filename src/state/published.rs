@@ -365,7 +365,7 @@ impl StateReader {
 
 #[cfg(test)]
 mod tests {
-    use etcd_log::{ClusterId, Command, GapCause, KeyPath, LogTime, MirrorStep};
+    use etcd_log::{ClusterId, Command, KeyPath, LogTime, MirrorStep};
     use etcd_projections::KeyRevisions;
 
     use super::*;
