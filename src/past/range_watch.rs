@@ -195,9 +195,10 @@ impl RangeWatch {
         }
     }
 
-    /// Returns whether the last [look](Self::look) has left no changes for the next one.
+    /// Returns whether the last [look](Self::look) has left nothing for the next one: neither changes, nor the
+    /// end at a gap.
     pub fn has_returned_all(&self) -> bool {
-        self.is_at_end && self.read.is_empty()
+        self.is_at_end && self.read.is_empty() && self.gap.is_none()
     }
 
     /// Notes that the returned changes take no memory any more. Asking for the next ones does so too.
