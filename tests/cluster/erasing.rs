@@ -11,7 +11,7 @@ use crate::support::cluster::Cluster;
 use crate::support::require::releases;
 use crate::support::{Server, WAIT_TIMEOUT, agent, etcd, eventually};
 
-pub(super) const MARKER: &str = "hunter2-hunter2";
+pub(crate) const MARKER: &str = "hunter2-hunter2";
 
 /// Small files, so that a few writes fill, seal and reuse segments, between several checkpoints.
 const SMALL: [&str; 4] = ["--segment-bytes", "16KiB", "--checkpoint-bytes", "24KiB"];
@@ -37,7 +37,7 @@ fn text(path: &Path) -> &str {
 }
 
 /// Returns the files below a path that have the marker, as it is or in a frame of zstd.
-pub(super) fn files_with_marker(path: &Path) -> Vec<PathBuf> {
+pub(crate) fn files_with_marker(path: &Path) -> Vec<PathBuf> {
     if let Ok(entries) = fs::read_dir(path) {
         return entries.flatten().flat_map(|entry| files_with_marker(&entry.path())).collect();
     }

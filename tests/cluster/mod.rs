@@ -8,7 +8,7 @@ mod cluster_faults;
 mod commits;
 mod containers;
 mod damage;
-mod erasing;
+pub(crate) mod erasing;
 mod expiry;
 mod following;
 mod forged_messages;

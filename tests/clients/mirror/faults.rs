@@ -1,1 +1,349 @@
-//! To be written.
+//! A mirror never shows a false history: what it has missed is a gap, and another history stops it.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::mem::replace;
+use std::time::Duration;
+use std::{fs, thread};
+
+use chrono::{DateTime, SecondsFormat, TimeDelta, Utc};
+use serde_json::{Value, json};
+
+use super::checks::{
+    Bound, assert_follows, assert_one_gap, delete, events, events_before_gap, gaps, listings,
+    logged, put, watch,
+};
+use super::pair::{Pair, all_keys};
+use crate::clients::caller::{Caller, bytes};
+use crate::support::port::kept_address;
+use crate::support::require::{ETCD_3_4, ETCD_3_7, require};
+use crate::support::{eventually, program};
+
+fn wait_for(pair: &mut Pair, text: &str) -> String {
+    logged(pair.mirror.as_mut().unwrap(), text)
+}
+
+fn compact(etcd: &Caller, revision: u64) {
+    etcd.succeed("kv/compaction", &json!({"revision": revision, "physical": true}));
+}
+
+fn timestamp(time: DateTime<Utc>) -> String {
+    time.to_rfc3339_opts(SecondsFormat::Nanos, true)
+}
+
+/// Returns the last time before the end of a gap.
+fn just_before(end: Bound) -> String {
+    timestamp(end.time - TimeDelta::nanoseconds(1))
+}
+
+/// Returns the value of a key at a point in time.
+fn value_at(pair: &Pair, key: &str, at: &str) -> String {
+    let reply = pair.server().get(&format!("/v1/keys{key}?at={at}"));
+    assert_eq!(reply.status, 200, "{key} at {at}: {}", reply.body);
+    serde_json::from_str::<Value>(&reply.body).unwrap()["value"].as_str().unwrap().to_owned()
+}
+
+/// Checks that a request of v1 fails with a status and a text.
+fn assert_refused(pair: &Pair, path: &str, status: u16, text: &str) {
+    let reply = pair.server().get(path);
+    assert!(reply.status == status && reply.body.contains(text), "{path}: {reply:?}");
+}
+
+/// Checks that a stream of v1 has one event, which sets a key to 1, and then ends at a gap.
+fn assert_ends_at_gap(lines: impl Iterator<Item = String>, key: &str) {
+    let lines: Vec<_> = lines.collect();
+    let [event, end] = &lines[..] else { panic!("{lines:?}") };
+    assert!(event.contains(&format!(r#""key":"{key}","value":"1""#)), "{event}");
+    assert!(end.contains("The Mirror Has A Gap After Index"), "{end}");
+}
+
+fn assert_no_linearizable_read(pair: &Pair) {
+    let error = pair.copy().fail("kv/range", &json!({"key": bytes("/a")}));
+    assert!(error.contains("the mirror may be behind etcd"), "{error}");
+}
+
+#[test]
+fn compaction_leaves_a_gap_that_no_read_or_watch_enters() {
+    let Some(mut pair) = Pair::start() else { return };
+    let etcd = pair.etcd();
+    for key in ["/kept", "/twice", "/recreated", "/deleted"] {
+        put(&etcd, key, "1");
+    }
+    let (keys_before, events_before) = (all_keys(&etcd, 0), events(&etcd, 2, 5));
+    let (before, after) = pair.leave_gap(|etcd| {
+        put(etcd, "/twice", "2");
+        put(etcd, "/twice", "3");
+        delete(etcd, "/recreated");
+        put(etcd, "/recreated", "1");
+        put(etcd, "/brief", "1");
+        delete(etcd, "/brief");
+        delete(etcd, "/deleted");
+    });
+    put(&etcd, "/later", "1");
+    assert_follows(&pair, after + 1);
+    let (copy, (from, to)) =
+        (pair.copy(), assert_one_gap(pair.server(), "compacted", (before, after)));
+
+    assert_eq!(all_keys(&copy, before), keys_before);
+    assert_eq!(all_keys(&copy, after), all_keys(&etcd, after));
+    for at in [from.index.to_string(), format!("rev:{before}")] {
+        assert_eq!(value_at(&pair, "/twice", &at), "1");
+    }
+    for at in [to.index.to_string(), format!("rev:{after}"), timestamp(to.time)] {
+        assert_eq!(value_at(&pair, "/twice", &at), "3");
+    }
+    let around =
+        format!("Gap Of The Mirror; The States Around It Are rev:{before} And rev:{after}");
+    let indexes = (from.index + 1..to.index).map(|index| index.to_string());
+    let revisions = (before + 1..after).map(|revision| format!("rev:{revision}"));
+    for at in indexes.chain(revisions).chain([just_before(to)]) {
+        assert_refused(&pair, &format!("/v1/keys/kept?at={at}"), 410, &around);
+    }
+    let error = copy.fail("kv/range", &json!({"key": bytes("/kept"), "revision": before + 1}));
+    assert!(error.contains("required revision has been compacted"), "{error}");
+
+    // These watches must end although no further change wakes them.
+    assert_eq!(events_before_gap(watch(&copy, 2)), events_before);
+    for first in [before + 1, after] {
+        assert!(events_before_gap(watch(&copy, first)).is_empty());
+    }
+    let path = |key: &str, index: u64| format!("/v1/watch{key}?index={index}");
+    let stream = pair.server().lines(&format!("{}&stream=true", path("/twice", 1)), &[]);
+    assert_ends_at_gap(stream, "/twice");
+    let continues = format!("It Continues With {}", to.index + 1);
+    assert_refused(&pair, &path("/twice", from.index + 1), 410, &continues);
+    assert_eq!(pair.server().get(&path("/later", to.index + 1)).status, 200);
+}
+
+#[test]
+fn backlog_is_caught_up_with_up_to_its_limit_and_is_a_gap_beyond() {
+    let Some(mut pair) = Pair::start() else { return };
+    let mut miss = |count: u32| {
+        let before = pair.catch_up();
+        pair.kill_mirror();
+        for round in 0..count {
+            put(&pair.etcd(), "/a", &round.to_string());
+        }
+        pair.start_mirror(&["--mirror-backlog", "5"]);
+        (before, pair.catch_up())
+    };
+    miss(5);
+    let (before, after) = miss(6);
+    assert_one_gap(pair.server(), "backlog", (before, after));
+    assert_eq!(events_before_gap(watch(&pair.copy(), 2)), events(&pair.etcd(), 2, before));
+    assert_refused(&pair, &format!("/v1/keys/a?at=rev:{}", before + 1), 410, "In A Gap");
+    put(&pair.etcd(), "/a", "later");
+    assert_follows(&pair, after + 1);
+}
+
+#[test]
+fn reserved_key_stops_the_mirror_until_it_is_deleted_and_open_watches_end() {
+    let Some(mut pair) = Pair::start() else { return };
+    let etcd = pair.etcd();
+    let (of_v3, of_v1) =
+        (watch(&pair.copy(), 2), pair.server().lines("/v1/watch/a?stream=true", &[]));
+    let before = put(&etcd, "/a", "1");
+    put(&etcd, "/_etcd/x", "1");
+    put(&etcd, "/a", "2");
+    wait_for(&mut pair, "cannot record /_etcd/x: keys below /_etcd are reserved");
+    assert_eq!(all_keys(&pair.copy(), 0), all_keys(&etcd, before));
+
+    let after = delete(&etcd, "/_etcd/x");
+    assert_follows(&pair, after + 1);
+    assert_one_gap(pair.server(), "unsupported", (before, after));
+    assert_eq!(events_before_gap(of_v3), events(&etcd, before, before));
+    assert_ends_at_gap(of_v1, "/a");
+}
+
+#[test]
+fn data_limit_stops_the_mirror_until_it_is_raised() {
+    let Some(folder) = require(&ETCD_3_4) else { return };
+    let mut pair = Pair::without_mirror(folder);
+    pair.start_mirror(&["--data-limit", "1MiB"]);
+    pair.catch_up();
+    for key in 0..8 {
+        put(&pair.etcd(), &format!("/large/{key}"), &"v".repeat(200_000));
+    }
+    wait_for(&mut pair, "does not follow: cannot write the log: the data limit is reached");
+    let last = json!({"key": bytes("/large/7"), "serializable": true});
+    assert!(pair.copy().succeed("kv/range", &last)["kvs"].is_null());
+    pair.start_mirror(&[]);
+    assert_follows(&pair, 2);
+}
+
+#[test]
+fn listing_continues_after_a_kill_and_its_partial_state_is_never_read() {
+    let Some(mut pair) = Pair::start() else { return };
+    let etcd = pair.etcd();
+    put(&etcd, "/A/deleted", "1");
+    let before = put(&etcd, "/z", "1");
+    let keys_before = all_keys(&etcd, pair.catch_up());
+    pair.kill_mirror();
+    delete(&etcd, "/A/deleted");
+    // These fill a command. The reserved key, which sorts after them, then holds up the listing.
+    for key in 0..10 {
+        put(&etcd, &format!("/A/{key}"), &"v".repeat(64 << 10));
+    }
+    put(&etcd, "/_etcd/x", "1");
+    compact(&etcd, put(&etcd, "/z", "2"));
+    pair.start_mirror(&[]);
+    wait_for(&mut pair, "cannot record /_etcd/x");
+    assert!(listings(pair.server())[0].to.is_none());
+    assert_refused(&pair, "/v1/keys/z", 503, "The Mirror Is Copying The Keys");
+    let error = pair.copy().fail("kv/range", &json!({"key": bytes("/z"), "serializable": true}));
+    assert!(error.contains("the mirror is copying the keys"), "{error}");
+    assert_eq!(all_keys(&pair.copy(), before), keys_before);
+
+    pair.kill_mirror();
+    delete(&etcd, "/A/0");
+    put(&etcd, "/A/1", "changed after its copy");
+    let after = delete(&etcd, "/_etcd/x");
+    pair.start_mirror(&[]);
+    assert_follows(&pair, after + 1);
+    assert_one_gap(pair.server(), "compacted", (before, after));
+    assert_eq!(all_keys(&pair.copy(), before), keys_before);
+}
+
+#[test]
+fn late_changes_have_revisions_but_no_times() {
+    let Some(mut pair) = Pair::start() else { return };
+    put(&pair.etcd(), "/a", "1");
+    pair.catch_up();
+    pair.kill_mirror();
+    let missed = put(&pair.etcd(), "/a", "2");
+    let last = put(&pair.etcd(), "/a", "3");
+    // Changes are late after five seconds.
+    thread::sleep(Duration::from_millis(5100));
+    pair.start_mirror(&[]);
+    assert_follows(&pair, 2);
+    eventually("the gap ends", || gaps(pair.server()).iter().all(|gap| gap.to.is_some()));
+    let gap = gaps(pair.server()).pop().unwrap();
+    let end = gap.to.unwrap();
+    assert!(gap.cause == "late" && gap.from.revision < missed && end.revision == last, "{gap:?}");
+    assert_refused(&pair, &format!("/v1/keys/a?at={}", just_before(end)), 410, "Arrived Late");
+    assert_eq!(value_at(&pair, "/a", &timestamp(end.time)), "3");
+    assert_eq!(value_at(&pair, "/a", &format!("rev:{missed}")), "2");
+}
+
+#[test]
+fn another_cluster_at_the_url_is_not_followed() {
+    let Some(mut pair) = Pair::start() else { return };
+    put(&pair.etcd(), "/a", "1");
+    let keys = all_keys(&pair.etcd(), pair.catch_up());
+    pair.kill_mirror();
+    pair.source.kill();
+    // The id of a cluster depends on the peer addresses.
+    let dir = replace(&mut pair.source.dir, pair.dir.path().join("other"));
+    let peer = replace(&mut pair.source.peer, kept_address());
+    pair.source.start();
+    put(&pair.etcd(), "/a", "1");
+    put(&pair.etcd(), "/a", "of the other cluster");
+    pair.start_mirror(&[]);
+    wait_for(&mut pair, "another cluster needs another data directory");
+    assert_no_linearizable_read(&pair);
+    assert_eq!(all_keys(&pair.copy(), 0), keys);
+
+    pair.source.kill();
+    (pair.source.dir, pair.source.peer) = (dir, peer);
+    pair.source.start();
+    put(&pair.etcd(), "/a", "2");
+    assert_follows(&pair, 2);
+}
+
+/// Lets the mirror record revisions 2 to 4, kills it, and restores etcd to revision 2 with one of its programs.
+/// Returns the keys of revision 4.
+fn lose_writes(pair: &mut Pair, tool: &str, flags: &[&str]) -> Value {
+    let (etcd, snapshot) = (pair.etcd(), pair.dir.path().join("snapshot.db"));
+    put(&etcd, "/a", "saved");
+    etcd.save_snapshot(&snapshot);
+    put(&etcd, "/a", "lost");
+    put(&etcd, "/last", "1");
+    let keys = all_keys(&etcd, pair.catch_up());
+    pair.kill_mirror();
+
+    let source = &mut pair.source;
+    source.kill();
+    fs::remove_dir_all(&source.dir).unwrap();
+    let peer = format!("http://{}", source.peer);
+    let mut restore = program(&source.folder.join(tool), &["snapshot", "restore"]);
+    restore.arg(&snapshot).args(flags).arg("--data-dir").arg(&source.dir);
+    restore.args(["--initial-advertise-peer-urls", &peer]);
+    restore.args(["--initial-cluster", &format!("default={peer}")]);
+    let output = restore.output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    source.start();
+    keys
+}
+
+/// Checks that the mirror stops for good once etcd is restored, and has got other writes.
+fn assert_diverges(write: impl FnOnce(&Caller), evidence: &str) {
+    let Some(mut pair) = Pair::start() else { return };
+    let keys = lose_writes(&mut pair, "etcdctl", &[]);
+    write(&pair.etcd());
+    pair.start_mirror(&[]);
+    let line = wait_for(&mut pair, "ERROR the mirror has stopped");
+    assert!(line.contains(evidence), "{line}");
+    let assert_stopped = |pair: &Pair| {
+        let reason = pair.server().get("/v1/keys/_etcd/mirror/diverged").body;
+        assert!(reason.contains(evidence), "{reason}");
+        assert_no_linearizable_read(pair);
+        assert_eq!(all_keys(&pair.copy(), 4), keys);
+        assert_eq!(value_at(pair, "/a", "rev:2"), "saved");
+        assert_eq!(value_at(pair, "/a", "rev:3"), "lost");
+    };
+    assert_stopped(&pair);
+    write_other_keys(&pair.etcd());
+    pair.start_mirror(&[]);
+    assert_stopped(&pair);
+}
+
+fn write_other_keys(etcd: &Caller) {
+    for key in 0..4 {
+        put(etcd, &format!("/other/{key}"), "1");
+    }
+}
+
+#[test]
+fn etcd_at_a_lower_revision_stops_the_mirror() {
+    assert_diverges(|_| {}, "etcd is at revision 2, but has been at 4");
+}
+
+#[test]
+fn etcd_with_another_history_stops_the_mirror() {
+    assert_diverges(write_other_keys, "at revision 4, etcd has another change of /other/1");
+}
+
+#[test]
+fn etcd_with_another_history_that_is_compacted_stops_the_mirror() {
+    let write = |etcd: &Caller| {
+        write_other_keys(etcd);
+        compact(etcd, put(etcd, "/a", "other"));
+    };
+    assert_diverges(write, "at revision 3, etcd has another change of /other/0");
+}
+
+#[test]
+fn comparison_after_a_reconnection_finds_what_the_watch_cannot() {
+    // The last revision is the same in both histories, and so are all versions.
+    let write = |etcd: &Caller| {
+        put(etcd, "/a", "other");
+        put(etcd, "/last", "1");
+    };
+    assert_diverges(write, "at revision 4, /a has another value");
+}
+
+#[test]
+#[ignore = "builds etcd 3.7 first"]
+fn restore_with_a_higher_revision_is_a_gap() {
+    let Some(folder) = require(&ETCD_3_7) else { return };
+    let mut pair = Pair::without_mirror(folder);
+    pair.start_mirror(&[]);
+    pair.catch_up();
+    let keys = lose_writes(&mut pair, "etcdutl", &["--bump-revision=1000", "--mark-compacted"]);
+    pair.start_mirror(&[]);
+    wait_for(&mut pair, "etcd seems to have been restored");
+    assert_one_gap(pair.server(), "compacted", (4, 1002));
+    assert_eq!(value_at(&pair, "/a", "rev:1002"), "saved");
+    assert_eq!(all_keys(&pair.copy(), 4), keys);
+    put(&pair.etcd(), "/a", "later");
+    assert_follows(&pair, 1003);
+}
