@@ -122,6 +122,7 @@ fn each_command_requires_its_log_format() {
         (r#"{"role":{"name":"a","change":"add"}}"#, 4),
         (r#"{"restrictJoins":{"enabled":true}}"#, 10),
         (r#"{"openMetrics":{}}"#, 10),
+        (r#"{"mirror":{"source":{"urls":"http://h:2379"}}}"#, 10),
         (r#"{"user":{"name":"a","change":{"password":"$2a$b"}}}"#, 4),
         (r#"{"user":{"name":"a","change":{"password":"$argon2id$a $2a$b"}}}"#, 10),
         (r#"{"user":{"name":"a","change":{"add":{"password":"$argon2id$a $2a$b"}}}}"#, 10),
@@ -240,6 +241,11 @@ fn unknown_field_is_refused() {
         r#"{"txn":{"if":[{"range":"/a,/a%00","target":{"size":1},"result":"equal"}]}}"#,
         r#"{"txn":{"then":["paint"]}}"#,
         r#"{"compact":{}}"#,
+        r#"{"mirror":{"paint":"red"}}"#,
+        r#"{"mirror":{"closeGap":{"id":7,"revision":9,"color":"red"}}}"#,
+        r#"{"by":{"user":"a","do":{"mirror":{"diverged":"why"}}}}"#,
+        r#"{"from":{"address":"::1","do":{"mirror":{"diverged":"why"}}}}"#,
+        r#"{"as":{"id":"x","hash":"1","since":0,"do":{"mirror":{"diverged":"why"}}}}"#,
         r#"{"as":{"id":"x","hash":"1","since":0,"do":{"txn":{}}}}"#,
     ] {
         assert!(serde_json::from_str::<Command>(text).is_err(), "{text}");

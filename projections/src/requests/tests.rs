@@ -116,6 +116,8 @@ fn recorded_refusals_are_the_same_in_all_versions() {
         Refusal::Erased = Refusal::Erased => false,
         Refusal::Reserved(_) = Refusal::Reserved(key()) => true,
         Refusal::InvalidMachine(_) = Refusal::InvalidMachine(text()) => true,
+        Refusal::Mirror(_) = Refusal::Mirror(text()) => false,
+        Refusal::OtherHistory(_) = Refusal::OtherHistory(key()) => false,
     }
 }
 

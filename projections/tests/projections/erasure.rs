@@ -15,13 +15,13 @@ use crate::random_log;
 
 /// A log, and a checkpoint before each batch and after the last one.
 #[derive(Clone)]
-struct Stored {
-    log: Vec<Batch>,
-    states: Vec<State>,
+pub(crate) struct Stored {
+    pub(crate) log: Vec<Batch>,
+    pub(crate) states: Vec<State>,
 }
 
 impl Stored {
-    fn of(log: Vec<Batch>) -> Self {
+    pub(crate) fn of(log: Vec<Batch>) -> Self {
         let mut stored = Self { log: Vec::new(), states: vec![State::new(1000)] };
         for batch in log {
             stored.append(batch);
@@ -29,18 +29,18 @@ impl Stored {
         stored
     }
 
-    fn live(&self) -> &State {
+    pub(crate) fn live(&self) -> &State {
         self.states.last().unwrap()
     }
 
-    fn append(&mut self, batch: Batch) {
+    pub(crate) fn append(&mut self, batch: Batch) {
         let mut state = self.live().clone();
         state.commit(&batch);
         self.states.push(state);
         self.log.push(batch);
     }
 
-    fn erase(&mut self, range: &KeyRange, Position { index, event, .. }: Position) {
+    pub(crate) fn erase(&mut self, range: &KeyRange, Position { index, event, .. }: Position) {
         let erase = Erase::new(range.clone(), Some(EraseBound { index, event }));
         let command = Box::new(Command::Erase(Box::new(erase)));
         let erase = Command::By(AuthenticatedCommand { user: UserName::root(), command });
@@ -48,7 +48,7 @@ impl Stored {
     }
 
     /// Redacts in spans of some batches, and stops after some batches, as a crash does.
-    fn redact(&mut self, span: usize, floor: Index, mut batches: usize) {
+    pub(crate) fn redact(&mut self, span: usize, floor: Index, mut batches: usize) {
         let mut redaction = Redaction::new(self.live().tree().erasures(), floor);
         for start in (0..self.log.len()).step_by(span).rev() {
             let (mut state, mut survey) = (self.states[start].clone(), Survey::default());
@@ -84,7 +84,7 @@ impl Stored {
     }
 
     /// Checks that a replay from each checkpoint passes the same positions, and ends in the live state.
-    fn check_replays(&self, span: usize) {
+    pub(crate) fn check_replays(&self, span: usize) {
         for start in (0..self.log.len()).step_by(span) {
             let mut state = self.states[start].clone();
             for (batch, expected) in self.log.iter().zip(&self.states[1..]).skip(start) {
@@ -103,7 +103,7 @@ impl Stored {
     }
 
     /// Returns all that is stored, as text.
-    fn text(&self, span: usize) -> String {
+    pub(crate) fn text(&self, span: usize) -> String {
         let states = self.states.iter().step_by(span).chain([self.live()]);
         let states = states
             .map(|it| json(&(it.snapshot_header(), it.checkpoint_items().collect::<Vec<_>>())));

@@ -6,6 +6,7 @@ mod erasure;
 mod laws;
 mod many_leases;
 mod members;
+mod mirror;
 mod partial;
 mod permissions;
 mod random_log;

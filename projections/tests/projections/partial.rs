@@ -18,7 +18,7 @@ use proptest::sample::select;
 
 /// Evicts every value that is not empty.
 #[derive(Clone)]
-struct EvictAll;
+pub(crate) struct EvictAll;
 
 impl ValueStore for EvictAll {
     type Place = Value;
