@@ -95,7 +95,7 @@ pub(super) struct FilterArgs {
     /// restore, expire, sync, join, leave, upgrade, user,
     /// role, token, auth, quota, txn, compact, lease,
     /// extendLeases, shiftLeases, alarm, skip, member,
-    /// takeOver, erase, retain, refused
+    /// takeOver, erase, retain, refused, mirror
     #[arg(long, value_name = "ACTION,...", value_delimiter = ',', verbatim_doc_comment)]
     pub(super) action: Vec<Action>,
     /// Show only commands of this user

@@ -93,7 +93,8 @@
 //!
 //! Format 10 adds `restrictJoins`, with `enabled`, and `openMetrics`. The hash of a password may be followed by a
 //! space and a second hash: see [`SecretHash`](crate::SecretHash). `member` has the change `advertise`. Names of
-//! users and roles need not be [simple](crate::UserName::is_simple).
+//! users and roles need not be [simple](crate::UserName::is_simple). `mirror` has one step of a mirror: see
+//! [`MirrorStep`](crate::MirrorStep).
 //!
 //! Keys are clean paths: one slash before each part, and none at the end. Since format 7 they can be
 //! any text of up to 4096 bytes and 128 slashes. Since format 9, any other key is an object with its
