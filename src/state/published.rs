@@ -116,6 +116,9 @@ impl Publisher {
     /// Also sends the commits to an event store, if there is one.
     #[must_use]
     pub fn storing(self, events: Option<Arc<EventWriter>>) -> Self {
+        if let Some(events) = &events {
+            events.note_listings(self.now().state.tree());
+        }
         Self { events, ..self }
     }
 
@@ -150,6 +153,7 @@ impl Publisher {
             self.commits.note(entry.index, before, &receipts);
             if let (Some(events), Some(batch)) = (&self.events, batch) {
                 let commits = receipts.iter().map(|receipt| &*receipt.commit);
+                events.note_listings(state.tree());
                 is_stored = events
                     .push(before.position, Record::of_batch(commits, batch, entry.node, state));
             }
@@ -186,6 +190,7 @@ impl Publisher {
     pub fn install(&self, state: State, applied: Option<LogId>) {
         let position = state.position();
         if let Some(events) = &self.events {
+            events.note_listings(state.tree());
             events.jump(position, self.checked());
         }
         self.note_erasures(&state);
@@ -365,7 +370,7 @@ impl StateReader {
 
 #[cfg(test)]
 mod tests {
-    use etcd_log::{ClusterId, Command, KeyPath, LogTime, MirrorStep};
+    use etcd_log::{ClusterId, Command, KeyPath, LogTime};
     use etcd_projections::KeyRevisions;
 
     use super::*;

@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use etcd_log::{EventNumber, GapCause, Index, KeyPath, LogTime, MirrorSource, Revision, Ttl};
 
+use super::commit::Commit;
 use super::position::Position;
 use super::system_keys::mirror_key;
 
@@ -76,17 +77,18 @@ impl Gap {
             && self.end.is_none_or(|end| end.revision > self.start.revision)
     }
 
-    /// Returns whether the source may have had other keys than the mirror at a position.
+    /// Returns whether the source may have had other keys than the mirror at a position. The first gap has no
+    /// state before it.
     pub fn hides_position(&self, at: Position) -> bool {
         self.lacks_changes()
-            && at.event > self.start.position.event
+            && (self.cause == GapCause::First || at.event > self.start.position.event)
             && self.end.is_none_or(|end| at.event < end.position.event)
     }
 
     /// Returns whether the mirror lacks the keys of a revision.
     pub fn hides_revision(&self, at: Revision) -> bool {
         self.lacks_changes()
-            && at > self.start.revision
+            && (self.cause == GapCause::First || at > self.start.revision)
             && self.end.is_none_or(|end| at < end.revision)
     }
 
@@ -96,13 +98,28 @@ impl Gap {
     }
 
     pub(crate) fn key(&self) -> KeyPath {
-        mirror_key().child("gaps").child(&format!("{:020}", self.start.position.index.0))
+        Self::directory().child(&format!("{:020}", self.start.position.index.0))
+    }
+
+    fn directory() -> KeyPath {
+        mirror_key().child("gaps")
     }
 
     fn parse(text: &str) -> Option<Self> {
         let words = &mut Words(text.split(' '));
         let (id, cause, since) = (words.next()?, words.next()?, words.next()?);
         Some(Self { id, cause, since, start: words.bound()?, end: words.bound() })
+    }
+}
+
+impl Commit {
+    /// Returns the gaps of a mirror that it begins, extends or ends. Within a gap that
+    /// [lacks changes](Gap::lacks_changes), commits have only the net changes, in the order of their keys.
+    pub fn gaps(&self) -> impl Iterator<Item = Gap> {
+        let notes = self.changes.iter().filter(|change| change.is_internal());
+        let of_gaps = notes.filter(|it| it.event().key.parent() == Some(Gap::directory()));
+        of_gaps
+            .filter_map(|change| Gap::parse(str::from_utf8(change.after()?.value.as_bytes()).ok()?))
     }
 }
 
@@ -147,10 +164,14 @@ impl Mirror {
         !self.gaps.is_empty() && self.open_gap().is_none_or(|gap| gap.cause == GapCause::Late)
     }
 
+    /// Returns the last gap in which the keys were listed, or are being listed.
+    pub fn last_listing(&self) -> Option<&Gap> {
+        self.gaps.iter().rfind(|gap| gap.cause != GapCause::Late)
+    }
+
     /// Returns when all keys were last found equal to the source, or listed.
     pub fn compared_at(&self) -> Option<LogTime> {
-        let listings = self.gaps.iter().filter(|gap| gap.cause != GapCause::Late);
-        let listed = listings.filter_map(|gap| Some(gap.end?.position.time)).next_back();
+        let listed = self.last_listing().and_then(|gap| Some(gap.end?.position.time));
         listed.max(self.verified.map(|verified| verified.time))
     }
 

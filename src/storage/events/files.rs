@@ -29,8 +29,8 @@ pub(super) struct Files {
     /// The index of the keys in these files.
     pub(super) index: Runs,
     pub(super) expired: Expired,
-    /// The newest revision of which a value was lost. New records do not refer to it or an older one, so
-    /// that a restored block is readable.
+    /// The newest revision of which a value was lost, or never stored. New records do not refer to it or an older
+    /// one, so that a restored block is readable.
     lost: Revision,
     /// The id of the file that is being rewritten, and takes no further blocks.
     frozen: Option<u64>,
@@ -238,7 +238,7 @@ impl Files {
         run.is_some_and(|run| (Revision(1)..revision).contains(&run.blocks[0].revisions.after))
     }
 
-    /// Notes that a value of a revision is lost.
+    /// Notes that a value of a revision is not in the store.
     pub(super) fn stop_referring_to(&mut self, revision: Revision) {
         self.lost = self.lost.max(revision);
     }

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use etcd_log::{Index, IoError};
-use etcd_projections::{Erasures, Position};
+use etcd_projections::{Erasures, KeyTree, Position};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
@@ -73,6 +73,11 @@ impl EventWriter {
             self.wake();
         }
         is_accepted
+    }
+
+    /// As [`EventStore::note_listings`].
+    pub fn note_listings(&self, tree: &KeyTree) {
+        self.store.note_listings(tree);
     }
 
     /// Waits until there is room for the records of another entry, unless the disk has stalled.
