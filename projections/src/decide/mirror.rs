@@ -21,7 +21,7 @@ use crate::model::unknown::unknown_variant;
 /// The last revision and version that a source may have: those of etcd are signed.
 const MAX_NUMBER: u64 = 1 << 62;
 
-/// Beyond so many gaps, the oldest two become one. It is part of the log format.
+/// Beyond so many gaps, two become one. It is part of the log format.
 const MAX_GAPS: usize = 1000;
 
 /// What a step does, in this order.
@@ -54,6 +54,14 @@ impl MirrorPlan<'_> {
             left -= 1;
             Some((staged.next()?, None))
         })
+    }
+
+    /// Returns whether its changes name as many deletions as are staged.
+    fn uses_all_staged(&self) -> bool {
+        let count =
+            |it: &MirroredChange| if let MirroredChange::Staged(count) = it { *count } else { 0 };
+        self.changes.iter().map(count).fold(0, usize::saturating_add)
+            == self.staged.changes().count()
     }
 
     /// Returns whether it uses what is staged.
@@ -167,7 +175,7 @@ pub(crate) fn decide_mirror<'c>(
             plan.revision = is_listed.then(|| listed_at(tree, *revision)).transpose()?;
             let revision = plan.revision.unwrap_or(tree.revision());
             let end = GapBound { position: tree.position.after_command(time, true), revision };
-            plan.notes = vec![recording(tree, Gap { end: Some(end), ..gap })];
+            plan.notes = vec![ending(tree, gap, end)];
         }
         MirrorStep::Current(at) => {
             plan.notes = note("current", mirror()?.current_at.max(time.min(*at)).to_string());
@@ -189,7 +197,7 @@ pub(crate) fn decide_mirror<'c>(
             plan.notes = note("diverged", evidence.to_string());
         }
     }
-    Ok(plan)
+    require(plan.uses_all_staged()).map(|()| plan)
 }
 
 fn require(holds: bool) -> Result<(), Refusal> {
@@ -222,6 +230,13 @@ fn recording(tree: &KeyTree, gap: Gap) -> (KeyPath, TreeChange) {
     tree.overwriting(gap.key(), gap.to_string())
 }
 
+/// Returns the change that ends a gap. One in which no change has arrived late goes: nothing is unknown in it.
+fn ending(tree: &KeyTree, gap: Gap, end: GapBound) -> (KeyPath, TreeChange) {
+    let is_empty = gap.cause == GapCause::Late && end.revision == gap.start.revision;
+    let deletion = tree.deleting(gap.key()).filter(|_| is_empty);
+    deletion.unwrap_or_else(|| recording(tree, Gap { end: Some(end), ..gap }))
+}
+
 /// Returns the changes that begin a gap, or let an open listing continue under its id.
 fn open_gap(
     tree: &KeyTree,
@@ -234,14 +249,14 @@ fn open_gap(
         Some(_) if gap.cause == GapCause::Late => return Err(Refusal::NothingToDo),
         Some(late) if late.cause == GapCause::Late => {
             let end = GapBound { position: Position { time, ..tree.position }, ..gap.start };
-            notes.push(recording(tree, Gap { end: Some(end), ..late }));
+            notes.push(ending(tree, late, end));
         }
         Some(listing) => return Ok(vec![recording(tree, Gap { id: gap.id, ..listing })]),
         None => {}
     }
     notes.push(recording(tree, gap));
-    if let [older, old, ..] = mirror.gaps[..]
-        && mirror.gaps.len() >= MAX_GAPS
+    if mirror.gaps.len() >= MAX_GAPS
+        && let Some((older, old)) = closest(&mirror.gaps)
     {
         // More is refused than before, and nothing less.
         let cause = if older.cause == GapCause::Late { old.cause } else { older.cause };
@@ -249,6 +264,21 @@ fn open_gap(
         notes.extend(tree.deleting(old.key()));
     }
     Ok(notes)
+}
+
+/// Returns the two closed gaps whose union hides least: late ones before all others, as they hide only times.
+fn closest(gaps: &[Gap]) -> Option<(Gap, Gap)> {
+    let with_loss = gaps.iter().zip(&gaps[1..]).filter_map(|(older, old)| {
+        let (from, to) = (older.end?.revision, old.start.revision);
+        let loss = match (older.cause == GapCause::Late, old.cause == GapCause::Late, old.end?) {
+            (true, true, _) => (false, to.0 - from.0),
+            (true, false, _) => (true, to.0 - older.start.revision.0),
+            (false, true, end) => (true, end.revision.0 - from.0),
+            (false, false, _) => (true, to.0 - from.0),
+        };
+        Some((loss, (*older, *old)))
+    });
+    with_loss.min_by_key(|(loss, _)| *loss).map(|(_, pair)| pair)
 }
 
 /// Returns the revisions that a put gives its key.

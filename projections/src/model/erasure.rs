@@ -106,6 +106,8 @@ impl KeyChange {
         for value in value.into_iter().chain(prev) {
             *value = value.erase(erased);
         }
-        Self::new(Arc::new(event), self.undo(), self.revisions())
+        let mut erased = Self::new(Arc::new(event), self.undo(), self.revisions());
+        erased.listed.clone_from(&self.listed);
+        erased
     }
 }

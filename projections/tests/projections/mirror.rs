@@ -7,7 +7,7 @@ use etcd_log::{
     Batch, ClusterId, Command, GapCause, Index, KeyPath, KeyRange, LeaseId, LogFormat, LogTime,
     MirrorSource, MirrorStep, MirroredChange, RestoreChange, Revision, Stage, Ttl,
 };
-use etcd_projections::{Commit, KeyRevisions, KeyState, KeyTree, Mirror, Refusal, State};
+use etcd_projections::{Commit, KeyRevisions, KeyState, KeyTree, Mirror, Position, Refusal, State};
 
 const URLS: &str = "http://h:2379";
 
@@ -264,6 +264,12 @@ fn staged_deletions_take_their_places_in_one_revision() {
         staged: Some(staged),
     };
     cluster.refuse(step(first), &Refusal::NotStaged(first));
+    let changes_of_two = vec![MirroredChange::Staged(2)];
+    cluster.ignore(MirrorStep::Revision {
+        revision: Revision(11),
+        changes: changes_of_two,
+        staged: Some(last),
+    });
     let commit = cluster.accept(step(last));
     assert_eq!(changes(&commit), [delete("/a"), delete("/b"), again, delete("/c")]);
     assert_eq!((commit.revision, cluster.0.staged().total_bytes()), (Revision(11), 0));
@@ -306,10 +312,12 @@ fn listing_gives_keys_any_revisions_and_hides_what_lies_between() {
     assert!(!cluster.mirror().is_complete());
     cluster.ignore(revision(22, &[delete("/a")]));
 
-    let after = cluster.accept(close(2, 25)).position;
+    let end = cluster.accept(close(2, 25));
+    let after = end.position;
     assert_eq!(keys(cluster.tree()), found[..2]);
     let gap = cluster.mirror().gaps[1];
     assert_eq!((gap.start.position, gap.end.unwrap().position), (before, after));
+    assert_eq!((commit.gaps().count(), end.gaps().collect()), (0, vec![gap]));
     let positions = [before, commit.position, after];
     assert_eq!(positions.map(|at| gap.hides_position(at)), [false, true, false]);
     let revisions = [10, 11, 24, 25].map(Revision);
@@ -317,6 +325,13 @@ fn listing_gives_keys_any_revisions_and_hides_what_lies_between() {
     let times = [gap.since, before.time, after.time];
     assert_eq!(times.map(|at| gap.hides_time(at)), [false, true, false]);
     cluster.accept(revision(26, &[put("/a", "3", (2, 26, 3))]));
+}
+
+#[test]
+fn no_state_before_the_first_copy_is_one_of_the_source() {
+    let gap = Cluster::with_copy(&[put("/a", "1", (2, 2, 1))]).mirror().gaps[0];
+    assert!(gap.hides_position(Position::default()) && gap.hides_position(gap.start.position));
+    assert_eq!([0, 1, 9, 10].map(|at| gap.hides_revision(Revision(at))), [true, true, true, false]);
 }
 
 #[test]
@@ -371,6 +386,29 @@ fn late_gap_lacks_only_times_and_ends_when_a_listing_begins() {
     let (late, skipped) = (GapCause::Late, GapCause::Skipped);
     let expected = [(late, 10, Some(11)), (late, 11, Some(12)), (skipped, 12, None)];
     assert_eq!(cluster.gaps()[1..], expected);
+}
+
+#[test]
+fn late_gap_without_changes_leaves_no_trace() {
+    let mut cluster = Cluster::with_copy(&[]);
+    cluster.accept(open(2, GapCause::Late, 10));
+    cluster.accept(close(2, 10));
+    cluster.accept(open(3, GapCause::Late, 10));
+    cluster.accept(open(4, GapCause::Backlog, 10));
+    assert_eq!(cluster.gaps()[1..], [(GapCause::Backlog, 10, None)]);
+}
+
+#[test]
+fn frequent_late_gaps_hide_no_revision() {
+    let mut cluster = Cluster::with_copy(&[]);
+    for after in 10..1020 {
+        cluster.accept(open(after, GapCause::Late, after));
+        cluster.accept(revision(after + 1, &[put("/a", "1", (11, after + 1, after - 9))]));
+        cluster.accept(close(after, after + 1));
+    }
+    let gaps = cluster.gaps();
+    assert_eq!((gaps.len(), gaps[0]), (1000, (GapCause::First, 1, Some(10))));
+    assert_eq!(gaps[1], (GapCause::Late, 10, Some(22)));
 }
 
 #[test]
