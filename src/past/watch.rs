@@ -151,6 +151,10 @@ impl Watch {
     pub fn seen(&mut self) -> Seen {
         // Skips events since the last call that do not match.
         let _may_have_found = self.advance();
+        // A client that continues from here must meet the gap too.
+        if let Err(WatchError::Gap(gap)) = self.check_before_gap(self.cursor) {
+            return Seen::Upto(gap.start.position);
+        }
         match self.cursor {
             Cursor::Number(next) if self.has_begun => {
                 let event = EventNumber(next.0.saturating_sub(1));
