@@ -36,7 +36,7 @@ pub(super) fn key_with_previous(command: &Command) -> Option<&KeyPath> {
         | Command::RestrictJoins { .. }
         | Command::OpenMetrics {}
         | Command::TakeOver(_)
-| Command::Mirror(_)
+        | Command::Mirror(_)
         | Command::DeleteDir { .. }
         | Command::Restore(_)
         | Command::Stage(_)

@@ -162,23 +162,33 @@ pub(super) fn commit_lines<'a>(
     commits.iter().flat_map(move |commit| {
         let mut command = if commit.is_of_command() { commands.next() } else { None };
         let action = command.map(Action::of_command);
-        Record::of(commit, Origin::default()).scan(commit.changes.iter(), move |changes, record| {
-            let event =
-                record.change().and_then(|_| changes.next()).map(|change| &**change.event());
-            let is_expiry =
-                event.is_some_and(|event| matches!(event.change, TreeChange::Expire { .. }));
-            let command = command.take();
-            let key = command.map_or_else(|| event.map(|event| event.key.clone()), key_of_command);
-            let action = if is_expiry { Some(Action::Expire) } else { action };
-            Some(CommitLine {
-                position: record.position,
-                command,
-                result: &commit.result,
-                event,
-                key,
-                action,
-            })
-        })
+        // As with a transaction, no change is more its own than the others.
+        let step =
+            command.take_if(|it| matches!(it, Command::Mirror(_)) && !commit.changes.is_empty());
+        let (position, result) = (commit.position, &commit.result);
+        let head = step.map(|_| CommitLine {
+            position,
+            command: step,
+            result,
+            event: None,
+            key: None,
+            action,
+        });
+        let lines = Record::of(commit, Origin::default()).scan(
+            commit.changes.iter(),
+            move |changes, record| {
+                let event =
+                    record.change().and_then(|_| changes.next()).map(|change| &**change.event());
+                let is_expiry =
+                    event.is_some_and(|event| matches!(event.change, TreeChange::Expire { .. }));
+                let command = command.take();
+                let key =
+                    command.map_or_else(|| event.map(|event| event.key.clone()), key_of_command);
+                let action = if is_expiry { Some(Action::Expire) } else { action };
+                Some(CommitLine { position: record.position, command, result, event, key, action })
+            },
+        );
+        head.into_iter().chain(lines)
     })
 }
 
