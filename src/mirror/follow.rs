@@ -102,7 +102,7 @@ impl Session<'_> {
         watch: &mut Watch,
         revision: Revision,
     ) -> Result<Option<WatchItem>, Halt> {
-        lock(&self.recorder.0.tracker).has_resumed = true;
+        self.recorder.note_resumed().await;
         // Only the last change of a key counts.
         let mut differing = BTreeSet::new();
         let mut has_begun = false;
@@ -173,10 +173,8 @@ impl Follower<'_> {
         let Some(mut last) = self.incomplete.take() else { return Ok(()) };
         last.keep_deletions();
         let Incomplete { revision, changes, staged, amount, .. } = last;
-        let command = Command::Mirror(MirrorStep::Revision { revision, changes, staged });
-        let admitted = self.session.recorder.admit(&command);
-        let Command::Mirror(step) = command else { unreachable!("it was made above") };
-        match admitted {
+        let step = MirrorStep::Revision { revision, changes, staged };
+        match self.session.recorder.admit(&Command::Mirror(step.clone())) {
             Ok(()) => {}
             Err(WriteError::TooLarge | WriteError::TooManyDeletions) => {
                 return Err(too_large(step.changes()));
@@ -215,7 +213,7 @@ impl Follower<'_> {
         let (session, recorder) = (self.session, self.session.recorder);
         let steps = take(&mut self.waiting);
         self.amount = Amount::default();
-        session.mark_if_late().await?;
+        recorder.mark_if_late().await?;
         let commands = steps.iter().cloned().map(Command::Mirror).collect();
         let response =
             recorder.proposer.propose_group(commands, true).await.map_err(WriteError::from)?;

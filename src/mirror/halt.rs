@@ -19,7 +19,7 @@ pub(super) enum Halt {
     /// A key has to change in the source first.
     #[error(transparent)]
     Unsupported(#[from] Unsupported),
-    #[error("cannot write the log: {0}")]
+    #[error("cannot write the log: {}{}", .0, remedy(.0))]
     Write(#[from] WriteError),
     /// A command has not found the state for which it was made.
     #[error("a command of an earlier attempt has come in between")]
@@ -44,6 +44,13 @@ impl Halt {
     /// Returns whether the next revision cannot be recorded, however often that is tried.
     pub(super) fn needs_gap(&self) -> bool {
         matches!(self, Self::Gap(_) | Self::Unsupported(_))
+    }
+}
+
+fn remedy(error: &WriteError) -> &'static str {
+    match error {
+        WriteError::DataLimit => "; start the mirror with more memory, or a higher --data-limit",
+        _ => "",
     }
 }
 

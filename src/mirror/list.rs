@@ -13,11 +13,13 @@ use std::mem::take;
 use etcd_log::{GapCause, KeyPath, KeyRange, MirrorStep, MirroredChange, Revision};
 use etcd_projections::{KeyTree, Mirror};
 use futures_util::FutureExt as _;
+use tokio::time::Instant;
 
-use super::PROPOSAL_TIMEOUT;
 use super::changes::{self, Amount};
-use super::halt::Halt;
+use super::halt::{Halt, gap_text};
+use super::lateness::new_gap;
 use super::session::Session;
+use super::{LONG_PAUSE, PROPOSAL_TIMEOUT};
 use crate::etcd_client::{CallError, Watch, WatchItem, code};
 use crate::past::RangeView;
 use crate::replica::WriteError;
@@ -30,6 +32,9 @@ const MAX_DELETIONS: usize = 1000;
 
 /// The most responses of the watch between two pages.
 const MAX_RESPONSES: usize = 5000;
+
+/// The pause before another listing is so many times as long as the last one, however often gaps occur.
+const REST: u32 = 4;
 
 struct Listing<'s> {
     session: &'s Session<'s>,
@@ -52,7 +57,7 @@ impl Session<'_> {
     pub(super) async fn list(&self, cause: GapCause, revision: Revision) -> Result<Watch, Halt> {
         let (watch, mut pages) =
             (self.watch(revision.next()).await?, self.member.endpoint.pages(revision.0));
-        let gap = self.open_gap(cause).await?;
+        let (gap, begun) = (self.open_gap(cause).await?, Instant::now());
         lock(&self.recorder.0.tracker).has_listed = true;
         let start = self
             .recorder
@@ -70,8 +75,24 @@ impl Session<'_> {
                 }
                 page => listing.copy(&page?.unwrap_or_default(), pages.next_key()).await?,
             }
+            let rest = (REST * begun.elapsed()).min(LONG_PAUSE.1);
+            lock(&self.recorder.0.tracker).next_listing = Some(Instant::now() + rest);
         }
         listing.finish().await
+    }
+
+    /// Begins a gap, and returns its id.
+    async fn open_gap(&self, cause: GapCause) -> Result<u64, Halt> {
+        let (recorder, url) = (self.recorder, &self.member.endpoint.url);
+        let after = recorder.read(KeyTree::revision);
+        let (id, step) = new_gap(cause, after, recorder.current_at());
+        recorder.propose(step).await?;
+        if cause == GapCause::First {
+            tracing::info!("copying the keys of {url}");
+        } else {
+            tracing::warn!("gap after {after}: {}; listing the keys of {url}", gap_text(cause));
+        }
+        Ok(id)
     }
 }
 
@@ -114,6 +135,14 @@ impl Listing<'_> {
         let range = KeyRange::new(&first, next)
             .map_err(|_| Halt::Source("its keys are out of order".to_owned()))?;
         let recorder = self.session.recorder;
+        let is_known = |record: &&KeyRecord| {
+            let found = recorder.read(|tree| changes::find(tree, &record.key));
+            found.is_some_and(|found| changes::is_equal(&found, record))
+        };
+        let differing: Vec<_> = page.iter().filter(|record| !is_known(record)).collect();
+        for record in &differing {
+            self.check_past(record).await?;
+        }
         // Deletions come first, as they make room.
         while let deleted @ [_, ..] = &recorder.read(|tree| missing(tree, &range, page))[..] {
             self.waiting.extend(deleted.iter().cloned().map(MirroredChange::Delete));
@@ -122,12 +151,8 @@ impl Listing<'_> {
                 return Err(Halt::Overtaken);
             }
         }
-        for record in page {
-            let found = recorder.read(|tree| changes::find(tree, &record.key));
-            if !found.is_some_and(|found| changes::is_equal(&found, record)) {
-                self.check_past(record).await?;
-                self.add(changes::put(record)?).await?;
-            }
+        for record in differing {
+            self.add(changes::put(record)?).await?;
         }
         self.session.note_success();
         Ok(())

@@ -20,11 +20,12 @@
 //! | `follow`, `list` | turn the watch, or pages of keys, into commands |
 //! | `verify` | compares all keys at one revision |
 //! | `lifetimes` | asks for those of leases |
-//! | `progress` | how far behind the mirror is |
+//! | `progress`, `lateness` | how far behind the mirror is, and the gaps that mark it |
 
 mod changes;
 mod follow;
 mod halt;
+mod lateness;
 mod lifetimes;
 mod list;
 mod progress;
@@ -38,7 +39,7 @@ use std::time::Duration;
 
 use etcd_log::{ClusterId, Command, LogTime, MirrorSource, MirrorStep, Revision};
 use etcd_projections::{Commit, KeyTree, Refusal};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::consensus::Consensus;
 use crate::etcd_client::Connection;
@@ -54,6 +55,7 @@ use halt::Halt;
 use progress::Tracker;
 use source::Asker;
 
+pub(crate) use lateness::mark_of_absence;
 pub use progress::Progress;
 pub use verify::{Comparison, Difference, VerifyError};
 
@@ -172,6 +174,8 @@ impl Recorder {
             } else if warning.is_due() || is_new {
                 tracing::warn!("the mirror does not follow: {text}");
             }
+            // If the log cannot be written now, the next change that arrives is marked.
+            let _may_fail = self.mark_if_late().await;
             pause = if begun.elapsed() > PAUSE.1 { PAUSE.0 } else { PAUSE.1.min(2 * pause) };
             let wait = match halt {
                 Halt::Write(WriteError::DataLimit) => {
@@ -179,7 +183,9 @@ impl Recorder {
                 }
                 _ => pause,
             };
-            sleep(wait).await;
+            let next_listing = lock(&self.0.tracker).next_listing.filter(|_| halt.needs_gap());
+            let soonest = Instant::now() + wait;
+            sleep_until(next_listing.map_or(soonest, |next| next.max(soonest))).await;
             // What requires a gap still does after a failed connection.
             last = if halt.needs_gap() { Some(halt) } else { last.filter(|_| !self.was_listed()) };
         }
@@ -191,6 +197,7 @@ impl Recorder {
 
     /// Stops the recording for good.
     async fn record_divergence(&self, evidence: &str) {
+        let _may_fail = self.mark_late().await;
         if self.propose(MirrorStep::Diverged(evidence.into())).await.is_ok() {
             tracing::error!(
                 "the mirror has stopped, because etcd has another history: {evidence}; keep this directory, which may have the only copy of lost writes, and start a new mirror in another one"

@@ -7,6 +7,9 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use etcd_log::{LogTime, Revision};
+use tokio::time::Instant;
+
+use crate::replica::View;
 
 /// The most questions that wait for their revision.
 const MAX_POLLS: usize = 600;
@@ -35,6 +38,12 @@ pub(super) struct Tracker {
     pub(super) has_listed: bool,
     /// Whether the recording has resumed since all keys were last compared.
     pub(super) has_resumed: bool,
+    /// The keys from which it has resumed, until their comparison begins.
+    pub(super) resumed_from: Option<View>,
+    /// Whether a comparison is running, or the pause after one.
+    pub(super) is_comparing: bool,
+    /// The earliest time of another listing.
+    pub(super) next_listing: Option<Instant>,
 }
 
 impl Tracker {
@@ -52,10 +61,10 @@ impl Tracker {
         self.known.problem.take().is_some()
     }
 
-    /// Notes a failure. Returns whether it is the first one since the recording has worked.
+    /// Notes a failure. Returns whether it differs from the last one, or the recording has worked since.
     pub(super) fn halted(&mut self, problem: &str) -> bool {
         self.known.member = None;
-        self.known.problem.replace(problem.to_owned()).is_none()
+        self.known.problem.replace(problem.to_owned()).as_deref() != Some(problem)
     }
 
     pub(super) fn polled(&mut self, revision: Revision, asked_at: LogTime) {

@@ -5,11 +5,12 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use etcd_log::{GapCause, LogTime, MirrorSource, MirrorStep, Revision};
-use etcd_projections::{KeyTree, Mirror, State, is_reserved};
+use etcd_log::{GapCause, MirrorSource, MirrorStep, Revision};
+use etcd_projections::{KeyTree, Mirror};
 use tokio::time::{sleep, timeout};
 
-use super::halt::{Halt, Unsupported, gap_text};
+use super::halt::{Halt, Unsupported};
+use super::lateness::current_by_log;
 use super::lifetimes::Unasked;
 use super::progress::elapsed;
 use super::source::{Member, in_time};
@@ -23,9 +24,6 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long a watch may be silent although the source has later revisions.
 const SILENCE: Duration = Duration::from_secs(10);
-
-/// From this lag on, the time of a change is not that of its command. It counts again below half of it.
-const LATE: Duration = Duration::from_secs(5);
 
 /// How often the log notes that the mirror is current, if no change shows that.
 const NOTE_INTERVAL: Duration = Duration::from_mins(1);
@@ -90,22 +88,6 @@ impl Recorder {
             return Ok(());
         }
         self.propose(MirrorStep::Source(source)).await
-    }
-
-    /// Returns the last time at which the mirror had all changes.
-    fn current_at(&self) -> LogTime {
-        let reached = self.reached();
-        lock(&self.0.tracker).current_at(reached)
-    }
-
-    /// Returns the time for which changes may be missing.
-    pub(super) fn lag(&self) -> Duration {
-        elapsed(self.current_at(), self.now())
-    }
-
-    /// Returns whether the changes that arrive now have just been made.
-    pub(super) fn keeps_up(&self) -> bool {
-        self.lag() < LATE / 2
     }
 }
 
@@ -211,42 +193,4 @@ impl Session<'_> {
             }
         }
     }
-
-    /// Begins a gap, and returns its id.
-    pub(super) async fn open_gap(&self, cause: GapCause) -> Result<u64, Halt> {
-        let recorder = self.recorder;
-        let id = getrandom::u64().expect("the operating system gives random numbers");
-        let (after, since) = (recorder.read(KeyTree::revision), recorder.current_at());
-        recorder.propose(MirrorStep::OpenGap { id, cause, after, since }).await?;
-        let url = &self.member.endpoint.url;
-        match cause {
-            GapCause::First => tracing::info!("copying the keys of {url}"),
-            GapCause::Late => tracing::info!("the changes after {after} arrive late from {url}"),
-            _ => {
-                tracing::warn!("gap after {after}: {}; listing the keys of {url}", gap_text(cause));
-            }
-        }
-        Ok(id)
-    }
-
-    /// Marks the next changes as late, if they may be.
-    pub(super) async fn mark_if_late(&self) -> Result<(), Halt> {
-        let is_marked =
-            || self.recorder.read(|tree| tree.mirror().and_then(Mirror::open_gap).is_some());
-        if self.recorder.lag() > LATE && !is_marked() {
-            self.open_gap(GapCause::Late).await?;
-        }
-        Ok(())
-    }
-}
-
-/// Returns the last time at which the log shows the mirror to have been current.
-fn current_by_log(state: &State) -> LogTime {
-    let Some(mirror) = state.tree().mirror() else { return LogTime(0) };
-    if let Some(gap) = mirror.open_gap() {
-        return gap.since;
-    }
-    let last_change = state.ring().events().filter(|event| !is_reserved(&event.key)).last();
-    let last_gap = mirror.gaps.last().and_then(|gap| gap.end).map(|end| end.position.time);
-    last_change.map(|event| event.time).max(last_gap).unwrap_or_default().max(mirror.current_at)
 }

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use etcd_log::{KeyRange, MirrorStep, Revision};
-use etcd_projections::{KeyState, KeyTree, Mirror};
+use etcd_projections::{KeyState, KeyTree};
 use itertools::{EitherOrBoth, Itertools as _};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
@@ -17,7 +17,8 @@ use super::progress::elapsed;
 use super::source::Member;
 use super::{PROPOSAL_TIMEOUT, Recorder};
 use crate::etcd_client::{CallError, code};
-use crate::replica::Unavailable;
+use crate::past::check_complete;
+use crate::replica::{Unavailable, View};
 use crate::storage::etcd_snapshot::KeyRecord;
 use crate::util::lock::lock;
 use crate::util::printable::Printable;
@@ -108,11 +109,34 @@ impl Recorder {
     pub(crate) async fn verify(&self) -> Result<Comparison, VerifyError> {
         let _only_one = self.0.comparing.lock().await;
         let member = self.connect().await?;
-        let view = self.views.lasting(PROPOSAL_TIMEOUT).await?;
-        if !view.tree.mirror().is_some_and(Mirror::is_complete) {
-            return Err(Unavailable::Listing.into());
+        self.verify_view(self.views.lasting(PROPOSAL_TIMEOUT).await?, &member).await
+    }
+
+    /// Notes that the recording resumes from the current keys. Those are compared if that can begin at once: later
+    /// changes may hide a difference.
+    pub(super) async fn note_resumed(&self) {
+        let view = self.views.lasting(Duration::ZERO).await.ok();
+        let mut tracker = lock(&self.0.tracker);
+        tracker.has_resumed = true;
+        if !tracker.is_comparing && tracker.resumed_from.is_none() {
+            tracker.resumed_from = view;
         }
-        let compared = view.hold().unless_ended(Box::pin(compare(&view.tree, &member))).await;
+    }
+
+    /// Compares the keys from which the recording has resumed, or else the current ones.
+    async fn verify_from(&self, resumed: Option<View>) -> Result<Comparison, VerifyError> {
+        match (resumed, self.0.comparing.try_lock()) {
+            (Some(view), Ok(_only_one)) => self.verify_view(view, &self.connect().await?).await,
+            other => {
+                drop(other);
+                self.verify().await
+            }
+        }
+    }
+
+    async fn verify_view(&self, view: View, member: &Member) -> Result<Comparison, VerifyError> {
+        check_complete(&view.tree)?;
+        let compared = view.hold().unless_ended(Box::pin(compare(&view.tree, member))).await;
         drop(view);
         let compared = compared.ok_or(Unavailable::NoMemory)??;
         let Comparison { revision, keys, differing, .. } = compared;
@@ -137,11 +161,18 @@ impl Recorder {
             let is_old = last.is_some_and(|at| elapsed(at, self.now()) >= INTERVAL);
             // An old revision may be compacted.
             let is_ready = self.reached().is_some() && self.keeps_up();
-            if !is_ready || !(std::mem::take(&mut lock(&self.0.tracker).has_resumed) || is_old) {
-                continue;
-            }
+            let resumed = {
+                let mut tracker = lock(&self.0.tracker);
+                tracker.is_comparing =
+                    tracker.resumed_from.is_some() || (is_ready && (tracker.has_resumed || is_old));
+                if !tracker.is_comparing {
+                    continue;
+                }
+                tracker.has_resumed = false;
+                tracker.resumed_from.take()
+            };
             let begun = Instant::now();
-            if let Err(error) = Box::pin(self.verify()).await {
+            if let Err(error) = Box::pin(self.verify_from(resumed)).await {
                 tracing::warn!("cannot compare the mirror with etcd, trying again: {error}");
                 lock(&self.0.tracker).has_resumed = true;
                 pause = (2 * pause).min(INTERVAL / 24);
@@ -149,6 +180,7 @@ impl Recorder {
                 pause = CHECK_INTERVAL;
             }
             sleep(pause.max(REST * begun.elapsed())).await;
+            lock(&self.0.tracker).is_comparing = false;
         }
     }
 }

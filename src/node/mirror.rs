@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use etcd_log::{Command, KeyPath, MirrorStep};
 use etcd_projections::{Denied, KeyTree, is_reserved};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::client::Client;
 use super::handle::Node;
 use super::reads::Freshness;
-use crate::mirror::{MirrorContext, MirrorOptions, Recorder};
+use crate::mirror::{MirrorContext, MirrorOptions, Recorder, mark_of_absence};
 use crate::past::check_complete;
 use crate::replica::permit::require_open;
 use crate::replica::{Proposed, Unavailable};
@@ -45,6 +45,31 @@ impl Node {
         task::spawn(async move { shutdown.allows(Box::pin(recorder.run())).await });
     }
 
+    /// On a machine of a mirror that was started without `--mirror`: warns, and begins a gap whenever it leads.
+    pub(crate) fn mark_if_not_recording(&self) {
+        if self.inner.recorder.get().is_some() || self.current().state.tree().mirror().is_none() {
+            return;
+        }
+        tracing::warn!(
+            "this is a mirror; without --mirror, it records nothing while this machine leads"
+        );
+        let (node, mut shutdown) = (self.clone(), self.shutdown());
+        let mark = async move {
+            loop {
+                let step =
+                    mark_of_absence(&node.current().state).filter(|_| node.inner.consensus.leads());
+                if let Some(step) = step {
+                    let (proposer, timeout) = (&node.inner.proposer, (Instant::now(), TIMEOUT));
+                    let _tried_again = proposer
+                        .propose(Command::Mirror(step), timeout, &Proposed::default())
+                        .await;
+                }
+                sleep(TIMEOUT).await;
+            }
+        };
+        task::spawn(async move { shutdown.allows(Box::pin(mark)).await });
+    }
+
     /// Returns whether this machine is of a closed mirror. Its own credentials count before the log has them.
     pub(crate) fn is_closed_mirror(&self) -> bool {
         let recorder = self.inner.recorder.get();
@@ -66,7 +91,7 @@ impl Node {
         let Some(recorder) = self.inner.recorder.get() else { return false };
         while self.current().state.tree().mirror().is_none() {
             let command = Command::Mirror(MirrorStep::Source(recorder.source_step(None)));
-            let begun = tokio::time::Instant::now();
+            let begun = Instant::now();
             let proposed = async {
                 self.inner.members.wait_for_format(command.format(), begun + TIMEOUT).await?;
                 self.inner.proposer.propose(command, (begun, TIMEOUT), &Proposed::default()).await

@@ -28,7 +28,11 @@ pub(crate) fn check_outside_gaps(
 
 /// Refuses to read the keys of a mirror while they are being listed: the source has never had that state.
 pub(crate) fn check_complete(tree: &KeyTree) -> Result<(), Unavailable> {
-    if tree.mirror().is_none_or(Mirror::is_complete) { Ok(()) } else { Err(Unavailable::Listing) }
+    match tree.mirror().filter(|mirror| !mirror.is_complete()) {
+        None => Ok(()),
+        Some(Mirror { diverged: None, .. }) => Err(Unavailable::Listing),
+        Some(_) => Err(Unavailable::StoppedListing),
+    }
 }
 
 /// Refuses a revert that selects a user, or begins or ends in a gap. These are the positions before and after what

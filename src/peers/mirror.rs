@@ -140,7 +140,9 @@ impl GapStatus {
             (GapCause::First, Some(end)) => {
                 format!("gap: the history begins with a copy of all keys, up to {end}")
             }
-            (GapCause::Late, None) => format!("gap after {after}: changes arrive late"),
+            (GapCause::Late, None) => {
+                format!("gap after {after}: later changes are missing or late")
+            }
             (GapCause::Late, Some(end)) => {
                 format!("gap after {after}: the changes up to {end} arrived late")
             }

@@ -35,6 +35,9 @@ pub enum Unavailable {
     /// The mirror is listing the keys of its source.
     #[error("the mirror is copying the keys of etcd")]
     Listing,
+    /// The mirror has found another history while it was listing.
+    #[error("the mirror has stopped while copying the keys of etcd; read an earlier revision")]
+    StoppedListing,
     /// The mirror cannot confirm that it has all changes of its source.
     #[error("the mirror may be behind etcd")]
     SourceNotReached,

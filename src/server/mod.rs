@@ -322,6 +322,7 @@ impl Server {
             }
             node.log_metrics_access();
             warn_if_closed(&node, data_dir.path());
+            node.mark_if_not_recording();
             recovery.report(wal.reader().archived(), &node);
             if logs_ready_line {
                 script_lines::log_ready(&node);

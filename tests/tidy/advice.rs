@@ -13,7 +13,8 @@ use crate::pages::{has, has_anywhere, read};
 use crate::tokens::strings;
 
 /// The words that follow "etcd" where it is not a command.
-const PROSE: &[&str] = &["and", "authority", "exported", "for", "runs", "v", "itself"];
+const PROSE: &[&str] =
+    &["and", "at", "authority", "exported", "for", "has", "is", "itself", "runs", "seems", "v"];
 
 /// Flags of other programs: curl, cargo, etcdctl and nginx.
 const FOREIGN_FLAGS: &[&str] = &[

@@ -15,7 +15,10 @@ pub(crate) fn read_in_gap(subject: &str, moment: PointInTime, gap: &Gap) -> Stri
             format!("Is Before The Mirror's First Copy; The Oldest Is {first}, At {time}")
         }
         (GapCause::Late, None) => {
-            format!("Is Among Changes That Arrive Late, After {before}; Name A Revision")
+            format!(
+                "Is After The Mirror Was Last Current, At {}; Name A Revision, Such As {before}",
+                gap.since
+            )
         }
         (GapCause::Late, Some((last, _))) => {
             format!("Is Among Changes That Arrived Late; Name A Revision From {before} To {last}")

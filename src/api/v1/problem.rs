@@ -225,7 +225,9 @@ impl Unavailable {
         match self {
             Self::NoLeader => ErrorCode::NoLeader,
             Self::NoMajority => ErrorCode::NoMajority,
-            Self::NotReached | Self::Listing | Self::SourceNotReached => ErrorCode::Behind,
+            Self::NotReached | Self::Listing | Self::StoppedListing | Self::SourceNotReached => {
+                ErrorCode::Behind
+            }
             Self::Busy | Self::NoMemory | Self::Overloaded => ErrorCode::Overloaded,
             Self::Late => ErrorCode::HistoryUnavailable,
         }
@@ -240,6 +242,9 @@ impl Unavailable {
             Self::NoMemory => "No Memory For The Response: Retry Later",
             Self::Overloaded => "Overloaded",
             Self::Listing => "The Mirror Is Copying The Keys Of etcd",
+            Self::StoppedListing => {
+                "The Mirror Has Stopped While Copying The Keys: Read An Earlier Revision"
+            }
             Self::SourceNotReached => "The Mirror May Be Behind etcd",
             Self::Late => "Reading History Timed Out: Raise timeout=",
         }

@@ -108,6 +108,10 @@ pub(super) fn unknown_method(method: &str) -> Failure {
 
 const LISTING: Failure =
     Failure(IsUnavailable, "etcdserver: the mirror is copying the keys of etcd");
+const STOPPED_LISTING: Failure = Failure(
+    IsUnavailable,
+    "etcdserver: the mirror has stopped while copying the keys of etcd; read an earlier revision",
+);
 const SOURCE_NOT_REACHED: Failure = Failure(
     FailedPrecondition,
     "etcdserver: the mirror may be behind etcd; use a serializable read (--consistency=s)",
@@ -132,6 +136,7 @@ impl From<Unavailable> for Failure {
             Unavailable::NoMemory => NO_MEMORY,
             Unavailable::Late => LATE,
             Unavailable::Listing => LISTING,
+            Unavailable::StoppedListing => STOPPED_LISTING,
             Unavailable::SourceNotReached => SOURCE_NOT_REACHED,
         }
     }

@@ -225,6 +225,65 @@ fn late_changes_have_revisions_but_no_times() {
 }
 
 #[test]
+fn time_of_an_outage_is_unknown_until_etcd_turns_out_to_be_unchanged() {
+    let Some(mut pair) = Pair::start() else { return };
+    put(&pair.etcd(), "/a", "1");
+    pair.catch_up();
+    pair.source.kill();
+    let is_in_gap = |pair: &Pair| gaps(pair.server()).iter().any(|gap| gap.to.is_none());
+    eventually("a gap begins", || is_in_gap(&pair));
+    let during = timestamp(Utc::now());
+    assert_refused(&pair, &format!("/v1/keys/a?at={during}"), 410, "Was Last Current");
+    pair.source.start();
+    eventually("the gap ends", || !is_in_gap(&pair));
+    assert_eq!(value_at(&pair, "/a", &during), "1");
+}
+
+#[test]
+fn mirror_without_its_flag_warns_and_knows_no_later_time() {
+    let Some(mut pair) = Pair::start() else { return };
+    put(&pair.etcd(), "/a", "1");
+    pair.catch_up();
+    pair.start_without_flag();
+    wait_for(&mut pair, "without --mirror, it records nothing");
+    eventually("a gap begins", || gaps(pair.server()).iter().any(|gap| gap.to.is_none()));
+    assert_refused(
+        &pair,
+        &format!("/v1/keys/a?at={}", timestamp(Utc::now())),
+        410,
+        "Was Last Current",
+    );
+    put(&pair.etcd(), "/a", "2");
+    pair.start_mirror(&[]);
+    assert_follows(&pair, 2);
+}
+
+#[test]
+fn large_listed_value_can_be_read_after_it_is_replaced() {
+    let Some(mut pair) = Pair::start() else { return };
+    // A restart puts the events into files, in which a large previous value is only a reference.
+    let restart = |pair: &mut Pair| {
+        pair.catch_up();
+        pair.mirror.take().unwrap().stop("-TERM");
+        pair.start_mirror(&[]);
+    };
+    let (etcd, large) = (pair.etcd(), "v".repeat(1000));
+    put(&etcd, "/other", "1");
+    restart(&mut pair);
+    let (_, after) = pair.leave_gap(|etcd| {
+        put(etcd, "/large", &large);
+        put(etcd, "/other", "2");
+    });
+    put(&etcd, "/other", "3");
+    restart(&mut pair);
+    put(&etcd, "/large", "small");
+    restart(&mut pair);
+    assert_eq!(value_at(&pair, "/large", &format!("rev:{after}")), large);
+    let log = pair.mirror.take().unwrap().stop("-TERM").1.join("\n");
+    assert!(!log.contains("damaged"), "{log}");
+}
+
+#[test]
 fn another_cluster_at_the_url_is_not_followed() {
     let Some(mut pair) = Pair::start() else { return };
     put(&pair.etcd(), "/a", "1");
@@ -327,6 +386,16 @@ fn comparison_after_a_reconnection_finds_what_the_watch_cannot() {
     let write = |etcd: &Caller| {
         put(etcd, "/a", "other");
         put(etcd, "/last", "1");
+    };
+    assert_diverges(write, "at revision 4, /a has another value");
+}
+
+#[test]
+fn comparison_is_not_misled_by_changes_that_hide_the_difference() {
+    let write = |etcd: &Caller| {
+        for (key, value) in [("/a", "other"), ("/last", "1"), ("/new", "1"), ("/a", "hidden")] {
+            put(etcd, key, value);
+        }
     };
     assert_diverges(write, "at revision 4, /a has another value");
 }

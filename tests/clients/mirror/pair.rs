@@ -85,6 +85,14 @@ impl Pair {
         self.mirror = Some(Server::start_command(&mut self.mirror_command(flags)));
     }
 
+    /// Starts a machine on the directory of the mirror, without `--mirror`.
+    pub(crate) fn start_without_flag(&mut self) {
+        self.kill_mirror();
+        let [clients, peers] = &self.ports;
+        let mut command = etcd(&["-c", clients, "-s", peers, "-d"]);
+        self.mirror = Some(Server::start_command(command.arg(self.mirror_dir())));
+    }
+
     pub(crate) fn kill_mirror(&mut self) {
         if let Some(mirror) = self.mirror.take() {
             mirror.kill();
