@@ -20,6 +20,7 @@ pub const PAGES: &[&str] = &[
     "docs/guides/incident.md",
     "docs/guides/kubeadm.md",
     "docs/guides/locks.md",
+    "docs/guides/mirror.md",
     "docs/guides/patroni.md",
     "docs/guides/production.md",
     "docs/guides/undelete.md",
