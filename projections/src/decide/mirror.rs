@@ -193,8 +193,16 @@ pub(crate) fn decide_mirror<'c>(
             plan.notes = note("verified", verified.to_string());
         }
         MirrorStep::Diverged(evidence) => {
-            mirror()?;
             plan.notes = note("diverged", evidence.to_string());
+            // A listing that has changed nothing yet leaves the keys complete.
+            let is_untouched = |it: &&Gap| {
+                it.lacks_changes()
+                    && it.cause != GapCause::First
+                    && it.start.revision == tree.revision()
+            };
+            let listing = mirror()?.open_gap().filter(is_untouched);
+            plan.notes
+                .extend(listing.map(|it| recording(tree, Gap { cause: GapCause::Late, ..*it })));
         }
     }
     require(plan.uses_all_staged()).map(|()| plan)

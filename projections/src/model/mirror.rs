@@ -113,13 +113,14 @@ impl Gap {
 }
 
 impl Commit {
-    /// Returns the gaps of a mirror that it begins, extends or ends. Within a gap that
-    /// [lacks changes](Gap::lacks_changes), commits have only the net changes, in the order of their keys.
+    /// Returns the gaps of a mirror that it begins, extends or ends, except for late ones. Within a gap, commits
+    /// have only the net changes.
     pub fn gaps(&self) -> impl Iterator<Item = Gap> {
         let notes = self.changes.iter().filter(|change| change.is_internal());
         let of_gaps = notes.filter(|it| it.event().key.parent() == Some(Gap::directory()));
         of_gaps
             .filter_map(|change| Gap::parse(str::from_utf8(change.after()?.value.as_bytes()).ok()?))
+            .filter(|gap| gap.cause != GapCause::Late)
     }
 }
 

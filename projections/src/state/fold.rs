@@ -8,8 +8,6 @@
 //! Nothing changes before all checks have passed. The order of the checks and of the changes is part of
 //! the log format.
 
-mod mirror;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -39,8 +37,8 @@ use crate::model::system_keys::{attachment_key, lease_of_key, leases_key, skippe
 
 /// A commit in progress.
 pub(super) struct Fold<'s> {
-    state: &'s mut State,
-    time: LogTime,
+    pub(super) state: &'s mut State,
+    pub(super) time: LogTime,
     /// Whether it is of a command that has not taken its index yet.
     takes_index: bool,
     /// The authenticated user.
@@ -50,7 +48,7 @@ pub(super) struct Fold<'s> {
     /// The revisions that the key of the next event had in another store.
     inherited: Option<KeyRevisions>,
     /// The revisions that it has after that event, if a mirror has listed them.
-    listed: Option<KeyRevisions>,
+    pub(super) listed: Option<KeyRevisions>,
     changes: Vec<KeyChange>,
 }
 
@@ -248,7 +246,7 @@ impl<'s> Fold<'s> {
 
     /// Applies changes, then removes the directories that they leave empty. `leases` has those of the
     /// changed keys.
-    fn change_and_prune(
+    pub(super) fn change_and_prune(
         &mut self,
         changes: Vec<(KeyPath, TreeChange)>,
         leases: &BTreeMap<KeyPath, LeaseId>,
@@ -276,7 +274,7 @@ impl<'s> Fold<'s> {
 
     /// Removes a directory if it is empty, then the one above it, and so on. Clients of etcd v3 do not
     /// know of them.
-    fn prune(&mut self, directory: KeyPath) {
+    pub(super) fn prune(&mut self, directory: KeyPath) {
         let mut next = Some(directory);
         while let Some(directory) = next.filter(|it| self.state.tree.is_removable(it)) {
             next = directory.parent();
@@ -285,7 +283,7 @@ impl<'s> Fold<'s> {
     }
 
     /// Applies a change, and records the lease that the key has afterwards.
-    fn change(&mut self, (key, change): (KeyPath, TreeChange), lease: Option<LeaseId>) {
+    pub(super) fn change(&mut self, (key, change): (KeyPath, TreeChange), lease: Option<LeaseId>) {
         // Before format 9, removing a directory takes the lease from a file with the same key.
         let is_of_file = change != TreeChange::DeleteDir || self.state.format() < LogFormat::BYTES;
         let released = self.state.tree.leases().of_key(&key).filter(|_| is_of_file);

@@ -8,6 +8,7 @@ mod digest;
 mod fold;
 mod footprint;
 mod leases;
+mod mirror;
 pub(crate) mod partial;
 mod placeholders;
 pub(crate) mod snapshot;

@@ -446,6 +446,19 @@ fn notes_take_no_revision_and_a_divergence_ends_the_recording() {
 }
 
 #[test]
+fn divergence_at_the_start_of_a_listing_leaves_the_keys_complete() {
+    for (changes, is_complete) in [(None, true), (Some([delete("/a")]), false)] {
+        let mut cluster = Cluster::with_copy(&[put("/a", "1", (2, 2, 1))]);
+        cluster.accept(open(2, GapCause::Compacted, 10));
+        if let Some(changes) = changes {
+            cluster.accept(listed(2, 20, &changes));
+        }
+        cluster.accept(MirrorStep::Diverged("why".into()));
+        assert_eq!(cluster.mirror().is_complete(), is_complete);
+    }
+}
+
+#[test]
 fn restored_mirror_keeps_the_revisions_of_its_source() {
     let mut cluster = Cluster::with_copy(&[put("/a", "1", (2, 2, 1))]);
     cluster.run(Command::Skip {});

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use etcd_log::{KeyPath, MirrorStep, MirroredChange};
 
-use super::Fold;
+use super::fold::Fold;
 use crate::decide::mirror::{decide_mirror, revisions_of};
 use crate::model::event::TreeChange;
 use crate::model::mirror::Mirror;
