@@ -82,7 +82,7 @@ pub use revert_key::{Conflict, ConflictReason};
 pub use revert_plan::Preview;
 pub use revert_query::{KeySelection, RevertQuery, TtlPolicy, Undone};
 pub use revert_source::{SourcePlan, SourceState, SourceWrite};
-pub(crate) use state_at::{KeyOrigin, PastState, StateError, StateHeader};
+pub(crate) use state_at::{Hindsight, PastState, StateError, StateHeader};
 pub use timeline::TimelinePart;
 pub(crate) use top::{DataReport, Measure, Top, TopQuery, TopReport, WritesReport};
 pub use tree_view::{Step, Traversal, TreeView};

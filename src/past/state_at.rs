@@ -10,8 +10,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_log::{Entry, KeyPath, LogTime, Payload};
-use etcd_projections::{Bookmark, CheckpointItem, KeyTree, Position, SnapshotHeader, is_reserved};
+use etcd_log::{Entry, KeyPath, LeaseId, LogTime, Payload, Ttl};
+use etcd_projections::{
+    Bookmark, CheckpointItem, KeyTree, Position, SnapshotHeader, State, is_reserved,
+};
 use itertools::Itertools as _;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
@@ -34,25 +36,27 @@ use crate::util::blocking::spawn_busy;
 /// The timeout of each use of the event store.
 const TIMEOUT: Duration = Duration::from_mins(5);
 
-/// Where the keys of a cluster come from.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// What the newest state knows about an earlier one.
+#[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) enum KeyOrigin {
-    /// From its own clients.
-    Clients,
-    /// From an etcd that it mirrors without credentials.
-    OpenSource,
-    /// From an etcd that it mirrors with credentials.
-    ProtectedSource,
+pub(crate) struct Hindsight {
+    /// Whether the keys are those of another etcd, which has other accounts.
+    pub(crate) is_mirror: bool,
+    /// Whether their clients now need credentials.
+    pub(crate) is_protected: bool,
+    /// The lifetimes of leases that the mirror has learnt since.
+    pub(crate) lifetimes: Vec<(LeaseId, Ttl)>,
 }
 
-impl KeyOrigin {
-    /// Returns the origin according to the newest keys. Earlier ones may precede the mirror or the protection.
-    pub(crate) fn of(tree: &KeyTree) -> Self {
-        match tree.mirror() {
-            None => Self::Clients,
-            Some(mirror) if mirror.source.is_protected => Self::ProtectedSource,
-            Some(_) => Self::OpenSource,
+impl Hindsight {
+    pub(crate) fn of(newest: &State, then: &KeyTree) -> Self {
+        let (mirror, leases) = (newest.tree().mirror(), then.leases());
+        let assumed = leases.ids().filter(|id| leases.is_assumed(*id));
+        let lifetime = |id| Some((id, newest.tree().leases().get(id)?.ttl));
+        Self {
+            is_mirror: mirror.is_some(),
+            is_protected: mirror.map_or(newest.access().is_enabled(), |it| it.source.is_protected),
+            lifetimes: assumed.filter_map(lifetime).collect(),
         }
     }
 }
@@ -63,7 +67,7 @@ pub(crate) struct StateHeader {
     pub(crate) state: SnapshotHeader,
     /// The time for which expiries are computed.
     pub(crate) time: LogTime,
-    pub(crate) origin: KeyOrigin,
+    pub(crate) hindsight: Hindsight,
 }
 
 /// Why there is no state.
@@ -96,16 +100,15 @@ impl Past {
         now: LogTime,
     ) -> Result<PastState, StateError> {
         let find = move |past: &Self, reader: Reader, view: View| -> Result<_, PastError> {
-            let origin = KeyOrigin::of(&view.tree);
             let Some(at) = at else {
                 check_complete(&view.tree)?;
-                return Ok((view.position, origin));
+                return Ok(view.position);
             };
             let then = past.position_at(&reader.events, at, Reached::new(view.position, now))?;
             check_outside_gaps(&view.tree, (at, now), then)?;
-            Ok((then, origin))
+            Ok(then)
         };
-        let (then, origin) = self.look(Deadline::after(TIMEOUT), find).await?;
+        let then = self.look(Deadline::after(TIMEOUT), find).await?;
         let ((turn, memory), past) = (self.admit_replay().await, self.clone());
         let (sender, replayed) = oneshot::channel();
         spawn_busy(async move {
@@ -124,7 +127,8 @@ impl Past {
         };
         let values = self.look(Deadline::after(TIMEOUT), view).await?.lasting(TIMEOUT);
         let time = at.map_or(now, |at| at.time(now).unwrap_or(then.time));
-        let header = StateHeader { state, time, origin };
+        let hindsight = Hindsight::of(&self.published.now().state, replayed.state().tree());
+        let header = StateHeader { state, time, hindsight };
         Ok(PastState { header, replayed, values, _memory: memory })
     }
 

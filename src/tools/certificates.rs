@@ -146,7 +146,7 @@ fn print_issued(
 }
 
 /// Quotes a text if a shell would not take it as one word.
-fn shell_word(text: &str) -> String {
+pub(super) fn shell_word(text: &str) -> String {
     let is_plain = text.chars().all(|it| it.is_alphanumeric() || "-_.@+/:".contains(it));
     if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }

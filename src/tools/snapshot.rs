@@ -14,15 +14,16 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use etcd_follow::{Client, Method, Request};
-use etcd_log::{DurableFile, Index, IoError};
+use etcd_log::{Batch, Command, DurableFile, Index, IoError, MirrorStep, Revision};
 use etcd_projections::{CheckpointItem, Position, State};
 
+use super::certificates::shell_word;
 use super::client::SERVER_TIMEOUT_SECONDS;
 use super::log::{LogPath, StateAt, ToolError, state_at};
 use super::new_cluster::warn_of_erased;
 use super::restore::{RestoreError, state_in_backups};
 use crate::backup::{BackupUrl, Identities};
-use crate::past::{KeyOrigin, StateHeader};
+use crate::past::StateHeader;
 use crate::storage::etcd_snapshot::{SnapshotSettings, SnapshotWriter};
 use crate::util::point_in_time::PointInTime;
 use crate::util::printable::Printable;
@@ -62,9 +63,9 @@ pub(crate) enum SnapshotError {
     #[error("{} exists; remove it, or name another file", .0.display())]
     Exists(PathBuf),
     #[error(
-        "the mirror lacks the accounts of its source, which needs credentials; add --accounts-from with a snapshot of the source, or --without-accounts to let any client read and write"
+        "these keys need credentials now, but the snapshot would lack authentication; add --accounts-from with a snapshot that has it, or --without-accounts to let any client read and write"
     )]
-    LacksAccounts,
+    WouldBeOpen,
     #[error("{0} has a release without this command; upgrade it, or use --backup")]
     EarlierRelease(String),
     #[error("cannot read the state that the machine has sent")]
@@ -87,7 +88,7 @@ impl Snapshot {
             return Err(SnapshotError::Exists(file));
         }
         let chosen = accounts.read()?;
-        let StateAt { state, time, origin } = match from {
+        let StateAt { mut state, time, hindsight } = match from {
             SnapshotSource::Machine(mut client) => state_of_machine(&mut client, at).await?,
             SnapshotSource::Log(log) => state_at(&log, at, false)?,
             SnapshotSource::Backups(url, keys) => state_in_backups((&url, &keys), at, out)?,
@@ -95,22 +96,30 @@ impl Snapshot {
         if let Some(at) = at.filter(|_| state.position().index == Index(0)) {
             return Err(ToolError::BeforeAll(at).into());
         }
+        let position = state.position();
+        if !hindsight.lifetimes.is_empty() {
+            let learnt = Command::Mirror(MirrorStep::Lifetimes(hindsight.lifetimes));
+            state.commit(&Batch::new(position.time, vec![learnt]));
+        }
         let tree = state.tree();
-        let settings = match (chosen, origin) {
-            (Some(chosen), _) => chosen,
-            (None, KeyOrigin::Clients) => {
-                SnapshotSettings::of(tree, state.access(), state.quotas())
-            }
-            (None, KeyOrigin::OpenSource) => SnapshotSettings::none(),
-            (None, KeyOrigin::ProtectedSource) => return Err(SnapshotError::LacksAccounts),
+        // For passwords that etcd cannot use, the settings have a warning of their own.
+        let keeps_own = chosen.is_none() && !hindsight.is_mirror && state.access().is_enabled();
+        let settings = match chosen {
+            Some(chosen) => chosen,
+            None if hindsight.is_mirror => SnapshotSettings::none(),
+            None => SnapshotSettings::of(tree, state.access(), state.quotas()),
         };
+        let may_be_open = !hindsight.is_protected || matches!(accounts, AccountChoice::Without);
+        if !may_be_open && !keeps_own && !settings.has_authentication() {
+            return Err(SnapshotError::WouldBeOpen);
+        }
         let authentication = if settings.has_authentication() { "enabled" } else { "disabled" };
         warn_of_erased(tree);
         let writer =
             SnapshotWriter::new(tree, settings, time).map_err(IoError::at("write", &file))?;
         let new = DurableFile::at(&file).with_mode(0o600).only_new();
         new.write(|draft| writer.write(&mut BufWriter::new(draft)))?;
-        Ok(report(&file, &state, (writer.key_count(), authentication), out)?)
+        Ok(report(&file, (position, tree.revision()), (writer.key_count(), authentication), out)?)
     }
 }
 
@@ -142,14 +151,14 @@ async fn state_of_machine(
     }
     let mut lines = response.check().map_err(ToolError::from)?.into_lines();
     let first = lines.next().await.map_err(ToolError::from)?.unwrap_or_default();
-    let StateHeader { state, time, origin } = serde_json::from_slice(&first).map_err(invalid)?;
+    let StateHeader { state, time, hindsight } = serde_json::from_slice(&first).map_err(invalid)?;
     let mut items = Vec::<CheckpointItem>::new();
     while let Some(line) = lines.next().await.map_err(ToolError::from)? {
         items.push(serde_json::from_slice(&line).map_err(invalid)?);
     }
     // This fails if items are missing.
     let state = State::from_checkpoint(&state, items, 1).map_err(invalid)?;
-    Ok(StateAt { state, time, origin })
+    Ok(StateAt { state, time, hindsight })
 }
 
 fn invalid(error: impl Error + Send + Sync + 'static) -> SnapshotError {
@@ -158,12 +167,11 @@ fn invalid(error: impl Error + Send + Sync + 'static) -> SnapshotError {
 
 fn report(
     file: &Path,
-    state: &State,
+    (Position { index, time, .. }, Revision(revision)): (Position, Revision),
     (keys, authentication): (usize, &str),
     out: &mut impl Write,
 ) -> io::Result<()> {
-    let (file, revision) = (Printable(file.display()), state.tree().revision().0);
-    let Position { index, time, .. } = state.position();
+    let file = Printable(shell_word(&file.to_string_lossy()));
     let noun = if keys == 1 { "key" } else { "keys" };
     writeln!(
         out,

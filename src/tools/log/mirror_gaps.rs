@@ -7,7 +7,7 @@ use etcd_projections::{KeyTree, Position, State};
 use super::ToolError;
 use super::source::Source;
 use crate::api::v1::gap_text::read_in_gap;
-use crate::past::{KeyOrigin, PastError, check_outside_gaps};
+use crate::past::{PastError, check_outside_gaps};
 use crate::util::error_chain::ErrorChain;
 use crate::util::point_in_time::PointInTime;
 
@@ -17,10 +17,19 @@ pub(super) struct MirrorGaps(State);
 impl MirrorGaps {
     /// Reads the gaps of a log that has a state. It reads nothing if that shows an ordinary cluster.
     pub(super) fn of(source: &Source, reached: &State) -> Self {
+        Self::read(source, reached, may_be_mirror)
+    }
+
+    /// As [`Self::of`], and reads any log to its end.
+    pub(super) fn with_newest(source: &Source, reached: &State) -> Self {
+        Self::read(source, reached, |_| true)
+    }
+
+    fn read(source: &Source, reached: &State, goes_on: fn(&KeyTree) -> bool) -> Self {
         let mut gaps = Self(reached.clone());
         // Damage must not keep the tools from the history before it.
-        if may_be_mirror(reached.tree())
-            && let Err(error) = gaps.read_to_end(source)
+        if goes_on(reached.tree())
+            && let Err(error) = gaps.read_to_end(source, goes_on)
             && gaps.0.tree().mirror().is_some()
         {
             let (index, error) = (gaps.0.position().index, ErrorChain(&error));
@@ -29,9 +38,13 @@ impl MirrorGaps {
         gaps
     }
 
-    fn read_to_end(&mut self, source: &Source) -> Result<(), ToolError> {
+    fn read_to_end(
+        &mut self,
+        source: &Source,
+        goes_on: fn(&KeyTree) -> bool,
+    ) -> Result<(), ToolError> {
         let (mut walk, mut read) = (source.walk_from_newest()?, Ok(true));
-        while matches!(read, Ok(true)) && may_be_mirror(walk.state().tree()) {
+        while matches!(read, Ok(true)) && goes_on(walk.state().tree()) {
             read = walk.next(None).map(|entry| entry.is_some());
         }
         if walk.position() > self.0.position() {
@@ -57,9 +70,9 @@ impl MirrorGaps {
         }
     }
 
-    /// Returns where the keys of the log come from.
-    pub(super) fn origin(&self) -> KeyOrigin {
-        KeyOrigin::of(self.0.tree())
+    /// Returns the last state that it has read.
+    pub(super) fn newest(&self) -> &State {
+        &self.0
     }
 }
 

@@ -12,7 +12,7 @@ use super::source::{LogPath, Source};
 use super::span::report_last;
 use super::text;
 use crate::api::v1::json;
-use crate::past::KeyOrigin;
+use crate::past::Hindsight;
 use crate::util::point_in_time::{Bound, PointInTime};
 use crate::util::printable::Printable;
 
@@ -48,7 +48,7 @@ pub(in crate::tools) struct StateAt {
     pub(in crate::tools) state: State,
     /// The time for which expiries are computed.
     pub(in crate::tools) time: LogTime,
-    pub(in crate::tools) origin: KeyOrigin,
+    pub(in crate::tools) hindsight: Hindsight,
 }
 
 /// Replays a log up to a point in time that it must contain, or to its end. If another log has later
@@ -68,10 +68,11 @@ pub(in crate::tools) fn state_at(
     walk.check_start(at, bound)?;
     walk.go(bound)?;
     walk.check_end(at, bound)?;
-    let gaps = MirrorGaps::of(&source, walk.state());
+    let gaps = MirrorGaps::with_newest(&source, walk.state());
     gaps.check("At", at, walk.position())?;
     let time = if let Some(Bound::Time(time)) = bound { time } else { walk.position().time };
-    Ok(StateAt { state: walk.into_state(), time, origin: gaps.origin() })
+    let hindsight = Hindsight::of(gaps.newest(), walk.state().tree());
+    Ok(StateAt { state: walk.into_state(), time, hindsight })
 }
 
 /// Writes all keys of a state as JSON lines, in the format of a listing of the API.

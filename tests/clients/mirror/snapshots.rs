@@ -81,7 +81,7 @@ fn machine_directory_and_backup_give_the_same_past() {
     run(&dir, "snapshot -d node newest.db").unwrap();
     let key = run(&dir, "backup keygen key").unwrap();
     run(&dir, &format!("backup make backups -d node --recipient {}", key.trim())).unwrap();
-    server.stop("TERM");
+    server.stop("-TERM");
     run(&dir, &format!("snapshot --at {time} -d node stopped.db")).unwrap();
     run(&dir, &format!("snapshot --at rev:{at} --backup backups -i key backup.db")).unwrap();
     assert_refused(&dir, "snapshot --at 999 -d node no.db", "is not reached");
@@ -100,6 +100,7 @@ fn machine_directory_and_backup_give_the_same_past() {
 fn only_root_gets_a_snapshot_with_the_passwords_of_that_time() {
     let dir = TempDir::new().unwrap();
     let server = Server::start(&dir.path().join("node"));
+    let open = revision(&Caller::of(&server.url).put("/a", "0"));
     let [root, _] = Caller::of(&server.url).enable_auth();
     let at = revision(&root.put("/a", "1"));
     root.put("/a", "2");
@@ -109,6 +110,12 @@ fn only_root_gets_a_snapshot_with_the_passwords_of_that_time() {
     run(&dir, &format!("{line} root:secret")).unwrap();
     let restored = restored_here(&dir, "old.db");
     Caller::of(&restored.url).log_in("alice", "secret");
+
+    let line = format!("snapshot --at rev:{open} -d node open.db");
+    assert_refused(&dir, &line, "would lack authentication");
+    server.stop("-TERM");
+    assert_refused(&dir, &line, "would lack authentication");
+    run(&dir, &format!("{line} --without-accounts")).unwrap();
 }
 
 #[test]
@@ -144,7 +151,7 @@ fn trimmed_history_gives_what_is_kept() {
     eventually("a replay during which no history is deleted", || {
         run(&dir, "snapshot -d node running.db").is_ok()
     });
-    server.stop("TERM");
+    server.stop("-TERM");
     assert_refused(&dir, "snapshot --at 3 -d node no.db", "is no longer kept");
     run(&dir, "snapshot -d node stopped.db").unwrap();
     for file in ["running.db", "stopped.db"] {
@@ -164,8 +171,12 @@ fn etcd_gets_its_past_back_without_the_users_of_the_mirror() {
     source.put("b", "3");
     let (keys, at) = keys_at(&source, 0);
     pair.catch_up();
+    let granted = |caller: &Caller| {
+        number(&caller.succeed("lease/timetolive", &json!({"ID": 7}))["grantedTTL"])
+    };
+    eventually("the mirror has the TTL", || granted(&pair.copy()) == 900);
     pair.copy().save_snapshot(&pair.dir.path().join("saved.db"));
-    source.succeed("kv/deleterange", &json!({"key": "AA==", "range_end": "AA=="}));
+    source.succeed("kv/deleterange", &json!({"key": "AA==", "range_end": bytes("c")}));
     pair.catch_up();
 
     run(&pair.dir, &format!("snapshot --at rev:{at} -d mirror before.db")).unwrap();
@@ -173,10 +184,12 @@ fn etcd_gets_its_past_back_without_the_users_of_the_mirror() {
         let restored = restored_by_etcd(&pair.dir, file);
         let theirs = Caller::of(&restored.url);
         assert_eq!(keys_at(&theirs, 0), (keys.clone(), at));
-        let ttl = number(&theirs.succeed("lease/timetolive", &json!({"ID": 7}))["grantedTTL"]);
-        assert!([60, 900].contains(&ttl), "{ttl}");
+        assert_eq!(granted(&theirs), 900);
         assert!(list(&theirs.succeed("auth/user/list", &json!({}))["users"]).is_empty());
     }
+    // The mirror has learnt the TTL only after this revision.
+    run(&pair.dir, "snapshot --at rev:2 -d mirror first.db").unwrap();
+    assert_eq!(granted(&Caller::of(&restored_by_etcd(&pair.dir, "first.db").url)), 900);
 }
 
 #[test]
@@ -193,9 +206,19 @@ fn protected_source_needs_a_choice_of_accounts() {
         fs::write(&path, password).unwrap();
         path.display().to_string()
     });
-    let login = ["--mirror-user", "root", "--mirror-password-file", &theirs];
-    pair.start_mirror(&[&login[..], &["--root-password-file", &own]].concat());
+    pair.start_mirror(&["--mirror-user", "root", "--mirror-password-file", &theirs]);
     let dir = &pair.dir;
+    let mut add_root = etcd(&["user", "add", "root", "-d", "mirror"]);
+    assert!(
+        add_root
+            .current_dir(dir)
+            .stdin(fs::File::open(own).unwrap())
+            .output()
+            .unwrap()
+            .status
+            .success()
+    );
+    run(dir, "auth enable -d mirror").unwrap();
     eventually("the first copy", || run(dir, "get /a -d mirror").is_ok());
 
     assert_refused(dir, "snapshot -d mirror no.db", "--accounts-from");
@@ -274,5 +297,7 @@ fn etcdutl_restores_with_the_printed_command() {
     let advice = report.lines().find_map(|line| line.strip_prefix("  etcdutl ")).unwrap();
     run_tool(&pair.dir, &folder.join("etcdutl"), &advice.split(' ').collect::<Vec<_>>());
     let restored = Etcd::start_reference(&pair.dir.path().join("DIR")).unwrap();
-    assert_eq!(keys_at(&Caller::of(&restored.url), 0), (keys, at + 1_000_000_000));
+    // etcdutl counts from the last put.
+    let (found, raised) = keys_at(&Caller::of(&restored.url), 0);
+    assert!(found == keys && raised > 1_000_000_000, "{raised}: {found}");
 }
