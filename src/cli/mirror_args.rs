@@ -65,7 +65,7 @@ impl MirrorArgs {
         if !self.is_given() {
             return Ok(None);
         }
-        let urls = parse_urls(&self.mirror, self.mirror_ca_file.is_some())?;
+        let urls = parse_urls(&self.mirror, self.mirror_ca_file.is_some(), &FLAGS)?;
         let password = self.mirror_password_file.map(|path| first_line("password", &path));
         let login = self.mirror_user.zip(password.transpose()?);
         let source = Connection {
@@ -79,38 +79,55 @@ impl MirrorArgs {
     }
 }
 
+/// The names of the flags with the URLs of an etcd, and with the means to reach it.
+pub(super) struct UrlFlags {
+    pub(super) urls: &'static str,
+    pub(super) authority: &'static str,
+    pub(super) login: &'static str,
+}
+
+const FLAGS: UrlFlags = UrlFlags {
+    urls: "--mirror",
+    authority: "--mirror-ca-file",
+    login: "--mirror-user and --mirror-password-file",
+};
+
 /// Parses a list, in which spaces and empty items do not count. Unlike an error of clap, this one does not show
 /// the URL, which may have a password.
-fn parse_urls(items: &[String], has_authority: bool) -> Result<Vec<String>, SettingError> {
+pub(super) fn parse_urls(
+    items: &[String],
+    has_authority: bool,
+    flags: &UrlFlags,
+) -> Result<Vec<String>, SettingError> {
     let items = items.iter().map(|it| it.trim()).filter(|it| !it.is_empty());
     let urls = items.zip(1_usize..).map(|(url, number)| {
-        parse_url(url, has_authority)
-            .map_err(|why| SettingError(format!("URL {number} of --mirror {why}")))
+        parse_url(url, has_authority, flags)
+            .map_err(|why| SettingError(format!("URL {number} of {} {why}", flags.urls)))
     });
     let urls = urls.collect::<Result<Vec<_>, _>>()?;
     if urls.is_empty() {
-        return Err(SettingError("--mirror needs a URL like http://10.0.0.1:2379".to_owned()));
+        return Err(SettingError(format!("{} needs a URL like http://10.0.0.1:2379", flags.urls)));
     }
     Ok(urls)
 }
 
 /// Returns a URL with its scheme in lower case. The scheme and the port may be missing.
-fn parse_url(url: &str, has_authority: bool) -> Result<String, &'static str> {
+fn parse_url(url: &str, has_authority: bool, flags: &UrlFlags) -> Result<String, String> {
     let (scheme, address) = socket_of(url).or_else(|| url.split_once("://")).unwrap_or(("", url));
     let (scheme, address) = (scheme.to_lowercase(), address.trim_end_matches('/'));
     let is_host = parse_host_and_port(address).is_ok()
         || parse_host_and_port(&format!("{address}:1")).is_ok();
     match &*scheme {
-        "https" | "unixs" if !has_authority => Err("uses TLS; set --mirror-ca-file"),
-        "unix" | "unixs" if address.is_empty() => Err("lacks the path of the socket"),
+        "https" | "unixs" if !has_authority => Err(format!("uses TLS; set {}", flags.authority)),
+        "unix" | "unixs" if address.is_empty() => Err("lacks the path of the socket".into()),
         "" | "http" | "https" if address.contains('@') => {
-            Err("has a user; set --mirror-user and --mirror-password-file instead")
+            Err(format!("has a user; set {} instead", flags.login))
         }
-        "" | "http" | "https" if address.contains('/') => Err("has a path; remove it"),
-        "" | "http" | "https" if !is_host => Err("has an invalid host or port"),
+        "" | "http" | "https" if address.contains('/') => Err("has a path; remove it".into()),
+        "" | "http" | "https" if !is_host => Err("has an invalid host or port".into()),
         "" => Ok(address.to_owned()),
         "http" | "https" | "unix" | "unixs" => Ok(format!("{scheme}://{address}")),
-        _ => Err("has an unknown scheme; use http, https, unix or unixs"),
+        _ => Err("has an unknown scheme; use http, https, unix or unixs".into()),
     }
 }
 
@@ -121,10 +138,10 @@ mod tests {
     #[test]
     fn urls_are_read_as_people_write_them() {
         let items = ["HTTPS://a:1/", " b ", "", "[::1]", "unix:/run/s"].map(str::to_owned);
-        let urls = parse_urls(&items, true).unwrap();
+        let urls = parse_urls(&items, true, &FLAGS).unwrap();
         assert_eq!(urls, ["https://a:1", "b", "[::1]", "unix:///run/s"]);
         for url in ["https://a", "tcp://a:1", "a:1/v3", "a:b", "a b", "http://", "unix:", "u:p@a"] {
-            assert!(parse_url(url, false).is_err(), "{url}");
+            assert!(parse_url(url, false, &FLAGS).is_err(), "{url}");
         }
     }
 }

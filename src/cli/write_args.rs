@@ -9,12 +9,16 @@ use std::path::PathBuf;
 use clap::Args;
 use clap::error::ErrorKind;
 
-use super::trust_args::{ask, first_line, may_have_password};
+use super::mirror_args::{UrlFlags, parse_urls};
+use super::trust_args::{ask, first_line};
 use crate::etcd_client::{Connection, Login};
 use crate::tools::TrustError;
 use crate::tools::keys::WriteTo;
 
 const HEADING: &str = "Mirror";
+
+const FLAGS: UrlFlags =
+    UrlFlags { urls: "--write-to", authority: "--write-ca-file", login: "--write-user" };
 
 /// Where and how a mirror's revert is written.
 #[derive(Debug, Args)]
@@ -57,21 +61,22 @@ impl WriteArgs {
         if self.write_to.is_empty() {
             return Ok(None);
         }
-        if self.write_to.iter().any(|url| may_have_password(url)) {
-            let why =
-                "invalid address in --write-to: expected HOST:PORT; for a user, add --write-user\n";
-            return Err(clap::Error::raw(ErrorKind::InvalidValue, why).into());
-        }
+        let invalid = |why: &str| clap::Error::raw(ErrorKind::InvalidValue, format!("{why}\n"));
         let file = |flag: &Option<PathBuf>, name: &str| {
             flag.clone().or_else(|| variable(name).map(PathBuf::from))
         };
-        let connection = Connection {
-            urls: self.write_to.clone(),
-            authority: file(&self.write_ca_file, "ETCDCTL_CACERT"),
-            identity: file(&self.write_cert_file, "ETCDCTL_CERT")
-                .zip(file(&self.write_key_file, "ETCDCTL_KEY")),
-            login: self.login()?,
-        };
+        let authority = file(&self.write_ca_file, "ETCDCTL_CACERT");
+        let identity = file(&self.write_cert_file, "ETCDCTL_CERT")
+            .zip(file(&self.write_key_file, "ETCDCTL_KEY"));
+        if identity.is_some() && authority.is_none() {
+            return Err(invalid(
+                "a certificate needs a CA; set --write-ca-file, or ETCDCTL_CACERT",
+            )
+            .into());
+        }
+        let urls = parse_urls(&self.write_to, authority.is_some(), &FLAGS)
+            .map_err(|why| invalid(&why.0))?;
+        let connection = Connection { urls, authority, identity, login: self.login()? };
         Ok(Some(WriteTo { connection, in_parts: self.in_parts }))
     }
 

@@ -179,7 +179,7 @@ export class Writes {
       if (mirror.source) {
         withoutSending(send, cancel);
         const keys = key === ALL ? { all: true } : inPath(key).includes("?") ? { exact: key } : { key };
-        return form.append(revertCommand({ ...keys, at, leases: true }));
+        return form.append(revertCommand({ ...keys, at, leases: true, "if-index": seen }));
       }
       if (changes.length > 1) {
         send.disabled = true;

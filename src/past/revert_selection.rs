@@ -67,6 +67,7 @@ struct Search<'a> {
     directories: Vec<KeyPath>,
     /// The end of the command that was last looked up.
     command_end: Position,
+    is_mirror: bool,
 }
 
 /// Computes the revert of the changes in a span, for the keys at `base`.
@@ -76,7 +77,8 @@ pub(super) fn plan(
     (base, now): (Position, &KeyTree),
 ) -> Result<Plan, PastError> {
     let (selected, directories, command_end) = Default::default();
-    let mut search = Search { reader, query, span, selected, directories, command_end };
+    let is_mirror = now.mirror().is_some();
+    let mut search = Search { reader, query, span, selected, directories, command_end, is_mirror };
     let roots = Some(query.keys.roots()).filter(|roots| roots.len() <= MAX_PASSES);
     for root in roots.unwrap_or_else(|| vec![query.keys.scope()]) {
         match &query.undone {
@@ -89,7 +91,7 @@ pub(super) fn plan(
     }
     let Search { mut selected, mut directories, .. } = search;
     // The leases of a mirror have no deadlines.
-    if query.leases && now.mirror().is_none() {
+    if query.leases && !is_mirror {
         find_lease_deadlines(reader, selected.values_mut().map(|it| &mut **it), (base, now))?;
     }
     let (mut planner, whole) =
@@ -221,8 +223,10 @@ impl Search<'_> {
         let is_back = earlier.state.as_ref().map(|state| &state.value) == event.change.value()
             && !event.change.value().is_some_and(etcd_log::Value::is_erased);
         (earlier.conflict, *last) = ((!is_back).then_some(reason), Some(event.number));
-        // After a revert, the key may still lack its lease.
-        if is_back && !(self.query.leases && record.origin.restored.is_some()) {
+        // After a revert, the key may still lack its lease. To a mirror, a revert is a write like any other.
+        let may_be_revert = record.origin.restored.is_some()
+            || (self.is_mirror && change.revisions().lease.is_none());
+        if is_back && !(self.query.leases && may_be_revert) {
             self.forget(&event.key);
         }
         Ok(())

@@ -141,8 +141,9 @@ fn previews_end_with_a_command_that_reverts_any_key_in_etcd() {
     assert_eq!(texts(&window, "dialog button"), json!(["Copy", "Close"]));
     assert_accessible(&window, "revert on a mirror");
     let command = run_command(&window);
-    let flags = format!("--exact --at {at} --leases --write-to {} -u {url}", pair.source.url);
-    assert!(command.starts_with(&format!("etcd revert {flags} -- '")), "{command}");
+    let begin = format!("etcd revert --exact --at {at} --leases --if-index ");
+    let rest = format!(" --write-to {} -u {url} -- '", pair.source.url);
+    assert!(command.starts_with(&begin) && command.contains(&rest), "{command}");
     assert!(!command.contains(['\r', '\x1b', '\u{202e}']), "{command:?}");
     assert_eq!(value(&odd), STANDARD.encode("old"));
 

@@ -132,7 +132,13 @@ pub(super) async fn revert(
     let problem = |error| Problem::past(subject(&undone, &error), error);
     let (dry_run, for_source) = (fields.flag("dry_run")?, fields.flag("for_source")?);
     let source = client.source_to_revert(&query).map_err(problem)?;
-    check_source(source, &undone, (dry_run, for_source))?;
+    match source {
+        None if for_source => {
+            return Err(Problem::invalid("Restore: This Cluster Is Not A Mirror"));
+        }
+        Some(urls) if !dry_run => return Err(WriteError::Mirror(urls).into()),
+        _ => {}
+    }
     if for_source {
         let planned = Box::pin(client.preview_for_source(query, timeout)).await.map_err(problem)?;
         return Ok(preview(planned, connection));
@@ -179,22 +185,6 @@ fn query(path: KeyPath, fields: &Fields) -> Result<RevertQuery, Problem> {
         ttl: fields.ttl_policy()?,
         leases: fields.flag("leases")?,
     })
-}
-
-/// Refuses what a mirror cannot do, and what only a mirror can. `source` has the URLs of its etcd.
-fn check_source(
-    source: Option<Arc<str>>,
-    undone: &Undone,
-    (dry_run, for_source): (bool, bool),
-) -> Result<(), Problem> {
-    match source {
-        None if for_source => Err(Problem::invalid("Restore: This Cluster Is Not A Mirror")),
-        Some(_) if matches!(undone, Undone::Commands { by: Some(_), .. }) => {
-            Err(Problem::invalid("By: A Mirror Does Not Know Who Changed A Key"))
-        }
-        Some(urls) if !dry_run => Err(WriteError::Mirror(urls).into()),
-        _ => Ok(()),
-    }
 }
 
 /// Returns the field that an error refers to, or else the request.

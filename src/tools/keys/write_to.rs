@@ -37,7 +37,7 @@ const BATCH_BYTES: usize = 10 << 20;
 /// The keys and the bytes of a part, until etcd refuses one. They are within its default limits.
 const PART: (usize, usize) = (128, 1 << 20);
 
-/// How long the member may take to apply the planned revision, and the pause between two questions.
+/// How long the member may take to apply the planned revision, and the pause between two requests.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -83,6 +83,10 @@ impl WriteTo {
     ) -> Result<(), KeyError> {
         let Planned { endpoint, source, lines, permanent } = self.plan(client, query).await?;
         let mut spool = Spool::of(lines, source.diverged).await?;
+        if source.diverged && spool.total == 0 {
+            let why = "the mirror has recorded no change to undo; to get lost writes back, use etcd snapshot --at, or etcd get --at";
+            return Err(KeyError::Refused(why.to_owned()));
+        }
         let (total, again) = (spool.total, how_to_repeat(&query.undone, source.time));
         let (changed, transactions, revision) = (0, 0, 0);
         let mut writer = Writer { endpoint, total, again, changed, transactions, revision };
@@ -144,7 +148,9 @@ impl WriteTo {
             found = header.map_err(|error| failure(&endpoint.url, &error, ""))?.revision;
         }
         if source.diverged {
-            tracing::warn!("the mirror has diverged from its source, so values are compared too");
+            tracing::warn!(
+                "the mirror has diverged: it undoes only changes that it has recorded, in keys that still have their last recorded value"
+            );
         } else if before > planned || found < planned {
             return Err(refusal(format!("it has revision {found}, not {planned}")));
         }
@@ -283,7 +289,14 @@ impl Writer {
                     }
                 }
             }
-            batch = spool.next_batch()?;
+            batch = spool.next_batch().inspect_err(|_| {
+                tracing::error!(
+                    "reverted {} of {}; {}",
+                    self.changed,
+                    keys(self.total),
+                    self.again
+                );
+            })?;
         }
         Ok(())
     }
@@ -310,7 +323,7 @@ impl Writer {
         let name = |key: &[u8]| Printable(KeyPath::from_bytes(key).unwrap_or_else(KeyPath::top));
         Err(match error {
             TxnError::Conflict(key) => KeyError::Condition(format!(
-                "{} has changed at {url}{done}; check that key, and {again}",
+                "{} has changed at {url}{done}; check that key, and {again}, which may overwrite it",
                 name(&key)
             )),
             TxnError::TooManyOperations | TxnError::TooLarge => KeyError::Refused(format!(

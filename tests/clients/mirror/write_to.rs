@@ -64,9 +64,9 @@ fn fill(caller: &Caller, directory: &str, count: usize, length: usize) {
     }
 }
 
-/// Returns the URL of a relay to etcd for one connection. Before it first passes on a key, it calls `interfere`, and
-/// disconnects if that returns `false`.
-fn relay(pair: &Pair, key: &'static str, interfere: fn(&Caller) -> bool) -> String {
+/// Returns the URL of a relay to etcd for one connection. Before it passes on a key for the `nth` time, it calls
+/// `interfere`, and disconnects if that returns `false`.
+fn relay(pair: &Pair, (key, nth): (&'static str, usize), interfere: fn(&Caller) -> bool) -> String {
     let (listener, caller) = (TcpListener::bind("127.0.0.1:0").unwrap(), pair.etcd());
     let url = format!("http://{}", listener.local_addr().unwrap());
     let mut server = TcpStream::connect(pair.source.url.trim_start_matches("http://")).unwrap();
@@ -74,12 +74,14 @@ fn relay(pair: &Pair, key: &'static str, interfere: fn(&Caller) -> bool) -> Stri
         let (mut client, _) = listener.accept().unwrap();
         let (mut from, mut to) = (server.try_clone().unwrap(), client.try_clone().unwrap());
         std::thread::spawn(move || std::io::copy(&mut from, &mut to));
-        let (mut buffer, mut is_seen) = (vec![0; 1 << 16], false);
+        let (mut buffer, mut seen) = (vec![0; 1 << 16], 0);
         while let Ok(length @ 1..) = client.read(&mut buffer) {
             let received = &buffer[..length];
-            let is_first = !is_seen && received.windows(key.len()).any(|it| it == key.as_bytes());
-            is_seen |= is_first;
-            if (is_first && !interfere(&caller)) || server.write_all(received).is_err() {
+            let before = seen;
+            seen += received.windows(key.len()).filter(|it| *it == key.as_bytes()).count();
+            if (before < nth && nth <= seen && !interfere(&caller))
+                || server.write_all(received).is_err()
+            {
                 break;
             }
         }
@@ -123,7 +125,8 @@ fn parts_stop_at_a_conflict_and_continue(pair: &Pair) {
     }
     assert_eq!(pair.catch_up(), deletion, "nothing is written");
 
-    let url = relay(pair, "/larger/000", |source| source.put("/larger/299", "new").is_object());
+    let url =
+        relay(pair, ("/larger/000", 1), |source| source.put("/larger/299", "new").is_object());
     let words = format!("/larger --from rev:{deletion} --to rev:{deletion} --in-parts");
     let stopped = ends(&revert_to(pair, &url, &words), 5, "/larger/299 has changed");
     let written =
@@ -155,8 +158,9 @@ fn leases_come_back_on_request(pair: &Pair) {
     };
     ends(&revert(pair, &format!("/leased --at rev:{at}")), 0, "3 keys had a lease");
     assert_eq!(leases(), [0; 3]);
-    for changed in [3, 0] {
-        let done = result(&revert(pair, &format!("/leased --at rev:{at} --leases")));
+    let deletion = format!("--from rev:{0} --to rev:{0}", at + 1);
+    for (changed, selection) in [(3, deletion), (0, format!("--at rev:{at}"))] {
+        let done = result(&revert(pair, &format!("/leased {selection} --leases")));
         assert_eq!((&done["changed"], leases()), (&json!(changed), [71, 72, 72]));
     }
     assert_eq!(granted(&source), 900);
@@ -199,16 +203,28 @@ fn conflict_writes_nothing_and_a_lost_connection_is_not_retried() {
     for count in [50, 200] {
         fill(&source, "/app", count, 1);
         let words = format!("/app --at rev:{}", delete_below(&source, "/app"));
-        let url = relay(&pair, "/app/000", |source| source.put("/app/049", "new").is_object());
+        let url = relay(&pair, ("/app/000", 1), |source| source.put("/app/049", "new").is_object());
         let messages = ends(&revert_to(&pair, &url, &words), 5, "/app/049 has changed");
         assert!(messages.contains(&format!("reverted 0 of {count} keys")), "{messages}");
         assert_eq!(contents(&source).len(), 1);
     }
     let words = format!("/app --from rev:{} --to -0s", pair.catch_up());
-    let url = relay(&pair, "/app/049", |_| false);
+    let url = relay(&pair, ("/app/049", 1), |_| false);
     let messages = ends(&revert_to(&pair, &url, &words), 6, "is unknown");
     let (_, time) = messages.trim_end().split_once("again with --to ").unwrap();
     assert_eq!(result(&revert(&pair, &words.replace("-0s", time)))["changed"], 1);
+}
+
+#[test]
+fn conflict_after_the_check_of_a_nested_transaction_is_reported_with_what_is_written() {
+    let Some(pair) = Pair::start() else { return };
+    let source = pair.etcd();
+    fill(&source, "/app", 150, 1);
+    let words = format!("/app --at rev:{}", delete_below(&source, "/app"));
+    // The flat transaction, which is too large, names the key three times, and the check twice.
+    let url = relay(&pair, ("/app/049", 6), |source| source.put("/app/049", "new").is_object());
+    ends(&revert_to(&pair, &url, &words), 5, "reverted 149 of 150 keys");
+    assert_eq!(text(&get(&source, "/app/049")["value"]), "new");
 }
 
 #[test]
@@ -218,7 +234,7 @@ fn only_the_source_of_a_mirror_is_written_to() {
     pair.etcd().put("/a", "2");
     let (last, url) = (pair.catch_up(), pair.source.url.as_str());
     ends(&pair.run(&["revert", "/a", "--at", &at]), 1, &format!("add --write-to {url}"));
-    ends(&revert(&pair, &format!("--from {at} --by bob")), 1, "Does Not Know Who");
+    ends(&revert(&pair, &format!("--from {at} --by bob")), 1, "A Mirror Knows No Users");
 
     let other = Pair::without_mirror(&pair.source.folder);
     other.etcd().put("/a", "1");
@@ -297,6 +313,7 @@ fn values_are_compared_after_a_divergence() {
 
     ends(&revert(&pair, &format!("/b --at rev:{at}")), 5, "/b has changed");
     assert_eq!(text(&get(&pair.etcd(), "/b")["value"]), "other");
+    ends(&revert(&pair, &format!("/c --at rev:{}", at + 3)), 1, "to get lost writes back");
     // The mirror does not see the first run.
     for changed in [1, 0] {
         assert_eq!(result(&revert(&pair, &format!("/a /c --at rev:{at}")))["changed"], changed);
