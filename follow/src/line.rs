@@ -36,7 +36,8 @@ struct Line {
 ///
 /// # Errors
 ///
-/// If the line is not a valid event, or has an unknown action.
+/// If the line is not a valid event, or has an unknown action. The line `GAP` in the history of a mirror is not an
+/// event.
 pub fn read(line: &[u8]) -> Result<Event, Fault> {
     let unreadable = |what: String| Fault::Unreadable(what);
     let line: Line = serde_json::from_slice(line).map_err(|error| unreadable(error.to_string()))?;

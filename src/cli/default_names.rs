@@ -28,9 +28,9 @@ const COMMON_NAMES: [&str; 2] = ["default", "etcd"];
 
 /// Returns the default name of a machine. If it is started with the list of its cluster, the name
 /// must be unique there, and `host` is the name of the computer.
-pub(super) fn default_name(dir: &Path, host: Option<String>) -> String {
+pub(super) fn default_name(dir: &Path, host: Option<String>, is_mirror: bool) -> String {
     let name = name_of(dir);
-    let is_common = COMMON_NAMES.contains(&&*name) || dir == Path::new(MIRROR_DIR);
+    let is_common = COMMON_NAMES.contains(&&*name) || (is_mirror && dir == Path::new(MIRROR_DIR));
     let is_usable = |host: &String| is_common && machine_key(host).is_some();
     host.filter(is_usable).unwrap_or(name)
 }
@@ -59,8 +59,9 @@ mod tests {
     /// Otherwise machines with the same command line on several computers would have one name.
     #[test]
     fn machine_of_a_cluster_is_not_named_after_a_common_directory() {
-        let name =
-            |dir: &str, host: Option<&str>| default_name(Path::new(dir), host.map(str::to_owned));
+        let name = |dir: &str, host: Option<&str>| {
+            default_name(Path::new(dir), host.map(str::to_owned), true)
+        };
         assert_eq!(name("default.etcd", None), "default");
         assert_eq!(name("default.etcd", Some("db1.example")), "db1.example");
         assert_eq!(name("/var/lib/etcd", Some("db1")), "db1");

@@ -423,7 +423,11 @@ impl ServeArgs {
         let data_dir = self.data_dir.clone().or(of_mirror).unwrap_or_else(|| default_dir(of_etcd));
         let name = match self.name.as_deref().or(of_etcd) {
             Some(name) => name.to_owned(),
-            None => default_name(&data_dir, (!self.join.is_empty()).then(host_name)),
+            None => default_name(
+                &data_dir,
+                (!self.join.is_empty()).then(host_name),
+                self.mirror.is_given(),
+            ),
         };
         (name, data_dir)
     }

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::mem::take;
+use std::time::Duration;
 
 use etcd_log::{
     AuthenticatedCommand, Command, GapCause, Index, KeyPath, MirrorStep, MirroredChange,
@@ -213,7 +214,7 @@ impl Follower<'_> {
         let (session, recorder) = (self.session, self.session.recorder);
         let steps = take(&mut self.waiting);
         self.amount = Amount::default();
-        recorder.mark_if_late().await?;
+        recorder.mark_if_late_in(Duration::ZERO).await?;
         let commands = steps.iter().cloned().map(Command::Mirror).collect();
         let response =
             recorder.proposer.propose_group(commands, true).await.map_err(WriteError::from)?;

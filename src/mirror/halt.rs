@@ -31,8 +31,8 @@ pub(super) enum Halt {
 
 /// A key of the source that this store cannot hold.
 #[derive(Clone, Debug, thiserror::Error)]
-#[error("cannot record {}: {why}; the mirror continues, with a gap, once that key is changed or deleted in etcd",
-    Printable(String::from_utf8_lossy(&key[..key.len().min(KeyPath::MAX_BYTES)])))]
+#[error("cannot record {}: {why}; the mirror continues, with a gap, once that key is {}deleted in etcd",
+    Printable(String::from_utf8_lossy(&key[..key.len().min(KeyPath::MAX_BYTES)])), if modified.is_some() { "changed or " } else { "" })]
 pub(super) struct Unsupported {
     pub(super) key: Vec<u8>,
     /// The revision of its value, if another one may do.

@@ -28,9 +28,9 @@ impl Recorder {
         self.lag() < LATE / 2
     }
 
-    /// Begins a late gap, if changes may be late.
-    pub(super) async fn mark_if_late(&self) -> Result<(), Halt> {
-        if self.lag() > LATE { self.mark_late().await } else { Ok(()) }
+    /// Begins a late gap, if changes that arrive after a pause may be late.
+    pub(super) async fn mark_if_late_in(&self, pause: Duration) -> Result<(), Halt> {
+        if self.lag() + pause > LATE { self.mark_late().await } else { Ok(()) }
     }
 
     /// Begins a late gap, unless there is a gap already.
@@ -38,7 +38,7 @@ impl Recorder {
         // Before its first connection, and on a machine that does not lead, only the log tells.
         let since = Some(self.current_at()).filter(|at| *at > LogTime(0));
         let since = since.unwrap_or_else(|| current_by_log(&self.published.now().state));
-        let Some(step) = self.read(|tree| late_gap(tree, since)) else { return Ok(()) };
+        let Some(step) = self.read(|tree| late_gap(tree, || since)) else { return Ok(()) };
         self.propose(step).await
     }
 
@@ -49,15 +49,15 @@ impl Recorder {
 
 /// Returns the step that marks the time since the log has last shown the mirror to be current, if that is needed.
 pub(crate) fn mark_of_absence(state: &State) -> Option<MirrorStep> {
-    late_gap(state.tree(), current_by_log(state))
+    late_gap(state.tree(), || current_by_log(state))
 }
 
-fn late_gap(tree: &KeyTree, since: LogTime) -> Option<MirrorStep> {
+fn late_gap(tree: &KeyTree, since: impl FnOnce() -> LogTime) -> Option<MirrorStep> {
     let is_unmarked =
         |it: &Mirror| it.is_complete() && it.open_gap().is_none() && it.diverged.is_none();
     tree.mirror()
         .is_some_and(is_unmarked)
-        .then(|| new_gap(GapCause::Late, tree.revision(), since).1)
+        .then(|| new_gap(GapCause::Late, tree.revision(), since()).1)
 }
 
 /// Returns the id of a new gap, and the step that begins it.

@@ -15,9 +15,9 @@ use super::session::Session;
 use super::source::in_time;
 use crate::util::lock::lock;
 
-/// In each interval, the source gets at most so many questions.
+/// In each interval, the source gets at most so many requests.
 const INTERVAL: Duration = Duration::from_millis(100);
-const MAX_QUESTIONS: usize = 50;
+const MAX_REQUESTS: usize = 50;
 
 /// Beyond so many waiting leases, those that have ended are removed.
 const MANY: usize = 10_000;
@@ -62,7 +62,7 @@ impl Session<'_> {
         loop {
             sleep(INTERVAL).await;
             let mut lifetimes = Vec::new();
-            for _ in 0..MAX_QUESTIONS {
+            for _ in 0..MAX_REQUESTS {
                 let Some(id) = self.recorder.read(|tree| lock(&self.unasked).next(tree)) else {
                     break;
                 };

@@ -185,7 +185,13 @@ impl Listing<'_> {
     }
 
     async fn add(&mut self, change: MirroredChange) -> Result<(), Halt> {
-        self.amount.add(&change);
+        let mut own = Amount::default();
+        own.add(&change);
+        // Alone, so that it is refused only for its own size.
+        if own.is_enough() {
+            self.propose_waiting().await?;
+        }
+        self.amount.absorb(&own);
         self.waiting.push(change);
         if self.amount.is_enough() { self.propose_waiting().await } else { Ok(()) }
     }

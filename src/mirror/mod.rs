@@ -37,9 +37,9 @@ use std::ops::Deref;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use etcd_log::{ClusterId, Command, LogTime, MirrorSource, MirrorStep, Revision};
+use etcd_log::{ClusterId, Command, GapCause, LogTime, MirrorSource, MirrorStep, Revision};
 use etcd_projections::{Commit, KeyTree, Refusal};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep};
 
 use crate::consensus::Consensus;
 use crate::etcd_client::Connection;
@@ -170,12 +170,11 @@ impl Recorder {
             let text = halt.to_string();
             let is_new = lock(&self.0.tracker).halted(&text);
             if let Halt::Diverged(evidence) = &halt {
-                self.record_divergence(evidence).await;
+                // After a failure, the next connection finds it again.
+                let _may_fail = self.record_divergence(evidence).await;
             } else if warning.is_due() || is_new {
                 tracing::warn!("the mirror does not follow: {text}");
             }
-            // If the log cannot be written now, the next change that arrives is marked.
-            let _may_fail = self.mark_if_late().await;
             pause = if begun.elapsed() > PAUSE.1 { PAUSE.0 } else { PAUSE.1.min(2 * pause) };
             let wait = match halt {
                 Halt::Write(WriteError::DataLimit) => {
@@ -183,9 +182,12 @@ impl Recorder {
                 }
                 _ => pause,
             };
-            let next_listing = lock(&self.0.tracker).next_listing.filter(|_| halt.needs_gap());
-            let soonest = Instant::now() + wait;
-            sleep_until(next_listing.map_or(soonest, |next| next.max(soonest))).await;
+            let will_list = halt.needs_gap() || self.reached().is_none();
+            let next_listing = lock(&self.0.tracker).next_listing.filter(|_| will_list);
+            let wait = wait.max(next_listing.map_or(wait, |next| next - Instant::now()));
+            // If the log cannot be written now, the next change that arrives is marked.
+            let _may_fail = self.mark_if_late_in(wait).await;
+            sleep(wait).await;
             // What requires a gap still does after a failed connection.
             last = if halt.needs_gap() { Some(halt) } else { last.filter(|_| !self.was_listed()) };
         }
@@ -196,13 +198,15 @@ impl Recorder {
     }
 
     /// Stops the recording for good.
-    async fn record_divergence(&self, evidence: &str) {
+    async fn record_divergence(&self, evidence: &str) -> Result<(), Halt> {
         let _may_fail = self.mark_late().await;
-        if self.propose(MirrorStep::Diverged(evidence.into())).await.is_ok() {
-            tracing::error!(
-                "the mirror has stopped, because etcd has another history: {evidence}; keep this directory, which may have the only copy of lost writes, and start a new mirror in another one"
-            );
-        }
+        self.offer(MirrorStep::Diverged(evidence.into())).await.inspect_err(|why| {
+            tracing::error!("cannot record that etcd has another history ({evidence}): {why}");
+        })?;
+        tracing::error!(
+            "the mirror has stopped, because etcd has another history: {evidence}; keep this directory, which may have the only copy of lost writes, and start a new mirror in another one"
+        );
+        Ok(())
     }
 
     /// Reads the current keys.
@@ -219,9 +223,15 @@ impl Recorder {
         self.clock.now(self.published.logged())
     }
 
-    /// Refuses a command for which the disk or the memory has no room.
+    /// Refuses a command for which the disk or the memory has no room. The end of the recording is always noted.
     fn admit(&self, command: &Command) -> Result<(), WriteError> {
-        if self.disk.is_low() { Err(WriteError::DiskFull) } else { self.data_limits.admit(command) }
+        match command {
+            Command::Mirror(
+                MirrorStep::OpenGap { cause: GapCause::Late, .. } | MirrorStep::Diverged(_),
+            ) => Ok(()),
+            _ if self.disk.is_low() => Err(WriteError::DiskFull),
+            _ => self.data_limits.admit(command),
+        }
     }
 
     /// Proposes a step, which must succeed.

@@ -1,7 +1,7 @@
 //! How far behind the mirror is.
 //!
 //! etcd's events have no time. So the mirror asks for the revision each second. Once it has that revision, it has
-//! all changes up to the time of the question.
+//! all changes up to the time of the request.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use crate::replica::View;
 
-/// The most questions that wait for their revision.
+/// The most polls that wait for their revision.
 const MAX_POLLS: usize = 600;
 
 /// What the machine that records knows beyond the log. On other machines, it is empty.
@@ -100,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn mirror_is_current_up_to_the_last_question_whose_revision_it_has() {
+    fn mirror_is_current_up_to_the_last_poll_whose_revision_it_has() {
         let mut tracker = Tracker::default();
         assert_eq!(tracker.progress(None, LogTime(5)).lag, None);
         for (revision, at) in [(10, 1), (10, 2), (30, 3)] {

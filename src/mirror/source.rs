@@ -38,7 +38,7 @@ impl Member {
 #[derive(Debug, Default)]
 pub(super) struct Asker {
     member: Option<Member>,
-    /// When the last question was sent, and its answer.
+    /// When the last request was sent, and its response.
     last: Option<(Instant, Option<Revision>)>,
 }
 
@@ -78,9 +78,9 @@ impl Recorder {
         Ok((Member { endpoint, cluster }, leads))
     }
 
-    /// Waits until this machine has every change that the source had when the call began. One question serves
+    /// Waits until this machine has every change that the source had when the call began. One request serves
     /// all readers that have waited for it.
-    pub(crate) async fn reach_source(&self, limit: Duration) -> Result<(), Unavailable> {
+    pub(crate) async fn reach_source(&self, within: Duration) -> Result<(), Unavailable> {
         let (arrived, known) = (Instant::now(), self.read(etcd_projections::KeyTree::revision));
         let reach = async {
             let mut asker = self.0.asker.lock().await;
@@ -93,7 +93,7 @@ impl Recorder {
             let has_it = |now: &Published| now.state.tree().revision() >= revision;
             self.published.wait_for(has_it).await.map(drop)
         };
-        timeout(limit, reach).await.ok().flatten().ok_or(Unavailable::SourceNotReached)
+        timeout(within, reach).await.ok().flatten().ok_or(Unavailable::SourceNotReached)
     }
 
     async fn ask(&self, kept: &mut Option<Member>) -> Result<Revision, Halt> {

@@ -142,10 +142,9 @@ impl Recorder {
         let Comparison { revision, keys, differing, .. } = compared;
         if let Some(Difference { key, difference }) = compared.differences.first() {
             let key = Printable(key);
-            self.record_divergence(&format!(
-                "at {revision}, {key} {difference}; keys that differ: {differing}"
-            ))
-            .await;
+            let evidence =
+                format!("at {revision}, {key} {difference}; keys that differ: {differing}");
+            self.record_divergence(&evidence).await.map_err(|_| Unavailable::NoLeader)?;
         } else if self.propose(MirrorStep::Verified { revision, keys }).await.is_ok() {
             tracing::info!("the mirror equals etcd at {revision}; keys: {keys}");
         }

@@ -1,5 +1,6 @@
 //! The client's operations on leases, for the etcd v3 API.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_log::{Command, KeyPath, KeyRange, LeaseChange, LeaseId, LogTime, Revision, Ttl};
@@ -101,6 +102,10 @@ impl Client {
             state.permit_lease_write(self.author(state).as_ref(), id)
         };
         self.permit_current(permit, timeout).await?;
+        // A mirror knows only the leases that have keys, so it must not report that one has ended.
+        if let Some(mirror) = self.node.current().state.tree().mirror() {
+            return Err(WriteError::Mirror(Arc::clone(&mirror.source.urls)).into());
+        }
         let Some(Lease { ttl, .. }) = lease else { return Ok(None) };
         let until = Instant::now() + timeout;
         let extended = loop {

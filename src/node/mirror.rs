@@ -47,7 +47,7 @@ impl Node {
 
     /// On a machine of a mirror that was started without `--mirror`: warns, and begins a gap whenever it leads.
     pub(crate) fn mark_if_not_recording(&self) {
-        if self.inner.recorder.get().is_some() || self.current().state.tree().mirror().is_none() {
+        if self.inner.recorder.get().is_some() {
             return;
         }
         tracing::warn!(
@@ -129,10 +129,18 @@ impl Client {
         let is_followed = self.node.current().state.tree().mirror().map(|it| it.diverged.is_none());
         match (is_followed, self.node.inner.recorder.get()) {
             (None, _) => Ok(()),
+            // Its read is refused next, and must not cause work for the source.
+            _ if Box::pin(self.is_anonymous(timeout)).await? => Ok(()),
             // Boxed: otherwise the future of each read would be larger.
             (Some(true), Some(recorder)) => Box::pin(recorder.reach_source(timeout)).await,
             (Some(_), _) => Err(Unavailable::SourceNotReached),
         }
+    }
+
+    /// Returns whether the client lacks a user that it needs.
+    async fn is_anonymous(&self, timeout: Duration) -> Result<bool, Unavailable> {
+        let now = self.node.inner.reads.state(Freshness::Linearizable, timeout).await?;
+        Ok(now.state.access().is_enabled() && self.author(&now.state).is_none())
     }
 }
 

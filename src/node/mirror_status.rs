@@ -80,7 +80,7 @@ impl Node {
     pub(super) fn mirror_fault(&self) -> Option<String> {
         let has_recorder = self.inner.recorder.get().is_some();
         let Some(Recording { state, problem, reason, lag_millis, .. }) = self.recording() else {
-            let fault = "started with --mirror, but its cluster is no mirror; remove that flag";
+            let fault = "started with --mirror, but its cluster is not a mirror; remove that flag";
             return has_recorder.then(|| fault.to_owned());
         };
         let problem = problem.filter(|_| self.inner.consensus.leads())?;
@@ -154,7 +154,7 @@ impl Client {
             state,
             problem,
             revision,
-            // The watch is faster than the questions for the revision.
+            // The watch is faster than the polls of the revision.
             source_revision: source_revision.map(|source| source.max(revision)),
             lag_seconds: lag_millis.map(|lag| Duration::from_millis(lag).as_secs_f64()),
             verified: mirror.verified.map(|it| LastComparison {

@@ -1,6 +1,6 @@
 //! What `--mirror` adds to a start: it refuses other data, protects the peer port, and makes a new cluster a mirror.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use etcd_log::{LogReader, Payload, RaftIndex};
 use etcd_projections::{KeyTree, State};
@@ -15,7 +15,8 @@ use crate::storage::checkpoint::CheckpointStore;
 use crate::storage::data_dir::{DataDir, Identity};
 use crate::storage::other_etcd::OtherEtcd;
 use crate::storage::recovery::RecoveryError;
-use crate::tls::authorities_of;
+use crate::tls::{PeerCheck, authorities_of};
+use crate::util::error_chain::ErrorChain;
 use crate::util::printable::Printable;
 
 /// Refuses the directory of an etcd, which may be running. Call this before locking it, which changes it.
@@ -30,7 +31,13 @@ pub(super) fn refuse_directory_of_etcd(options: &Options) -> Result<(), PlanErro
 /// join it, and read its log.
 pub(super) fn protect_peer_port(dir: &DataDir, options: &mut Options) -> Result<(), ServeError> {
     let has_credentials = options.mirror.as_ref().is_some_and(|it| it.source.has_credentials());
-    if !has_credentials || options.tls.is_for_peers() || authorities_of(dir.path())?.is_some() {
+    if !has_credentials || authorities_of(dir.path())?.is_some() {
+        return Ok(());
+    }
+    if options.tls.peer_check == PeerCheck::Unverified {
+        return Err(PlanError::MirrorWithUnverifiedPeers.into());
+    }
+    if options.tls.is_for_peers() {
         return Ok(());
     }
     // A directory keeps this TLS for good, so one that is refused must not get it. If its log cannot be read, the
@@ -49,7 +56,7 @@ pub(super) fn protect_peer_port(dir: &DataDir, options: &mut Options) -> Result<
     Ok(())
 }
 
-/// Returns whether a directory has had keys, and is no mirror. Replays its log only until that is known.
+/// Returns whether a directory has had keys, and is not a mirror. Replays its log only until that is known.
 fn has_other_data(dir: &DataDir) -> Result<bool, RecoveryError> {
     let (log, _) = LogReader::open(&dir.wal(), &dir.archive(), &mut |_| {})?;
     let newest = CheckpointStore::new(dir.checkpoints(), 1).newest(|_| true)?;
@@ -69,10 +76,23 @@ fn has_other_data(dir: &DataDir) -> Result<bool, RecoveryError> {
     Ok(state.tree().mirror().is_none() && !state.tree().is_unused())
 }
 
-/// Logs how to open a mirror that refuses its clients.
-pub(super) fn warn_if_closed(node: &Node, dir: &Path) {
+/// Keeps a mirror off etcd's port, also if it is started without `--mirror`.
+pub(super) fn spare_port_of_etcd(dir: &DataDir, options: &mut Options) {
+    if dir.is_of_mirror() {
+        options.listen.clients_if_free = None;
+    }
+}
+
+/// Completes the start of a machine whose cluster is a mirror. Logs how to open one that refuses its clients.
+pub(super) fn finish_start(node: &Node, dir: &DataDir) {
+    if node.current().state.tree().mirror().is_some() {
+        node.mark_if_not_recording();
+        if let Err(error) = dir.note_mirror() {
+            tracing::warn!("cannot mark the directory as that of a mirror: {}", ErrorChain(&error));
+        }
+    }
     if node.is_closed_mirror() {
-        let dir = Printable(dir.display());
+        let dir = Printable(dir.path().display());
         tracing::warn!(
             "refusing clients while authentication is disabled, since the source of this mirror needs credentials; give commands -d {dir}, or run etcd user add root -d {dir} and etcd auth enable -d {dir}"
         );
@@ -111,7 +131,7 @@ impl MirrorStart {
     }
 
     /// Makes the cluster a mirror. No client may write before that.
-    pub(super) async fn found(self, node: &Node) -> Result<(), ServeError> {
+    pub(super) async fn bootstrap(self, node: &Node) -> Result<(), ServeError> {
         if node.become_mirror().await { Ok(()) } else { Err(ServeError::NoMirror(self.dir)) }
     }
 }

@@ -76,7 +76,7 @@ use error::system;
 use join::warn_of_other_cluster;
 use listen::{Listeners, Ports, describe};
 use local_parts::LocalParts;
-use mirror::{MirrorStart, refuse_directory_of_etcd, warn_if_closed};
+use mirror::{MirrorStart, refuse_directory_of_etcd, spare_port_of_etcd};
 use recovery::Recovery;
 use signals::{log_reloads, stop_signal};
 use stop::OpenPorts;
@@ -103,9 +103,10 @@ const ABANDON_TIMEOUT: Duration = Duration::from_millis(100);
 ///
 /// If it cannot start, if consensus fails, or if the log cannot be closed. A failed write to the
 /// log ends the process immediately.
-pub fn run(options: Options, tools: StartTools) -> Result<(), ServeError> {
+pub fn run(mut options: Options, tools: StartTools) -> Result<(), ServeError> {
     refuse_directory_of_etcd(&options)?;
     let data_dir = DataDir::open(&options.data_dir)?.with_log_format(options.log_format);
+    spare_port_of_etcd(&data_dir, &mut options);
     if let Err(error) = rlimit::increase_nofile_limit(u64::MAX) {
         tracing::warn!("cannot raise the limit of open files: {error}");
     }
@@ -321,8 +322,7 @@ impl Server {
                 node.until_in_role().await;
             }
             node.log_metrics_access();
-            warn_if_closed(&node, data_dir.path());
-            node.mark_if_not_recording();
+            mirror::finish_start(&node, data_dir);
             recovery.report(wal.reader().archived(), &node);
             if logs_ready_line {
                 script_lines::log_ready(&node);
@@ -363,7 +363,7 @@ async fn prepare_new(node: &Node, mirror: Option<MirrorStart>) -> Result<bool, S
     }
     node.introduce().await;
     if let Some(mirror) = mirror {
-        mirror.found(node).await?;
+        mirror.bootstrap(node).await?;
     }
     node.until_in_role().await;
     node.until_bootstrapped().await;

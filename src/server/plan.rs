@@ -79,6 +79,11 @@ pub enum PlanError {
         "a mirror with credentials needs TLS between its machines, and these have none; start each with --cluster-secret and --peer-plain-too, and then without --peer-plain-too"
     )]
     MirrorWithoutTls,
+    /// Any process could join it.
+    #[error(
+        "a mirror with credentials must verify its machines; add --cluster-secret, or give them certificates"
+    )]
+    MirrorWithUnverifiedPeers,
     /// The conversion or the recovery has failed.
     #[error("cannot {0}")]
     Failed(&'static str, #[source] Box<dyn Error + Send + Sync>),

@@ -12,6 +12,7 @@
 //!   archive/       sealed files with the older part of the log
 //!   clock.json     the difference between log clock and wall clock, if any
 //!   events/        the event store: a cache, which may be deleted while the machine is stopped
+//!   is-mirror      the machine is of a mirror, and leaves port 2379 to etcd
 //!   tls-required   written by a restore, if the lost cluster used TLS between its machines
 //!   admin.sock     the admin socket: root access for the directory's owner while the machine runs
 //!   ballast        disk space that is released when the disk is nearly full
@@ -42,9 +43,10 @@ pub fn admin_socket_path(dir: &Path) -> PathBuf {
 
 /// The file that makes a machine use TLS between machines, whatever its flags are.
 const TLS_REQUIRED: &str = "tls-required";
+const MIRROR: &str = "is-mirror";
 
 /// The entries that [`DataDir::move_aside`] moves, besides those of another etcd.
-pub(super) const CONTENTS: [&str; 12] = [
+pub(super) const CONTENTS: [&str; 13] = [
     "node.json",
     "joining.json",
     "founding.json",
@@ -55,6 +57,7 @@ pub(super) const CONTENTS: [&str; 12] = [
     "events",
     "clock.json",
     TLS_REQUIRED,
+    MIRROR,
     UNSTARTED,
     FORCED,
 ];
@@ -179,6 +182,20 @@ impl DataDir {
     /// Returns the path of the event store.
     pub fn events(&self) -> PathBuf {
         self.path.join("events")
+    }
+
+    /// Returns whether [`Self::note_mirror`] has marked it. Unlike the log, this can be read before ports are bound.
+    pub(crate) fn is_of_mirror(&self) -> bool {
+        self.path.join(MIRROR).exists()
+    }
+
+    /// Records durably that the machine is of a mirror.
+    pub(crate) fn note_mirror(&self) -> Result<(), DataDirError> {
+        if self.is_of_mirror() {
+            return Ok(());
+        }
+        let text = "This machine is of a mirror, and listens on 2379 only if a flag says so.";
+        Ok(write_durably(&self.path.join(MIRROR), |mut file: &File| writeln!(file, "{text}"))?)
     }
 
     /// Returns the path of the file that [`Self::require_peer_tls`] writes.

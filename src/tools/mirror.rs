@@ -30,7 +30,7 @@ pub(super) async fn read(client: &mut Client) -> Result<MirrorStatus, KeyError> 
 ///
 /// # Errors
 ///
-/// If the cluster is no mirror, if no machine responds, or if the output cannot be written.
+/// If the cluster is not a mirror, if no machine responds, or if the output cannot be written.
 pub async fn status(
     client: &mut Client,
     json: bool,

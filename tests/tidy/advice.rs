@@ -20,6 +20,7 @@ const PROSE: &[&str] =
 const FOREIGN_FLAGS: &[&str] = &[
     "--cacert",
     "--cert",
+    "--consistency",
     "--count-only",
     "--data-urlencode",
     "--features",

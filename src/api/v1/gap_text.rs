@@ -1,4 +1,4 @@
-//! What a read or a watch is told when it meets a gap of a mirror.
+//! The messages for a read or a watch that meets a gap of a mirror.
 
 use etcd_log::GapCause;
 use etcd_projections::Gap;

@@ -122,6 +122,11 @@ pub(super) fn merge(
         merged.warnings.extend(drop_variables_of_etcd(&mut variables));
     }
     let yaml = read_file("config-file", files::read_yaml, [&of_line, &variables], &mut merged);
+    if yaml.iter().flatten().any(|it| it.name == "mirror") {
+        // It would have the ports and the directory of etcd.
+        let why = "mirror cannot be set in --config-file; use --mirror, or --config";
+        merged.errors.push(SettingError(why.to_owned()));
+    }
     let mut all = Merger { command, merged, applied: Vec::new(), ignored: Vec::new() };
     for source in [Some(of_line), yaml, Some(variables), toml].into_iter().flatten() {
         all.add_all(&source);

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use etcd_log::{ClusterId, EventNumber, Index, IoError, LogTime};
-use etcd_projections::Position;
+use etcd_projections::{KeyTree, Mirror, Position};
 use prometheus::Histogram;
 use tokio::sync::Notify;
 
@@ -424,6 +424,14 @@ impl EventStore {
     /// Locks the pending records. Hold it only briefly: the apply path waits for it.
     pub(super) fn pending(&self) -> MutexGuard<'_, Pending> {
         lock(&self.pending)
+    }
+
+    /// Notes the listings of a mirror, before their records arrive. A listed value is in the record of its listing,
+    /// and not of its own revision, so it cannot be referred to.
+    pub fn note_listings(&self, tree: &KeyTree) {
+        if let Some(listing) = tree.mirror().and_then(Mirror::last_listing) {
+            self.files().stop_referring_to(listing.end.map_or(tree.revision(), |it| it.revision));
+        }
     }
 }
 

@@ -10,11 +10,10 @@
 //! refers to it counts as damaged, and is restored from the log with the value in it.
 
 use etcd_log::{KeyPath, Revision, Value};
-use etcd_projections::{EventRevisions, KeyTree, Mirror};
+use etcd_projections::EventRevisions;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::record::Record;
-use super::store::EventStore;
 
 /// The size from which a previous value is not repeated. Following a reference may decode a block,
 /// which would make a stream of small events many times slower.
@@ -49,16 +48,6 @@ impl ValueRef {
     /// Returns whether it refers to this value.
     pub(super) fn is_to(&self, value: &Value) -> bool {
         hash(value) == self.hash
-    }
-}
-
-impl EventStore {
-    /// Notes the listings of a mirror, before their records arrive. A listed value is in the record of its listing,
-    /// and not of its own revision, so it cannot be referred to.
-    pub fn note_listings(&self, tree: &KeyTree) {
-        if let Some(listing) = tree.mirror().and_then(Mirror::last_listing) {
-            self.files().stop_referring_to(listing.end.map_or(tree.revision(), |it| it.revision));
-        }
     }
 }
 

@@ -147,6 +147,16 @@ fn read_with_tls(mut pair: Pair) {
     etcdctl(&pair, &["put", "/a", "third"]);
     until_value(&pair, "third");
 
+    etcdctl(&pair, &["put", "/a", "wrong"]);
+    until_value(&pair, "wrong");
+    let line = format!("revert /a --at rev:4 -d mirror --write-to {}", pair.source.url);
+    let output = pair.run(&line.split(' ').collect::<Vec<_>>());
+    assert!(String::from_utf8_lossy(&output.stderr).contains("set --write-ca-file"), "{output:?}");
+    etcdctl(&pair, &["role", "grant-permission", "reader", "readwrite", "/a"]);
+    let files = "--write-ca-file ca.crt --write-cert-file alice.crt --write-key-file alice.key";
+    run(&pair, &format!("{line} {files}"));
+    until_value(&pair, "third");
+
     // The mirror has no authentication, and admits a certificate even if that names no user there.
     pair.mirror.as_mut().unwrap().trust = Some(ca.trust(Some(&alice)));
     assert!(pair.server().get("/v1/keys/a").body.contains("third"));
@@ -258,6 +268,18 @@ fn invalid_settings_are_refused_with_their_cause() {
         assert!(error.contains(cause) && !error.contains("secret"), "{flags}: {error}");
     }
     assert_eq!(fs::read_dir(&dir).unwrap().count(), 0);
+
+    fs::write(dir.path().join("etcd.yml"), "mirror: 127.0.0.1:1").unwrap();
+    let error = refused(2, etcd(&["--config-file", "etcd.yml"]).current_dir(&dir));
+    assert!(error.contains("mirror cannot be set in --config-file"), "{error}");
+
+    fs::write(dir.path().join("password"), "secret").unwrap();
+    let peer = "https://127.0.0.1:1";
+    let line = format!(
+        "-c 0 --mirror 127.0.0.1:1 {AS_ALICE} --peer-auto-tls --name a --initial-cluster a={peer} --initial-advertise-peer-urls {peer} --listen-peer-urls https://127.0.0.1:0"
+    );
+    let output = etcd(&line.split(' ').collect::<Vec<_>>()).current_dir(&dir).output().unwrap();
+    assert!(String::from_utf8_lossy(&output.stderr).contains("must verify its"), "{output:?}");
 }
 
 #[test]

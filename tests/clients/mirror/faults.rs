@@ -164,6 +164,7 @@ fn data_limit_stops_the_mirror_until_it_is_raised() {
         put(&pair.etcd(), &format!("/large/{key}"), &"v".repeat(200_000));
     }
     wait_for(&mut pair, "does not follow: cannot write the log: the data limit is reached");
+    eventually("the pause is a gap", || gaps(pair.server()).iter().any(|gap| gap.to.is_none()));
     let last = json!({"key": bytes("/large/7"), "serializable": true});
     assert!(pair.copy().succeed("kv/range", &last)["kvs"].is_null());
     pair.start_mirror(&[]);
@@ -246,6 +247,7 @@ fn mirror_without_its_flag_warns_and_knows_no_later_time() {
     pair.catch_up();
     pair.start_without_flag();
     wait_for(&mut pair, "without --mirror, it records nothing");
+    assert!(pair.mirror_dir().join("is-mirror").exists());
     eventually("a gap begins", || gaps(pair.server()).iter().any(|gap| gap.to.is_none()));
     assert_refused(
         &pair,

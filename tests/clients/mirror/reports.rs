@@ -177,7 +177,8 @@ fn other_cluster_shows_no_mirror() {
     let flags = ["-c", "0", "-s", "0", "-n", "second", "-C", leader, "--mirror", &source];
     let _second = Server::start_with(&dir.path().join("second"), &flags);
     eventually("the flag is a problem", || {
-        printed(&["status"]).contains("second: started with --mirror, but its cluster is no mirror")
+        printed(&["status"])
+            .contains("second: started with --mirror, but its cluster is not a mirror")
     });
 }
 
