@@ -41,7 +41,7 @@ use etcd_projections::{Position, Refusal, RequestRecord, is_reserved};
 use super::deadline::Deadline;
 use super::error::PastError;
 use super::handle::Past;
-use super::mirror_gaps::check_undone;
+use super::mirror_gaps::{check_outside_gaps, check_undone};
 use super::moment::{PointInTime, Reached};
 use super::reader::Reader;
 use super::revert_key::Conflict;
@@ -268,7 +268,12 @@ impl Past {
     ) -> Result<Plan, PastError> {
         self.look(deadline, move |past, reader, view| {
             let (base, applied) = (view.position, view.applied);
-            let span = past.undone_span(&reader.events, &query, Reached::new(base, now))?;
+            let span = past.undone_span(&reader.events, &query, Reached::new(base, now));
+            if let Err(PastError::BeforeFirst { moment }) = span {
+                // A mirror knows no empty state, and names its oldest one instead.
+                check_outside_gaps(&view.tree, (moment, now), Position::default())?;
+            }
+            let span = span?;
             check_undone(&view.tree, (&query.undone, now), span)?;
             if let Some((key, index)) = query.whole_subtree().zip(query.if_index) {
                 past.check_unchanged(&reader.events, (index, base), key, deadline)?;

@@ -10,7 +10,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_log::{Entry, KeyPath, LeaseId, LogTime, Payload, Ttl};
+use etcd_log::{Entry, KeyPath, LeaseId, LogTime, Payload, Revision, Ttl};
 use etcd_projections::{
     Bookmark, CheckpointItem, KeyTree, Position, SnapshotHeader, State, is_reserved,
 };
@@ -40,6 +40,8 @@ const TIMEOUT: Duration = Duration::from_mins(5);
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Hindsight {
+    /// Its revision.
+    pub(crate) revision: Revision,
     /// Whether the keys are those of another etcd, which has other accounts.
     pub(crate) is_mirror: bool,
     /// Whether their clients now need credentials.
@@ -54,6 +56,7 @@ impl Hindsight {
         let assumed = leases.ids().filter(|id| leases.is_assumed(*id));
         let lifetime = |id| Some((id, newest.tree().leases().get(id)?.ttl));
         Self {
+            revision: newest.tree().revision(),
             is_mirror: mirror.is_some(),
             is_protected: mirror.map_or(newest.access().is_enabled(), |it| it.source.is_protected),
             lifetimes: assumed.filter_map(lifetime).collect(),

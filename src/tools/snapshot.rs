@@ -110,16 +110,18 @@ impl Snapshot {
             None => SnapshotSettings::of(tree, state.access(), state.quotas()),
         };
         let may_be_open = !hindsight.is_protected || matches!(accounts, AccountChoice::Without);
-        if !may_be_open && !keeps_own && !settings.has_authentication() {
+        let has_authentication = settings.has_authentication();
+        if !may_be_open && !keeps_own && !has_authentication {
             return Err(SnapshotError::WouldBeOpen);
         }
-        let authentication = if settings.has_authentication() { "enabled" } else { "disabled" };
         warn_of_erased(tree);
         let writer =
             SnapshotWriter::new(tree, settings, time).map_err(IoError::at("write", &file))?;
         let new = DurableFile::at(&file).with_mode(0o600).only_new();
         new.write(|draft| writer.write(&mut BufWriter::new(draft)))?;
-        Ok(report(&file, (position, tree.revision()), (writer.key_count(), authentication), out)?)
+        let (file, revision, keys) = (&file, tree.revision(), writer.key_count());
+        Ok(Written { file, position, revision, keys, has_authentication }
+            .report(hindsight.revision, out)?)
     }
 }
 
@@ -165,22 +167,48 @@ fn invalid(error: impl Error + Send + Sync + 'static) -> SnapshotError {
     SnapshotError::Response(Box::new(error))
 }
 
-fn report(
-    file: &Path,
-    (Position { index, time, .. }, Revision(revision)): (Position, Revision),
-    (keys, authentication): (usize, &str),
-    out: &mut impl Write,
-) -> io::Result<()> {
-    let file = Printable(shell_word(&file.to_string_lossy()));
-    let noun = if keys == 1 { "key" } else { "keys" };
-    writeln!(
-        out,
-        "wrote {file}: revision {revision}, {keys} {noun}, authentication {authentication}"
-    )?;
-    writeln!(out, "this is the state after index {index}, at {time}")?;
-    writeln!(out, "restore it on each member, with a raised revision so that clients notice:")?;
-    writeln!(
-        out,
-        "  etcdutl snapshot restore {file} --data-dir DIR --bump-revision 1000000000 --mark-compacted"
-    )
+/// Returns a round number that raises a revision far above the newest one, which an earlier restore may have raised.
+fn bump(revision: Revision, newest: Revision) -> u64 {
+    const BILLION: u64 = 1_000_000_000;
+    (newest.0.saturating_sub(revision.0) + BILLION / 2).next_multiple_of(BILLION)
+}
+
+/// What a new file has.
+struct Written<'w> {
+    file: &'w Path,
+    position: Position,
+    revision: Revision,
+    keys: usize,
+    has_authentication: bool,
+}
+
+impl Written<'_> {
+    fn report(&self, newest: Revision, out: &mut impl Write) -> io::Result<()> {
+        let Self { position: Position { index, time, .. }, revision, keys, .. } = *self;
+        let file = Printable(shell_word(&self.file.to_string_lossy()));
+        let noun = if keys == 1 { "key" } else { "keys" };
+        let authentication = if self.has_authentication { "enabled" } else { "disabled" };
+        writeln!(out, "wrote {file}: {revision}, {keys} {noun}, authentication {authentication}")?;
+        writeln!(out, "this is the state after index {index}, at {time}")?;
+        writeln!(
+            out,
+            "restore it on each member, with that member's flags, and with a revision above any that clients have seen:"
+        )?;
+        let bump = bump(revision, newest);
+        writeln!(
+            out,
+            "  etcdutl snapshot restore {file} --data-dir DIR --bump-revision {bump} --mark-compacted"
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bump_passes_the_revisions_of_an_earlier_restore() {
+        let bumps = [73, 5000, 2_000_000_137].map(|newest| bump(Revision(73), Revision(newest)));
+        assert_eq!(bumps, [1_000_000_000, 1_000_000_000, 3_000_000_000]);
+    }
 }

@@ -229,11 +229,17 @@ fn conflict_after_the_check_of_a_nested_transaction_is_reported_with_what_is_wri
 
 #[test]
 fn only_the_source_of_a_mirror_is_written_to() {
-    let Some(pair) = Pair::start() else { return };
+    let Some(folder) = require(&ETCD_3_4) else { return };
+    let mut pair = Pair::without_mirror(folder);
     let at = format!("rev:{}", revision(&pair.etcd().put("/a", "1")));
+    pair.start_mirror(&[]);
+    pair.catch_up();
     pair.etcd().put("/a", "2");
     let (last, url) = (pair.catch_up(), pair.source.url.as_str());
     ends(&pair.run(&["revert", "/a", "--at", &at]), 1, &format!("add --write-to {url}"));
+    for too_early in ["/a --at -10m", "--all --from 1"] {
+        ends(&revert(&pair, too_early), 1, "Before The Mirror's First Copy");
+    }
     ends(&revert(&pair, &format!("--from {at} --by bob")), 1, "A Mirror Knows No Users");
 
     let other = Pair::without_mirror(&pair.source.folder);
