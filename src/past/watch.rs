@@ -21,7 +21,7 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 
 use etcd_log::{EventNumber, Index};
-use etcd_projections::{Position, Skipped, TreeChange, TreeEvent, WatchRing};
+use etcd_projections::{KeyTree, Position, Skipped, TreeChange, TreeEvent, WatchRing};
 use tokio::sync::futures::Notified;
 
 use super::cursor::{Cursor, WatchError};
@@ -58,8 +58,7 @@ pub enum Seen {
 pub struct Watch {
     past: Past,
     filter: Filter,
-    /// Where it has started, and where it continues.
-    first: Cursor,
+    /// Where it continues. It never passes the start of a gap of a mirror.
     cursor: Cursor,
     /// Events with a lower index are skipped.
     from_index: Index,
@@ -135,7 +134,6 @@ impl Watch {
         Self {
             past,
             filter,
-            first: cursor,
             cursor,
             from_index,
             has_begun,
@@ -214,7 +212,7 @@ impl Watch {
 
     /// Returns whether the watch will end at a gap of a mirror.
     pub(crate) fn has_gap_ahead(&self) -> bool {
-        gap_from_cursor(self.past.published.now().state.tree(), self.first).is_some()
+        gap_from_cursor(self.past.published.now().state.tree(), self.cursor).is_some()
     }
 
     /// Advances to the next event in the ring, and not past it.
@@ -231,13 +229,13 @@ impl Watch {
         self.behind = None;
         let ring = now.state.ring();
         if let Some(event) = ring.events_since(number).find(|event| self.wants(event)) {
-            self.cursor = Cursor::Number(event.number);
+            self.cursor = up_to_gap(self.cursor, event.number, now.state.tree());
             self.seen.index = upto(event.index).index;
             return RingLookup::Found(Arc::clone(event));
         }
         let next = now.state.position().event.next();
         // The cursor of a watch that starts in the future stays where it is.
-        self.cursor = Cursor::Number(next.max(number));
+        self.cursor = up_to_gap(self.cursor, next.max(number), now.state.tree());
         self.seen = now.state.position();
         self.has_begun |= self.seen.index >= self.from_index;
         RingLookup::Nothing
@@ -302,7 +300,7 @@ impl Watch {
                 Cursor::Index(index) => behind.read_upto.is_some_and(|upto| upto.index < index),
             };
             if !is_ahead {
-                self.cursor = Cursor::Number(next);
+                self.cursor = up_to_gap(self.cursor, next, self.past.published.now().state.tree());
                 self.has_begun = true;
             }
             self.seen = self.seen.max(part.reached);
@@ -332,7 +330,7 @@ impl Watch {
 
     /// Ends the watch of a mirror, if its next event is in a gap or after one.
     fn check_before_gap(&self, next: Cursor) -> Result<(), WatchError> {
-        let gap = gap_from_cursor(self.past.published.now().state.tree(), self.first);
+        let gap = gap_from_cursor(self.past.published.now().state.tree(), self.cursor);
         let reached = gap.filter(|gap| next.is_after(gap.start.position));
         reached.map_or(Ok(()), |gap| Err(WatchError::Gap(Box::new(gap))))
     }
@@ -342,6 +340,12 @@ impl Watch {
             && self.filter.passes(event)
             && !self.permit.excludes(&event.key)
     }
+}
+
+/// Returns the cursor at an event, or at the start of a gap between another cursor and that event.
+fn up_to_gap(from: Cursor, next: EventNumber, tree: &KeyTree) -> Cursor {
+    let gap = gap_from_cursor(tree, from);
+    Cursor::Number(gap.map_or(next, |gap| next.min(gap.start.position.event.next())))
 }
 
 /// Returns whether an event is not before a cursor. A refresh has the number of the last event.
