@@ -41,7 +41,7 @@ pub(super) fn laid_out(root: Command, line: &[OsString]) -> Command {
         .override_usage("etcd [OPTIONS]    run a machine\n       etcd <COMMAND>")
         .before_help(short)
         .before_long_help(long)
-        .after_help(format!("More in --help: {headings}"))
+        .after_help(format!("In --help: {headings}"))
         .after_long_help(examples)
         .mut_args(fold_if_grouped)
         .mut_subcommands(|command| fitted(command, line).hide(true))

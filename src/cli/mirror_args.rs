@@ -48,7 +48,8 @@ pub(super) struct MirrorArgs {
     mirror_password_file: Option<PathBuf>,
 
     /// Leave a gap instead of catching up with
-    /// more revisions, which slows etcd down
+    /// more revisions, which would slow etcd
+    /// down
     #[arg(long, value_name = "N", default_value_t = 20_000, requires = "mirror")]
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     #[arg(help_heading = HEADING, verbatim_doc_comment)]
