@@ -1,6 +1,6 @@
 //! The fold of a mirror's step.
 //!
-//! A source tells of a lease only with its keys. So here a lease exists while it has keys, and never expires.
+//! A source reports a lease only with its keys. So here a lease exists while it has keys, and never expires.
 
 use std::collections::{BTreeMap, BTreeSet};
 
