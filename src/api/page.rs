@@ -87,14 +87,20 @@ fn compact(script: &str) -> String {
     lines.map(|line| without_spaces(if is_comment(line) { "" } else { line }) + "\n").collect()
 }
 
-/// Removes the spaces around punctuation, up to the first string or regular expression of a line.
+/// Removes the spaces around punctuation, up to the first template, comment or regular expression of a line.
 fn without_spaces(line: &str) -> String {
     let (code, rest) = line.split_at(line.find(['"', '\'', '`', '/']).unwrap_or(line.len()));
     let marks = [
-        "; ", ": ", ", ", " = ", " => ", " === ", " !== ", " && ", " || ", " ?? ", " ? ", "{ ",
-        " {", " }",
+        "; ", " : ", ": ", " < ", " > ", " <= ", " >= ", " += ", ", ", " = ", " => ", " === ",
+        " !== ", " && ", " || ", " ?? ", " ? ", "{ ", " {", " }",
     ];
-    marks.iter().fold(code.to_owned(), |code, mark| code.replace(mark, mark.trim())) + rest
+    let code = marks.iter().fold(code.to_owned(), |code, mark| code.replace(mark, mark.trim()));
+    match rest.strip_prefix('"').and_then(|rest| rest.split_once('"')) {
+        Some((text, after)) if !text.ends_with('\\') => {
+            format!("{code}\"{text}\"{}", without_spaces(after))
+        }
+        _ => code + rest,
+    }
 }
 
 /// Responds to requests for the files of the page; at `/`, other clients than browsers get the help
@@ -145,7 +151,18 @@ mod tests {
     #[test]
     fn page_is_small() {
         let bytes: usize = SERVED.iter().map(String::len).sum();
-        assert!(bytes <= 135_000, "{bytes} bytes");
+        assert!(bytes <= 125_000, "{bytes} bytes");
+    }
+
+    #[test]
+    fn only_code_loses_its_spaces() {
+        for (line, expected) in [
+            (r#"f("a, b", { c: "d: e" }, 1)"#, r#"f("a, b",{c:"d: e"},1)"#),
+            (r#"f(1, "a\", b", 2)"#, r#"f(1,"a\", b", 2)"#),
+            (r#"f("", /", "/, `, `)"#, r#"f("",/", "/, `, `)"#),
+        ] {
+            assert_eq!(without_spaces(line), expected);
+        }
     }
 
     /// Otherwise [`compact`] would change it.

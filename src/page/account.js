@@ -1,7 +1,7 @@
 // The user: the name in the header, logging in and out, and the keys that the page can show.
 
 import { ask, isLoggedIn, logIn, logOut } from "./api.js";
-import { el, fill } from "./dom.js";
+import { button, byId, el, fill, mark } from "./dom.js";
 import { loadMirror, mirror } from "./mirror.js";
 import { mayDiscard } from "./unsaved.js";
 
@@ -25,15 +25,15 @@ export async function loadAccount() {
   account.isLoggedIn = isLoggedIn();
   if (state() === before) return false;
   const { enabled, user, writes, readable } = account;
-  const button = (id, text, onclick) => el("button", { type: "button", id, onclick }, text);
-  fill(document.getElementById("account"),
-    enabled && user !== null ? el("span", { id: "user", title: user }, el("span", { className: "hidden" }, "User "), el("b", {}, user)) : null,
-    !enabled ? null : isLoggedIn() ? button("log-out", "Log out", async () => (await mayDiscard()) && logOut()) : button("log-in", "Log in", () => logIn()));
-  document.body.classList.toggle("read-only", !writes);
-  document.body.classList.toggle("several", isLimited() && readable.length > 1);
-  document.body.classList.toggle("locked", readable.length === 0);
-  const advice = [`${user} may not read any directory. An administrator can permit that with `, el("code", {}, "etcd role grant ROLE read KEY"), "."];
-  fill(document.getElementById("locked"), readable.length > 0 ? null
-    : [el("h1", {}, user === null ? "Not logged in" : "No permission"), el("p", {}, user === null ? "Log in to see the keys." : advice)]);
+  fill(byId("account"),
+    enabled && user !== null ? el("span", { id: "user", title: user }, el("span.hidden", "User "), el("b", user)) : null,
+    !enabled ? null : isLoggedIn() ? button({ id: "log-out", onclick: async () => (await mayDiscard()) && logOut() }, "Log out")
+      : button({ id: "log-in", onclick: logIn }, "Log in"));
+  mark("read-only", !writes);
+  mark("several", isLimited() && readable.length > 1);
+  mark("locked", readable.length === 0);
+  const advice = [`${user} may not read any directory. An administrator can permit that with `, el("code", "etcd role grant ROLE read KEY"), "."];
+  fill(byId("locked"), readable.length > 0 ? null
+    : [el("h1", user === null ? "Not logged in" : "No permission"), el("p", user === null ? "Log in to see the keys." : advice)]);
   return true;
 }

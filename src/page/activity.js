@@ -1,7 +1,7 @@
 // The latest changes of all keys or of a directory, up to the point in time that is shown.
 
-import { ask, inPath, lines } from "./api.js";
-import { button, el, faint, peek, shown } from "./dom.js";
+import { ask, inPath, lines, restart } from "./api.js";
+import { byId, el, faint, fill, keyLink, peek } from "./dom.js";
 import { isIn, isSystem, what, when } from "./events.js";
 import { ALL, isReadable } from "./keys.js";
 import { gapLine, isGap } from "./mirror.js";
@@ -10,8 +10,8 @@ import { gapLine, isGap } from "./mirror.js";
 const [LISTED, READ] = [60, 200];
 
 export class Activity {
-  constructor(choose) {
-    this.choose = choose;
+  constructor(go) {
+    this.go = go;
     /** The first and the last index of the span; null is unlimited. @type {number | null} */
     this.from = null;
     /** @type {number | null} */
@@ -19,8 +19,8 @@ export class Activity {
     this.scope = ALL;
     /** Whether there were changes since the last load. */
     this.isStale = true;
-    this.list = document.getElementById("events");
-    this.action = /** @type {HTMLSelectElement} */ (document.getElementById("action"));
+    this.list = byId("events");
+    this.action = /** @type {HTMLSelectElement} */ (byId("action"));
     this.action.addEventListener("change", () => this.load());
   }
 
@@ -31,7 +31,7 @@ export class Activity {
     [this.from, this.to, this.scope] = [older, newer, scope];
     const end = newer === null ? "now" : `#${newer}`;
     const span = older !== null ? `#${older} to ${end}` : newer === null ? "" : `up to ${end}`;
-    document.getElementById("span").textContent = scope === ALL ? span : `in ${scope} ${span}`.trim();
+    byId("span").textContent = scope === ALL ? span : `in ${scope} ${span}`.trim();
     /** @type {HTMLElement} */ (this.action.querySelector("[value=SYSTEM]")).hidden = !isReadable("/_etcd");
     if (!isSame) this.load();
   }
@@ -42,9 +42,7 @@ export class Activity {
   }
 
   async load() {
-    this.stop?.abort();
-    this.stop = new AbortController();
-    const { signal } = this.stop;
+    const signal = restart(this);
     this.isStale = false;
     const [from, to, action] = [this.from, this.to, this.action.value];
     const isSystemShown = action === "SYSTEM";
@@ -56,22 +54,22 @@ export class Activity {
       const events = isEmpty ? [] : (await lines(await ask("GET", path, fields, signal))).filter((event) => !event.error);
       const wanted = events.filter((event) => isIn(event, to) && (isGap(event) || isWanted(event)));
       const nothing = events.length < READ ? "No changes." : `None of the last ${READ} changes.`;
-      this.list.replaceChildren(...wanted.slice(0, LISTED).map((event) => this.event(event)));
-      if (wanted.length === 0) this.list.replaceChildren(faint("li", nothing));
+      fill(this.list, wanted.slice(0, LISTED).map((event) => this.event(event)));
+      if (wanted.length === 0) fill(this.list, faint("li", nothing));
     } catch (error) {
       if (error.name === "AbortError") return;
       this.isStale = true;
-      this.list.replaceChildren(el("li", { className: "bad" }, error.message));
+      fill(this.list, el("li.bad", error.message));
     }
   }
 
   event(event) {
-    if (isGap(event)) return el("li", {}, gapLine(event));
+    if (isGap(event)) return el("li", gapLine(event));
     const { key, value, index } = event;
-    return el("li", {},
-      el("div", { className: "line" }, button({ className: "plain key", onclick: () => this.choose(key) }, shown(key, 200)),
+    return el("li",
+      el("div.line", keyLink(key, this.go),
         faint("span", `#${index}`)),
-      el("div", { className: "value key" }, what(event), " ", peek(value, 120)),
+      el("div.value.key", what(event), " ", peek(value, 120)),
       faint("div", when(event)));
   }
 }

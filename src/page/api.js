@@ -87,6 +87,13 @@ export async function ask(method, path, fields = {}, signal = undefined) {
   return answer;
 }
 
+/** Aborts the requests of a view, and returns the signal for its next ones. */
+export function restart(view) {
+  view.stop?.abort();
+  view.stop = new AbortController();
+  return view.stop.signal;
+}
+
 export async function lines(answer) {
   const text = await answer.text();
   return text.split("\n").filter((line) => line !== "").map((line) => JSON.parse(line));
@@ -130,8 +137,8 @@ export function logIn() {
 async function askForPassword(name = "", problem = null) {
   const user = el("input", { autocomplete: "username", required: true, value: name });
   const password = el("input", { type: "password", autocomplete: "current-password", autofocus: name !== "" });
-  const isSent = await dialog("Log in", (form) => form.append(el("label", {}, "User", user), el("label", {}, "Password", password),
-    problem === null ? "" : el("p", { className: "bad", role: "alert" }, problem)));
+  const isSent = await dialog("Log in", (form) => form.append(el("label", "User", user), el("label", "Password", password),
+    problem === null ? "" : el("p.bad", { role: "alert" }, problem)));
   if (!isSent) return false;
   // A colon would end the name.
   const bytes = new TextEncoder().encode(`${user.value.replace(/[%:]/g, encodeURIComponent)}:${password.value}`);

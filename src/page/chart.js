@@ -1,6 +1,6 @@
 // The chart of the timeline: the rate of changes in each part of the history, above its dates.
 
-import { day, el, svg } from "./dom.js";
+import { day, el, fill, svg } from "./dom.js";
 import { cause, mirror } from "./mirror.js";
 
 const HEIGHT = 28;
@@ -23,7 +23,7 @@ export function chart(element, parts, scale, [from, to]) {
     const [x, end] = [gap.from.index, gap.to?.index ?? scale.newest].map((index) => place(Math.min(index, scale.newest), scale));
     return svg("rect", { class: "gap", x, width: Math.max(end - x, 2), height: HEIGHT }, svg("title", {}, cause(gap)));
   });
-  element.replaceChildren(...gaps, ...parts.map((part, number) => {
+  fill(element, ...gaps, ...parts.map((part, number) => {
     // A logarithm, so that quiet periods are visible beside busy ones.
     const height = part.changes > 0 ? 3 + ((HEIGHT - 3) * Math.log1p(rates[number] * 100)) / Math.log1p(most * 100) : 1;
     const first = (parts[number - 1]?.index ?? scale.oldest) + 1;
@@ -41,12 +41,12 @@ export function ticks(element, parts, scale) {
   const chosen = parts.filter((_, number) => (parts.length - 1 - number) % step === 0);
   const isShort = parts.length > 0 && Date.parse(parts.at(-1).time) - Date.parse(parts[0].time) < 600_000;
   let last = [];
-  element.replaceChildren(...chosen.map((part) => {
+  fill(element, chosen.map((part) => {
     const date = new Date(part.time);
     const [today, clock] = [day(date), date.toLocaleTimeString(undefined, { hour: "numeric", minute: "2-digit", second: isShort ? "2-digit" : undefined })];
     const text = today !== last[0] ? `${today}, ${clock}` : clock !== last[1] ? clock : "";
     last = [today, clock];
-    const tick = el("li", {}, `#${part.index}`, el("div", {}, text));
+    const tick = el("li", `#${part.index}`, el("div", text));
     tick.style.left = `${place(part.index, scale)}px`;
     return tick;
   }));

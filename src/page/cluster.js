@@ -1,7 +1,7 @@
 // The machines of the cluster, in the header and in the overview, with size and rates.
 
 import { ask } from "./api.js";
-import { el, faint, head, time } from "./dom.js";
+import { byId, el, faint, fill, head, time } from "./dom.js";
 import { overview } from "./mirror.js";
 
 const ROLES = {
@@ -26,7 +26,7 @@ function past({ history, erasure }) {
   };
   const due = erasure?.dueSeconds;
   return [oldestTime ? time(oldestTime) : `#${oldestIndex}`, faint("div", limits[limit] ?? "no older history is available"),
-    shortfall && el("b", {}, shortfall), due >= 0 && faint("div", `cleaning of erased values is due in ${Math.ceil(due / 60)} min`)];
+    shortfall && el("b", shortfall), due >= 0 && faint("div", `cleaning of erased values is due in ${Math.ceil(due / 60)} min`)];
 }
 
 export function size(count) {
@@ -43,21 +43,21 @@ function sum(text, name) {
 
 export class Cluster {
   constructor() {
-    this.list = document.getElementById("machines");
-    this.rows = el("tbody", {});
+    this.list = byId("machines");
+    this.rows = el("tbody");
     const fact = (name, title = null) => {
       const value = el("dd", { title }, "–");
-      this.facts.append(el("div", {}, el("dt", {}, name), value));
+      this.facts.append(el("div", el("dt", name), value));
       return value;
     };
-    this.facts = el("dl", { className: "facts" });
+    this.facts = el("dl.facts");
     this.keys = fact("Keys and directories");
     this.size = fact("Data");
     this.kept = fact("Archive", "Sealed log files: the older history");
     this.changes = fact("Changes");
     this.requests = fact("Requests", "Requests to this machine");
     this.element = el("div", { id: "cluster" }, overview, this.facts,
-      el("table", { className: "list" }, head("Machine", "Role", "Lag", "Address", "History since"), this.rows));
+      el("table.list", head("Machine", "Role", "Lag", "Address", "History since"), this.rows));
   }
 
   /** Reloads the machines, and the numbers of the overview while it is visible. */
@@ -68,20 +68,20 @@ export class Cluster {
   async machines() {
     try {
       const machines = await (await ask("GET", "/v1/machines", { detail: true, verbose: this.element.isConnected })).json();
-      this.list.replaceChildren(...machines.map(({ name, role, lag, clientUrl }) =>
+      fill(this.list, machines.map(({ name, role, lag, clientUrl }) =>
         el("li", { className: role, title: `${clientUrl}: ${ROLES[role] ?? role}` },
-          el("b", {}, name), ` ${role}`, lag > 0 ? ` · lag ${lag.toLocaleString()}` : "")));
-      this.rows.replaceChildren(...machines.map((machine) => this.machine(machine)));
+          el("b", name), ` ${role}`, lag > 0 ? ` · lag ${lag.toLocaleString()}` : "")));
+      fill(this.rows, machines.map((machine) => this.machine(machine)));
     } catch (error) {
-      this.list.replaceChildren(el("li", { className: "unreachable" }, error.message));
+      fill(this.list, el("li.unreachable", error.message));
     }
   }
 
   machine({ name, role, lag, index, clientUrl, status }) {
     const delay = lag === undefined ? "–" : lag === 0 ? "none" : `${lag.toLocaleString()} commands`;
-    return el("tr", {}, el("td", {}, el("b", {}, name)), el("td", {}, el("span", { className: `role ${role}`, title: ROLES[role] ?? null }, role)),
-      el("td", { title: index === undefined ? null : `has applied #${index}` }, delay), el("td", { className: "key" }, clientUrl),
-      el("td", {}, past(status ?? {})));
+    return el("tr", el("td", el("b", name)), el("td", el("span", { className: `role ${role}`, title: ROLES[role] ?? null }, role)),
+      el("td", { title: index === undefined ? null : `has applied #${index}` }, delay), el("td.key", clientUrl),
+      el("td", past(status ?? {})));
   }
 
   /** Reads size and rates from the metrics of this machine, which some users may not read. */

@@ -1,7 +1,7 @@
 // Values and their differences, as the machine decodes them: by field or by line, with Secrets masked.
 
 import { ask } from "./api.js";
-import { button, el, faint, fill, shown } from "./dom.js";
+import { button, el, failure, faint, fill, shown } from "./dom.js";
 
 /** The latest responses. Views are rendered again after each change of any key, and should neither flicker nor mask again. */
 const cache = new Map();
@@ -16,10 +16,10 @@ function rendered(fields, note) {
     try {
       const { lines, masked } = await cache.get(id);
       fill(element, lines.length > 0 ? el("pre", { tabIndex: 0 }, lines.map(row)) : faint("p", note),
-        masked ? el("p", {}, button({ onclick: () => load(true) }, "Show secrets")) : null);
+        masked ? el("p", button({ onclick: () => load(true) }, "Show secrets")) : null);
     } catch (error) {
       cache.delete(id);
-      fill(element, el("p", { className: "bad" }, error.message));
+      fill(element, failure(error));
     }
   };
   if (cache.size > MAX_CACHED) cache.delete(cache.keys().next().value);

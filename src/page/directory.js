@@ -34,20 +34,20 @@ export class Directory {
     this.latest.fill(this.key, at, cells, signal);
     const more = () => { this.count += 4 * PART; this.renew(); };
     return [
-      children.length === 0 ? el("p", { className: "faint", id: "empty" }, at === null ? "This directory is empty." : "There were no keys.")
-        : el("table", { className: "list", id: "children" },
-          head("Key", "Value", "Last change"), el("tbody", {}, rows)),
-      next === null ? null : el("p", {}, button({ id: "more", onclick: more }, "Show more"),
+      children.length === 0 ? el("p.faint", { id: "empty" }, at === null ? "This directory is empty." : "There were no keys.")
+        : el("table.list", { id: "children" },
+          head("Key", "Value", "Last change"), el("tbody", rows)),
+      next === null ? null : el("p", button({ id: "more", onclick: more }, "Show more"),
         faint("span", ` ${children.length.toLocaleString()} are listed. Search finds the others.`)),
     ];
   }
 
   row({ key, dir, value }, cells) {
-    const cell = el("td", {});
+    const cell = el("td");
     cells.set(key, cell);
     const label = this.key === ALL ? key : name(key) || key;
-    return el("tr", {},
-      el("td", { className: "key" }, button({ className: "plain key", onclick: () => this.go({ key }) }, shown(label, 200), dir ? "/" : "")),
-      el("td", { className: "value key" }, value === undefined ? faint("span", "directory") : peek(value, PEEK)), cell);
+    return el("tr",
+      el("td.key", button({ className: "plain key", onclick: () => this.go({ key }) }, shown(label, 200), dir ? "/" : "")),
+      el("td.value.key", value === undefined ? faint("span", "directory") : peek(value, PEEK)), cell);
   }
 }

@@ -1,8 +1,11 @@
 // Creates elements without parsing markup, so that text from keys and values stays text.
 
-/** Creates an element. Attributes that begin with `on` are listeners; `null` and `false` are omitted. */
-export function el(name, attributes = {}, ...children) {
+/** Creates an element such as `td.value.key`. An object before the children has attributes, or listeners if they begin with `on`. `null` and `false` are omitted. */
+export function el(selector, ...children) {
+  const [name, ...classes] = selector.split(".");
+  const attributes = children[0]?.constructor === Object ? children.shift() : {};
   const element = document.createElement(name);
+  if (classes.length > 0) element.classList.add(...classes);
   for (const [key, value] of Object.entries(attributes)) {
     if (value === null || value === undefined || value === false) continue;
     if (key.startsWith("on")) element.addEventListener(key.slice(2), value);
@@ -16,19 +19,30 @@ export function el(name, attributes = {}, ...children) {
 /** Creates a button that submits no form. */
 export const button = (attributes, ...children) => el("button", { type: "button", ...attributes }, ...children);
 
+/** Creates a button that looks like a link. */
+export const plain = (onclick, text) => button({ className: "plain", onclick }, text);
+
+/** Renders an error. */
+export const failure = ({ message }) => el("p.bad", message);
+
+export const byId = (id) => document.getElementById(id);
+
+/** Sets or clears a class of the whole page, and returns whether it is set. */
+export const mark = (name, isSet) => document.body.classList.toggle(name, isSet);
+
 /** Creates an element with text of less importance. */
-export const faint = (name, ...children) => el(name, { className: "faint" }, ...children);
+export const faint = (name, ...children) => el(`${name}.faint`, ...children);
 
 /** Creates the head of a table. */
-export const head = (...titles) => el("thead", {}, el("tr", {}, titles.map((title) => el("th", {}, title))));
+export const head = (...titles) => el("thead", el("tr", titles.map((title) => el("th", title))));
 
 /** Creates a table from the titles of its columns, and rows of cells. */
 export const list = (id, titles, rows) =>
-  el("table", { className: "list", id }, head(...titles), el("tbody", {}, rows.map((cells) => el("tr", {}, cells.map((cell) => el("td", {}, cell))))));
+  el("table.list", { id }, head(...titles), el("tbody", rows.map((cells) => el("tr", cells.map((cell) => el("td", cell))))));
 
 /** Creates a row of named values. */
 export const facts = (id, values) =>
-  el("dl", { className: "facts", id }, Object.entries(values).map(([name, value]) => el("div", {}, el("dt", {}, name), el("dd", {}, value))));
+  el("dl.facts", { id }, Object.entries(values).map(([name, value]) => el("div", el("dt", name), el("dd", value))));
 
 /** Creates a link that selects a key with `go`. */
 export const keyLink = (key, go) => button({ className: "plain key", onclick: () => go({ key }) }, shown(key, 200));
@@ -43,7 +57,7 @@ export function fillKeepingFocus(element, ...children) {
   const focused = element.contains(document.activeElement) ? document.activeElement : null;
   const scrollTop = focused?.scrollTop;
   fill(element, ...children);
-  const now = focused?.isConnected ? focused : focused?.id ? document.getElementById(focused.id) : null;
+  const now = focused?.isConnected ? focused : focused?.id ? byId(focused.id) : null;
   /** @type {HTMLElement | null} */ (now)?.focus({ preventScroll: true });
   now?.scrollTo({ top: scrollTop });
 }
@@ -65,7 +79,7 @@ export function shown(text, most = 100_000) {
   let end = 0;
   for (const found of cut.matchAll(ODD)) {
     const code = found[0].codePointAt(0).toString(16).padStart(4, "0");
-    fragment.append(cut.slice(end, found.index), el("span", { className: "odd" }, `U+${code.toUpperCase()}`));
+    fragment.append(cut.slice(end, found.index), el("span.odd", `U+${code.toUpperCase()}`));
     end = found.index + found[0].length;
   }
   fragment.append(cut.slice(end));
@@ -99,11 +113,11 @@ export function day(date) {
 export function ask(title, complete) {
   return new Promise((resolve) => {
     const cancel = button({ onclick: () => dialog.close("") }, "Cancel");
-    const send = el("button", { className: "main", value: "sent" }, "OK");
+    const send = el("button.main", { value: "sent" }, "OK");
     const form = el("form", { method: "dialog" }, el("h2", { id: "asked" }, title));
     const dialog = el("dialog", { "aria-labelledby": "asked" }, form);
     complete(form, send, dialog, cancel);
-    form.append(el("div", { className: "actions" }, cancel, send));
+    form.append(el("div.actions", cancel, send));
     dialog.addEventListener("close", () => {
       dialog.remove();
       resolve(dialog.returnValue === "sent");
@@ -140,9 +154,9 @@ let hiding;
 
 /** Shows a message for a limited time, with optional buttons. */
 export function notify(text, ...buttons) {
-  const message = document.getElementById("message");
+  const message = byId("message");
   const close = button({ ariaLabel: "Close", onclick: () => message.replaceChildren() }, "×");
-  message.replaceChildren(el("span", {}, text), ...buttons, close);
+  message.replaceChildren(el("span", text), ...buttons, close);
   clearTimeout(hiding);
   hiding = setTimeout(() => message.replaceChildren(), buttons.length > 0 ? 60_000 : 8_000);
 }

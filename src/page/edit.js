@@ -17,7 +17,7 @@ export function download(key, at, value) {
 
 /** Makes a text area as high as its lines, and returns a warning that shows while they are broken JSON. */
 export function supervise(area, before = "") {
-  const warning = el("p", { className: "bad warning", role: "status" });
+  const warning = el("p.bad.warning", { role: "status" });
   const update = () => {
     // For browsers without `field-sizing`.
     area.rows = area.value.split("\n", 200).length + 1;
@@ -54,11 +54,11 @@ export class Edit {
     };
     this.discard = button({ id: "discard", hidden: true, onclick: () => discard(this) }, "Discard changes");
     this.element = el("div", { oninput: () => { this.discard.hidden = !this.isChanged; } },
-      isBinary ? [download(key, null, value), el("p", {}, el("label", {}, "Replace it with ", this.input))] : [this.text, supervise(this.text, value)],
-      el("p", { className: "actions" },
+      isBinary ? [download(key, null, value), el("p", el("label", "Replace it with ", this.input))] : [this.text, supervise(this.text, value)],
+      el("p.actions",
         button({ id: "save", className: "main", onclick: () => save(this) }, "Save"), this.discard,
         pretty(value) === value ? null : button({ onclick: format }, "Format"),
-        el("label", {}, "TTL in seconds ", this.ttl, " ", this.left),
+        el("label", "TTL in seconds ", this.ttl, " ", this.left),
         button({ className: "danger", id: "delete", onclick: () => remove(this) }, "Delete")));
     this.count();
   }

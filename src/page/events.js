@@ -20,7 +20,7 @@ export function when({ key, index, time: at, by, machine, client }) {
   const [who, gap] = [by ?? machine ?? client, !isSystem(key) && gapOf(index)];
   const note = gap ? (gap.cause === "late" ? "arrived late" : "found by listing") : who && `by ${who}`;
   const from = [machine && `machine ${machine}`, client && `client ${client}`].filter(Boolean).join(", ");
-  return el("span", { className: "when" }, time(at), note ? [" ", el("span", { className: "by", title: from || null }, note)] : null);
+  return el("span.when", time(at), note ? [" ", el("span.by", { title: from || null }, note)] : null);
 }
 
 /** Whether an event is part of the state directly after an index. Later expiries have the same index. */

@@ -22,10 +22,10 @@ export class First {
       set(name(), value.value);
     };
     this.element = el("div", { id: "first" },
-      el("h2", {}, "Set the first key"),
+      el("h2", "Set the first key"),
       el("form", { onsubmit: send, oninput: draw },
-        el("label", {}, "Key", key), el("label", {}, "Value", value), el("button", { className: "main" }, "Set key")),
-      el("div", { className: "title" }, el("h2", {}, "Or with curl"), button({ onclick: () => copy(code.textContent) }, "Copy")),
+        el("label", "Key", key), el("label", "Value", value), el("button.main", "Set key")),
+      el("div.title", el("h2", "Or with curl"), button({ onclick: () => copy(code.textContent) }, "Copy")),
       code);
     draw();
   }

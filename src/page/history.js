@@ -2,7 +2,7 @@
 
 import { ask, inPath, lines } from "./api.js";
 import { difference } from "./compare.js";
-import { button, el, faint, head, peek } from "./dom.js";
+import { button, el, faint, fill, head, peek } from "./dom.js";
 import { isIn, what, when } from "./events.js";
 import { beside, gapLine, isGap } from "./mirror.js";
 
@@ -35,10 +35,7 @@ export async function history(key, moments, signal) {
 /** Returns the change that made the state at a point in time; null if there was none. */
 const madeBy = (changes, at) => changes.find((change) => isIn(change, at)) ?? null;
 
-/**
- * Renders the changes of a key. The one that made the shown state is marked, and compared with the one before it, or with
- * that of the other point in time.
- */
+/** Renders the changes of a key. The one that made the shown state is marked, and compared with the one before it, or with that of the other point in time. */
 export function table(recorded, { at, from }, go) {
   const changes = recorded.filter((line) => !isGap(line));
   if (changes.length === 0) return null;
@@ -48,8 +45,8 @@ export function table(recorded, { at, from }, go) {
   const pick = { from: older ?? null, to: newer ?? changes.at(-1) };
   const differences = el("div", { id: "difference" });
   const alone = from === null ? `Changed by #${pick.to.index}` : `New since #${Math.min(from, at ?? from)}`;
-  const draw = () => differences.replaceChildren(
-    el("h2", {}, pick.from === null ? alone : `Compare #${pick.from.index} with #${pick.to.index}`),
+  const draw = () => fill(differences,
+    el("h2", pick.from === null ? alone : `Compare #${pick.from.index} with #${pick.to.index}`),
     difference(pick.from?.value, pick.to.value));
   const radio = (side, change) => el("input", {
     type: "radio", name: side, checked: pick[side] === change, ariaLabel: `${side === "from" ? "Compare" : "With"} #${change.index}`,
@@ -58,15 +55,15 @@ export function table(recorded, { at, from }, go) {
   const link = (index) => button({ className: "plain", title: "Show all keys after this change", onclick: () => go({ at: beside(index, "to") }) }, `#${index}`);
   const marked = { className: "current", "aria-current": "true" };
   const row = (change) => el("tr", at !== null && change === current ? marked : {},
-    el("td", {}, changes.length > 1 ? [radio("from", change), radio("to", change)] : null),
-    el("td", {}, link(change.index)),
-    el("td", { className: "value key" }, what(change), " ", change.erased ? `(erased in #${change.erased.index})` : peek(change.value)),
-    el("td", {}, when(change)));
+    el("td", changes.length > 1 ? [radio("from", change), radio("to", change)] : null),
+    el("td", link(change.index)),
+    el("td.value.key", what(change), " ", change.erased ? `(erased in #${change.erased.index})` : peek(change.value)),
+    el("td", when(change)));
   draw();
-  const wide = (content) => el("tr", {}, el("td", { colSpan: 4 }, content));
-  return el("div", {}, el("h2", {}, "History"),
-    el("table", { className: "list", id: "changes" },
+  const wide = (content) => el("tr", el("td", { colSpan: 4 }, content));
+  return el("div", el("h2", "History"),
+    el("table.list", { id: "changes" },
       head(el("span", { className: changes.length > 1 ? null : "hidden" }, "Compare"), "Index", "Change", "Time"),
-      el("tbody", {}, recorded.flatMap((line) => [line.isAfterCut && wide(faint("span", "…")), isGap(line) ? wide(gapLine(line)) : row(line)]))),
+      el("tbody", recorded.flatMap((line) => [line.isAfterCut && wide(faint("span", "…")), isGap(line) ? wide(gapLine(line)) : row(line)]))),
     changes.length > 1 || pick.from !== null ? differences : null);
 }

@@ -1,9 +1,9 @@
 // The selected key: its value at a point in time, its children or its history, and the actions on it.
 
 import { account } from "./account.js";
-import { ask, binary, inPath, lines, streamed } from "./api.js";
+import { ask, binary, inPath, lines, restart, streamed } from "./api.js";
 import { Directory } from "./directory.js";
-import { button, el, facts, faint, fillKeepingFocus, isKubernetes, keyLink, notify, shown, time } from "./dom.js";
+import { button, el, facts, failure, faint, fillKeepingFocus, isKubernetes, keyLink, notify, plain, shown, time } from "./dom.js";
 import { download, Edit } from "./edit.js";
 import { before, isSystem } from "./events.js";
 import { First } from "./first.js";
@@ -51,13 +51,11 @@ export class Key {
 
   /** Stops loading, since another view takes the element. */
   hide() {
-    this.stop?.abort();
+    restart(this);
   }
 
   async load(key, { at, from }) {
-    this.stop?.abort();
-    this.stop = new AbortController();
-    const { signal } = this.stop;
+    const signal = restart(this);
     const path = `/v1/keys${inPath(key)}`;
     this.directory.select(key);
     let [found, listed, logged, problem] = [null, null, null, null];
@@ -79,9 +77,9 @@ export class Key {
       : problem ? [this.missing(key, at, changes, signal), at === null && this.editOf(key)?.isChanged ? this.edit.element : null]
         : [found && isKubernetes(found.value) ? decoded(found.value) : null, found && this.file(key, at, found), ...(listed ? this.directoryOf(key, at, listed, found !== null, signal) : [])];
     fillKeepingFocus(this.element,
-      el("h1", {}, this.way(key, at)), revisions,
+      el("h1", this.way(key, at)), revisions,
       at === null ? null : this.past(key, at, logged, problem === null),
-      isUnreadable ? el("p", { className: "bad" }, problem.message) : null,
+      isUnreadable ? failure(problem) : null,
       changed, ...content,
       table(recorded, { at, from }, this.go),
       command("GET", path, { at, recursive: key === ALL || null, raw: binary(found?.value ?? "") && true }),
@@ -111,10 +109,10 @@ export class Key {
   async revisions(key, signal) {
     try {
       const { mod_revision, create_revision, version, lease } = await metadata(key, signal) ?? {};
-      const link = (id) => (isReadable(LEASES) ? button({ className: "plain", onclick: () => this.go({ view: "leases", options: { lease: id } }) }, id) : id);
+      const link = (id) => (isReadable(LEASES) ? plain(() => this.go({ view: "leases", options: { lease: id } }), id) : id);
       return version ? facts("revisions", { Revision: mod_revision, Created: create_revision, Version: version, Lease: lease ? link(leaseId(lease)) : "none" }) : null;
     } catch (error) {
-      return el("p", { className: "faint", id: "revisions" }, error.message);
+      return el("p.faint", { id: "revisions" }, error.message);
     }
   }
 
@@ -135,13 +133,13 @@ export class Key {
     return [...ancestors(key).slice(1), key].flatMap((one) => {
       if (one === "/") return [isReadable(one) ? link("/", ALL, "All keys") : "/"];
       const [slash, text] = [below(parent(one)).slice(parent(one).length), shown(name(one), 300)];
-      return [slash, one === key || name(one) === "" || !isReadable(one) ? el("span", {}, text) : link(text, one)];
+      return [slash, one === key || name(one) === "" || !isReadable(one) ? el("span", text) : link(text, one)];
     });
   }
 
   /** Names the point in time that is shown. */
   past(key, at, logged, isThere) {
-    return el("div", { className: "then" }, el("span", {}, `State after #${at}`, logged ? [", ", time(logged)] : ""),
+    return el("div.then", el("span", `State after #${at}`, logged ? [", ", time(logged)] : ""),
       // Any time before the first command leads to #0, and reverting to that would delete every key. So would a state before a mirror's first copy.
       isThere && at >= (firstCopy() ?? 1) && (account.root || mirror.source) && !isSystem(key) ? button({ id: "restore", onclick: () => this.writes.revert(key, at) }, "Revert to this state…") : null,
       button({ onclick: () => this.go({ at: null, from: null }) }, "Back to now"));
@@ -171,24 +169,24 @@ export class Key {
     const isAll = key === ALL;
     const isEmpty = !found.some((child) => !isAll || !isSystem(child.key));
     const system = faint("p", "Machines, users and quotas are in the ",
-      button({ className: "plain", onclick: () => this.go({ key: "/_etcd" }) }, "system keys"), ".");
+      plain(() => this.go({ key: "/_etcd" }), "system keys"), ".");
     if (isAll && at === null && isEmpty && next === null && account.writes) return [this.first.element, this.cluster.element, system];
     const remove = () => this.writes.removeDirectory(key, isEmpty);
     const [id, label] = hasValue ? ["delete-all", "Delete all"] : ["delete", "Delete"];
-    const actions = isNow ? el("div", { className: "actions" },
+    const actions = isNow ? el("div.actions",
       button({ onclick: () => this.writes.createIn(key) }, isAll ? "New key" : "New key here"),
       isAll || key === "/" ? null : button({ className: "danger", id, onclick: remove }, label)) : null;
     return [isAll && at === null ? this.cluster.element : null,
-      el("div", { className: "title" }, el("h2", {}, "Keys"), actions),
+      el("div.title", el("h2", "Keys"), actions),
       ...this.directory.list(found, at, next, signal), isAll ? system : null];
   }
 
   missing(key, at, changes, signal) {
     const was = changes.find((change) => change.action !== "SET");
     // A grant on the prefix `/app/` does not permit creating the key `/app`.
-    if (!was && account.readable.includes(key)) return el("div", {}, this.directoryOf(key, at, { found: [], next: null }, false, signal));
-    return el("div", {}, faint("p", at === null ? "This key does not exist." : "This key did not exist."),
-      at === null ? el("p", { className: "actions" },
+    if (!was && account.readable.includes(key)) return el("div", this.directoryOf(key, at, { found: [], next: null }, false, signal));
+    return el("div", faint("p", at === null ? "This key does not exist." : "This key did not exist."),
+      at === null ? el("p.actions",
         was ? button({ className: "main", onclick: () => this.go({ at: before(was) }) }, "Show the last value") : null,
         account.writes && button({ onclick: () => this.writes.create(key, was?.prevValue) }, was ? "Create it again" : "Create it")) : null);
   }
@@ -207,11 +205,11 @@ export class Key {
       const link = (changed) => keyLink(changed, this.go);
       const count = changes.length === 1 ? "1 key" : changes.length > CHANGED ? `more than ${CHANGED} keys` : `${changes.length} keys`;
       const details = changes.filter((it) => it.from && it.to && (isKubernetes(it.to) || /^[[{]|\n./.test(it.to))).slice(0, DETAILED)
-        .flatMap((it) => [el("p", {}, link(it.key)), difference(it.from, it.to)]);
-      return el("div", { id: "changed" }, el("h2", {}, `Compare #${from} with ${to === null ? "now" : `#${to}`}: ${count}`),
+        .flatMap((it) => [el("p", link(it.key)), difference(it.from, it.to)]);
+      return el("div", { id: "changed" }, el("h2", `Compare #${from} with ${to === null ? "now" : `#${to}`}: ${count}`),
         changes.length === 0 ? faint("p", "No difference.") : changeTable(changes.slice(0, CHANGED), CHANGED, link), details, command("GET", path, fields));
     } catch (error) {
-      return error.name === "AbortError" ? null : el("p", { className: "bad" }, error.message);
+      return error.name === "AbortError" ? null : failure(error);
     }
   }
 }

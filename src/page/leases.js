@@ -1,6 +1,6 @@
 // The view of the leases, and that of one lease with its keys. Both have pages: there can be millions.
 
-import { button, el, facts, faint, keyLink, list } from "./dom.js";
+import { button, el, facts, faint, keyLink, list, plain } from "./dom.js";
 import { mirror } from "./mirror.js";
 import { listed, requireReadable, unescaped } from "./system.js";
 
@@ -51,7 +51,7 @@ async function page(start, signal) {
 }
 
 function pager(start, next, set) {
-  return !start && next === null ? null : el("p", { className: "actions" },
+  return !start && next === null ? null : el("p.actions",
     button({ id: "first-page", disabled: !start, onclick: () => set({ start: null }) }, "First page"),
     button({ id: "next-page", disabled: next === null, onclick: () => set({ start: next }) }, "Next page"));
 }
@@ -61,9 +61,9 @@ async function all({ start = "" }, { go, set, signal }) {
   const row = (lease) => {
     const { name, keys, isCut } = lease;
     const [{ ttl, left }, open] = [describe(lease), () => set({ lease: name, start: null })];
-    const rest = keys.length <= NAMED ? null : button({ className: "plain", onclick: open }, `and ${isCut ? "many" : keys.length - NAMED} more`);
+    const rest = keys.length <= NAMED ? null : plain(open, `and ${isCut ? "many" : keys.length - NAMED} more`);
     return [button({ className: "plain key", onclick: open }, name), ttl, left,
-      keys.length === 0 ? faint("span", "none") : [...keys.slice(0, NAMED).map((key) => el("div", {}, keyLink(key, go))), rest]];
+      keys.length === 0 ? faint("span", "none") : [...keys.slice(0, NAMED).map((key) => el("div", keyLink(key, go))), rest]];
   };
   const find = (event) => {
     event.preventDefault();
@@ -71,15 +71,15 @@ async function all({ start = "" }, { go, set, signal }) {
   };
   const id = el("input", { id: "lease-id", required: true, pattern: " *[0-9a-fA-F]{1,16} *", ariaLabel: "Id of a lease", placeholder: "Id, in hexadecimal", title: "Up to 16 hexadecimal digits" });
   if (leases.length === 0 && !start) return [faint("p", "There are no leases. Clients of etcd v3 grant them, and attach keys that end with them.")];
-  return [el("form", { className: "actions", onsubmit: find }, id, el("button", {}, "Find")),
+  return [el("form.actions", { onsubmit: find }, id, el("button", "Find")),
     list("leases", ["Lease", "TTL", "Left", "Keys"], leases.map(row)), pager(start, next, set)];
 }
 
 async function one({ lease, start = "" }, { go, set, signal }) {
   const read = (fields) => listed(`${LEASES}/${lease}`, fields, signal);
   const [describe, { found: [own] }, { found, next }] = await Promise.all([describer(signal), read({ limit: 1 }), read({ start, limit: KEYS })]);
-  const back = el("p", {}, button({ className: "plain", onclick: () => set({ lease: null, start: null }) }, "All leases"));
-  if (!own?.expiration) return [back, el("p", {}, `The lease ${lease} does not exist. It may have expired, or been revoked.`)];
+  const back = el("p", plain(() => set({ lease: null, start: null }), "All leases"));
+  if (!own?.expiration) return [back, el("p", `The lease ${lease} does not exist. It may have expired, or been revoked.`)];
   const { ttl, left } = describe(own);
   const rows = found.filter(({ name }) => name !== "").map(({ name }) => [keyLink(unescaped(name), go)]);
   return [back, facts("lease", { Lease: lease, TTL: ttl, Left: left }),

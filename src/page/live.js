@@ -1,21 +1,19 @@
 // Live changes, from one stream that is open while the page is visible.
 
-import { ask, streamed } from "./api.js";
-import { el, svg } from "./dom.js";
+import { ask, restart, streamed } from "./api.js";
+import { byId, el, fill, svg } from "./dom.js";
 
 /** The duration of the rate chart, in seconds. */
 const SECONDS = 60;
 
 export class Live {
-  /**
-   * Calls `summary` with each line of the stream, and whether it is the first; or with null when the stream breaks.
-   * Calls `tick` once a second while the page is visible, with the number of changes in the last second.
-   */
+  // Calls `summary` with each line of the stream, and whether it is the first; or with null when the stream breaks.
+  // Calls `tick` once a second while the page is visible, with the number of changes in the last second.
   constructor({ summary, tick }) {
     this.summary = summary;
     this.ontick = tick;
     this.counts = Array(SECONDS).fill(0);
-    document.addEventListener("visibilitychange", () => (document.hidden ? this.stop?.abort() : this.run()));
+    document.addEventListener("visibilitychange", () => this.run());
     setInterval(() => this.tick(), 1000);
     /** The directory whose changes are streamed; undefined if the user may read none. @type {string | undefined} */
     this.scope = undefined;
@@ -28,10 +26,8 @@ export class Live {
   }
 
   async run() {
-    this.stop?.abort();
+    const signal = restart(this);
     if (document.hidden || this.scope === undefined) return;
-    this.stop = new AbortController();
-    const { signal } = this.stop;
     while (!signal.aborted) {
       let isFirst = true;
       try {
@@ -61,8 +57,8 @@ export class Live {
   draw() {
     const most = Math.max(...this.counts, 1);
     const points = this.counts.map((count, at) => `${(at * 90) / (SECONDS - 1)},${21 - (19 * count) / most}`);
-    document.getElementById("rate").replaceChildren(
+    fill(byId("rate"),
       svg("svg", { viewBox: "0 0 90 22" }, svg("path", { d: `M${points.join("L")}` })),
-      el("span", {}, `${this.counts.at(-1).toLocaleString()}/s`));
+      el("span", `${this.counts.at(-1).toLocaleString()}/s`));
   }
 }

@@ -4,7 +4,7 @@ import { account, isLimited, loadAccount } from "./account.js";
 import { Activity } from "./activity.js";
 import { ask, inPath, lines } from "./api.js";
 import { Cluster } from "./cluster.js";
-import { ask as dialog, throttled, el, notify } from "./dom.js";
+import { ask as dialog, byId, el, mark, notify, throttled } from "./dom.js";
 import { Key } from "./key.js";
 import { ALL, below, entryOf, isReadable, scopeOf } from "./keys.js";
 import { Live } from "./live.js";
@@ -16,7 +16,7 @@ import { changedDraft, mayDiscard } from "./unsaved.js";
 import { VIEWS, Views } from "./views.js";
 import { askForPoints, resolve } from "./when.js";
 
-const search = /** @type {HTMLInputElement} */ (document.getElementById("search"));
+const search = /** @type {HTMLInputElement} */ (byId("search"));
 const typed = new URLSearchParams(location.search);
 await loadAccount();
 let shown = read();
@@ -39,11 +39,11 @@ function address({ key, at, from, match, view, options }) {
 }
 
 const cluster = new Cluster();
-const activity = new Activity((chosen) => go({ key: chosen }));
-const key = new Key(document.getElementById("detail"), cluster, (change) => go(change));
-const views = new Views(document.getElementById("detail"), (change) => go(change));
-const tree = new Tree(document.getElementById("tree"), (chosen) => go({ key: chosen }));
-const time = new Time(document.getElementById("time"), (moments) => go(moments));
+const activity = new Activity(go);
+const key = new Key(byId("detail"), cluster, go);
+const views = new Views(byId("detail"), go);
+const tree = new Tree(byId("tree"), (chosen) => go({ key: chosen }));
+const time = new Time(byId("time"), go);
 
 /** Returns whether the editor has unsaved changes that a state would lose. They survive a look at the past. */
 const losesChanges = (next) => (next.key !== shown.key || next.view !== shown.view) && changedDraft() !== undefined;
@@ -64,12 +64,12 @@ async function draw(before) {
   const scope = scopeOf(shown.key);
   live.follow(scope);
   // A user who may read no directory may still read the key of a link.
-  const isLinked = document.body.classList.toggle("linked", account.user !== null && shown.key !== ALL);
+  const isLinked = mark("linked", account.user !== null && shown.key !== ALL);
   if (scope === undefined) return void (isLinked && key.show(shown.key, shown));
   document.title = [VIEWS[shown.view]?.title ?? shown.key, "etcd"].filter((part) => part !== ALL).join(" · ");
-  document.body.classList.toggle("other-view", shown.view !== null);
-  document.body.classList.toggle("past", shown.at !== null);
-  document.body.classList.toggle("searching", shown.match !== "");
+  mark("other-view", shown.view !== null);
+  mark("past", shown.at !== null);
+  mark("searching", shown.match !== "");
   document.querySelector(".keys .moment").textContent = shown.at === null ? "" : `after #${shown.at}`;
   time.set(shown);
   activity.show(shown, scope);
@@ -132,7 +132,7 @@ const live = new Live({
     if (seconds % 5 === 1) cluster.load();
   },
   summary(line, isFirst) {
-    document.body.classList.toggle("away", line === null);
+    mark("away", line === null);
     if (line === null) return;
     const isMissed = isFirst && time.newest !== undefined && line.index > time.newest;
     time.reach(Math.max(line.index, time.newest ?? 0));
@@ -163,9 +163,9 @@ search.addEventListener("input", () => {
   clearTimeout(typing);
   typing = setTimeout(() => go({ match: search.value }), 200);
 });
-document.getElementById("new").addEventListener("click", () => account.writes && key.writes.createIn(shown.key));
-document.getElementById("revert").addEventListener("click", () => revert(shown.key, scopeOf(shown.key)));
-document.getElementById("help").addEventListener("click", () => help());
+byId("new").addEventListener("click", () => account.writes && key.writes.createIn(shown.key));
+byId("revert").addEventListener("click", () => revert(shown.key, scopeOf(shown.key)));
+byId("help").addEventListener("click", () => help());
 window.addEventListener("popstate", async () => {
   const next = read();
   if (losesChanges(next) && !(await mayDiscard())) return history.pushState(null, "", address(shown));
@@ -181,15 +181,15 @@ const keys = {
   "]": ["Next change", () => time.onstep(1)],
   g: ["Go to an index or a time", () => moment()],
   d: ["Compare two points in time", () => time.toggle()],
-  n: ["New key", () => document.getElementById("new").click()],
+  n: ["New key", () => byId("new").click()],
   t: ["Go to the tree (arrows, Enter)", () => tree.element.focus()],
   Escape: ["Return to the present", () => go({ at: null, from: null })],
   "?": ["Show this help", () => help()],
 };
 
 function help() {
-  dialog("Keyboard shortcuts", (form) => form.append(el("table", {}, Object.entries(keys).map(([name, [what]]) =>
-    el("tr", {}, el("td", {}, el("code", {}, name)), el("td", {}, what))))));
+  dialog("Keyboard shortcuts", (form) => form.append(el("table", Object.entries(keys).map(([name, [what]]) =>
+    el("tr", el("td", el("code", name)), el("td", what))))));
 }
 
 async function moment() {

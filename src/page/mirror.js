@@ -1,7 +1,7 @@
 // A mirror of an etcd: its state, its gaps, and the command that writes a revert to that etcd.
 
 import { ask, quoted } from "./api.js";
-import { button, copy, el, facts, faint, fill, list, shown, time } from "./dom.js";
+import { button, byId, copy, el, facts, faint, fill, list, mark, shown, time } from "./dom.js";
 
 /** The last response of /v1/mirror. Any other cluster has no `source`. */
 export const mirror = { source: null, gaps: [] };
@@ -42,10 +42,10 @@ export async function loadMirror() {
 
 function draw({ source, state, problem, revision, sourceRevision, lagSeconds, verified, gaps }) {
   const lag = lagSeconds === null ? "unknown" : `${lagSeconds.toLocaleString(undefined, { maximumFractionDigits: 1 })} s`;
-  const [summary, alert] = document.getElementById("source").children;
+  const [summary, alert] = byId("source").children;
   const warning = state in ALERTS ? `${ALERTS[state]} ${problem ?? ""}` : "";
-  document.body.classList.add("mirror");
-  fill(summary, "Read-only mirror of ", el("b", {}, shown(source)), ` · ${state} · lag ${lag}`);
+  mark("mirror", true);
+  fill(summary, "Read-only mirror of ", el("b", shown(source)), ` · ${state} · lag ${lag}`);
   // Screen readers announce each replacement.
   if (warning !== announced) fill(alert, shown(warning, 1000));
   announced = warning;
@@ -63,7 +63,7 @@ export const isGap = ({ action }) => action === "GAP";
 export const cause = (gap) => `${gap.cause === "first" ? "First copy" : "Gap"}: ${CAUSES[gap.cause] ?? gap.cause}`;
 
 /** Renders a gap as a line of a history. */
-export const gapLine = (gap) => el("p", { className: "gap" }, cause(gap),
+export const gapLine = (gap) => el("p.gap", cause(gap),
   faint("small", gap.since && [time(gap.since), " to "], gap.to ? time(gap.to.time) : "now"));
 
 /** Returns the gap in which a command was recorded, if there is one. */
@@ -85,11 +85,11 @@ export function revertCommand({ key = undefined, exact = undefined, ...fields })
   const flag = (option, value) => (value === true ? option : /^-/.test(value) ? `${option}=${quoted(value)}` : `${option} ${quoted(String(value))}`);
   const flags = Object.entries({ exact: exact !== undefined, ...fields, "write-to": mirror.source })
     .flatMap(([option, values]) => [values].flat().filter((value) => value || value === 0).map((value) => flag(`--${option}`, value)));
-  if ([name, fields.match].join().includes("\0")) return el("p", { className: "bad" }, "A command cannot name a key with a NUL byte. Revert its directory.");
+  if ([name, fields.match].join().includes("\0")) return el("p.bad", "A command cannot name a key with a NUL byte. Revert its directory.");
   const words = [...flags, flag("-u", location.origin)];
   const text = ["etcd revert", ...(!name ? words : name[0] === "-" ? [...words, "--", quoted(name)] : [quoted(name), ...words])].join(" ");
   return el("div", { id: "command" },
-    el("p", { className: "title" }, "A mirror only reads. To change etcd, run this with your credentials:", button({ onclick: () => copy(text) }, "Copy")),
+    el("p.title", "A mirror only reads. To change etcd, run this with your credentials:", button({ onclick: () => copy(text) }, "Copy")),
     el("pre", { tabIndex: 0 }, text));
 }
 

@@ -44,15 +44,15 @@ export function label(button, verb, changes) {
 /** Renders a change. Its values are compared when it is opened. */
 export function comparison({ key, from, to }) {
   const what = from === undefined ? "will come back" : to === undefined ? "will be deleted" : "will change";
-  const details = el("details", {}, el("summary", {}, shown(key, 200), ` ${what}`));
+  const details = el("details", el("summary", shown(key, 200), ` ${what}`));
   details.addEventListener("toggle", () => details.append(difference(from, to)), { once: true });
   return details;
 }
 
-const row = (change) => el("li", {}, el("input", { type: "checkbox", checked: true, value: change.key, ariaLabel: change.key }), comparison(change));
+const row = (change) => el("li", el("input", { type: "checkbox", checked: true, value: change.key, ariaLabel: change.key }), comparison(change));
 
 const conflictRow = ({ key, conflict, by, index }) =>
-  el("li", { className: "bad" }, shown(`${key} will be left alone: ${conflict}${by ? ` by ${by}` : ""}${index ? ` in #${index}` : ""}`, 500));
+  el("li.bad", shown(`${key} will be left alone: ${conflict}${by ? ` by ${by}` : ""}${index ? ` in #${index}` : ""}`, 500));
 
 /** Renders a preview, and calls `select` with the selected changes and the request that reverts them. */
 async function preview(inputs, scope, select) {
@@ -69,7 +69,7 @@ async function preview(inputs, scope, select) {
     const isPart = list.querySelector("input:not(:checked)");
     select(isPart ? checked : changes, { ...(isPart ? { match } : keys), ...filter, if_index: response.headers.get("x-etcd-index") });
   };
-  const list = el("ul", { className: "wide", onchange }, changes.slice(0, LISTED).map(row), conflicts.slice(0, LISTED).map(conflictRow));
+  const list = el("ul.wide", { onchange }, changes.slice(0, LISTED).map(row), conflicts.slice(0, LISTED).map(conflictRow));
   onchange();
   return [el("p", { role: "status" }, `${count(changes.length)} to revert, ${conflicts.length} to leave alone.`,
     found.length > list.children.length && ` ${list.children.length} are listed.`, permanent > 0 && ` ${count(permanent)} would never expire.`), list];
@@ -95,7 +95,7 @@ export async function revert(key, scope) {
   const isSent = await dialog("Find and revert changes", (form, button, _, cancel) => {
     const [result, command] = [el("div", { id: "found" }), el("div")];
     if (mirror.source) withoutSending(button, cancel);
-    const field = (label, name, more = {}) => el("label", {}, label, el("input", { name, ...more }));
+    const field = (label, name, more = {}) => el("label", label, el("input", { name, ...more }));
     const select = (changes, fields = null) => {
       if (mirror.source) return fill(command, changes.length === 0 ? null : commandFor(fields));
       request = fields;

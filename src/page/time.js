@@ -2,7 +2,7 @@
 
 import { ask, lines } from "./api.js";
 import { chart, ticks } from "./chart.js";
-import { el, svg, time } from "./dom.js";
+import { button, el, fill, svg, time } from "./dom.js";
 
 const PARTS = 120;
 
@@ -27,18 +27,17 @@ export class Time {
     });
     this.slider = slider("Point in time shown", "at");
     this.other = slider("Point in time to compare with", "from");
-    this.names = [el("span", { className: "name" }), el("span", { className: "name" })];
-    this.status = el("output", {});
+    this.names = [el("span.name"), el("span.name")];
+    this.status = el("output");
     this.bars = svg("svg", { role: "img", "aria-label": "Changes by index" });
     this.ticks = el("ol", { ariaHidden: "true" });
-    const button = (text, key, onclick, label = null) =>
-      el("button", { type: "button", title: key, ariaLabel: label, onclick }, text);
-    this.now = button("Now", "Esc", () => go({ at: null, from: null }));
-    this.compare = button("Compare", "d", () => this.toggle());
-    this.track = el("div", { className: "track", onpointerdown: (event) => this.grab(event) }, this.names, this.bars, this.slider, this.other, this.ticks);
+    const tool = (text, key, onclick, label = null) => button({ title: key, ariaLabel: label, onclick }, text);
+    this.now = tool("Now", "Esc", () => go({ at: null, from: null }));
+    this.compare = tool("Compare", "d", () => this.toggle());
+    this.track = el("div.track", { onpointerdown: (event) => this.grab(event) }, this.names, this.bars, this.slider, this.other, this.ticks);
     element.append(
-      el("div", { className: "bar" }, button("◀", "[", () => this.onstep(-1), "Previous change"), button("▶", "]", () => this.onstep(1), "Next change"),
-        this.now, button("Go to…", "g", () => this.onask()), this.compare, this.status, el("span", { className: "scale" }, "Scale: index, not time")), this.track);
+      el("div.bar", tool("◀", "[", () => this.onstep(-1), "Previous change"), tool("▶", "]", () => this.onstep(1), "Next change"),
+        this.now, tool("Go to…", "g", () => this.onask()), this.compare, this.status, el("span.scale", "Scale: index, not time")), this.track);
     new ResizeObserver(() => this.draw()).observe(this.track);
   }
 
@@ -119,7 +118,7 @@ export class Time {
     const when = this.logged ?? near?.time;
     const name = (index) => (index === null ? "now" : `#${index}`);
     const [older, newer] = this.from !== null && this.at !== null && this.from > this.at ? [this.at, this.from] : [this.from, this.at];
-    this.status.replaceChildren(...(this.from !== null ? [`Compare ${name(older)} with ${name(newer)}`]
+    fill(this.status, (this.from !== null ? [`Compare ${name(older)} with ${name(newer)}`]
       : this.at === null ? [`Now, after #${at}`] : [`After #${at}`, ...(when ? [", ", time(when)] : [])]));
     this.slider.setAttribute("aria-valuetext", this.status.textContent);
     this.other.setAttribute("aria-valuetext", name(this.from));

@@ -1,8 +1,8 @@
 // The key tree. Only visible rows are rendered, and children are loaded on demand.
 
 import { isLimited } from "./account.js";
-import { ask, inPath, lines } from "./api.js";
-import { throttled, el, peek, shown } from "./dom.js";
+import { ask, inPath, lines, restart } from "./api.js";
+import { el, fill, peek, shown, throttled } from "./dom.js";
 import { isSystem } from "./events.js";
 import { ALL, ancestors, children, isReadable, listedIn, name, nextPart } from "./keys.js";
 
@@ -35,7 +35,7 @@ export class Tree {
     this.search = "";
     this.scope = ALL;
     this.stop = new AbortController();
-    this.space = el("div", { className: "rows", role: "presentation" });
+    this.space = el("div.rows", { role: "presentation" });
     this.fresh = new Map();
     element.append(this.space);
     element.addEventListener("scroll", () => this.draw(), { passive: true });
@@ -47,8 +47,7 @@ export class Tree {
   async show(at, search, scope) {
     const before = this.root;
     [this.at, this.search, this.scope, this.root] = [at, search, scope, root()];
-    this.stop.abort();
-    this.stop = new AbortController();
+    restart(this);
     const open = [...walk(before)].filter((node) => node.open && node.key !== ALL);
     await this.load(this.root);
     // Keep directories open that still exist.
@@ -179,10 +178,10 @@ export class Tree {
     const first = Math.max(0, Math.floor(top / ROW) - 8);
     const last = Math.min(rows.length, Math.ceil((top + height) / ROW) + 8);
     this.space.style.height = `${rows.length * ROW}px`;
-    this.space.replaceChildren(...rows.slice(first, last).map((node, at) => this.row(node, first + at, rows.length)));
+    fill(this.space, rows.slice(first, last).map((node, at) => this.row(node, first + at, rows.length)));
     if (this.isEmpty) {
       const nothing = this.search ? `No key or value contains “${this.search}”.` : this.at === null ? "No keys yet." : "There were no keys.";
-      this.space.append(el("p", { className: "faint nothing" }, this.problem ?? nothing));
+      this.space.append(el("p.faint.nothing", this.problem ?? nothing));
     }
     const chosen = this.space.querySelector("[aria-selected=true]");
     if (chosen) this.element.setAttribute("aria-activedescendant", chosen.id);
@@ -191,7 +190,7 @@ export class Tree {
   row(node, at, count) {
     if (node.more) {
       this.load(node.more);
-      return place(el("div", { className: "row faint", role: "presentation" }, "…"), at, node.level);
+      return place(el("div.row.faint", { role: "presentation" }, "…"), at, node.level);
     }
     const isFresh = Date.now() - (this.fresh.get(node.key) ?? 0) < FRESH;
     const label = this.search || (isLimited() && node.level === 1) ? node.key : node.key === "/_etcd" ? "System keys" : name(node.key) || node.key;
@@ -203,9 +202,9 @@ export class Tree {
       "aria-posinset": at + 1, "aria-setsize": count,
       onclick: () => this.pick(node, true),
     },
-    el("span", { className: "mark", ariaHidden: "true" }, node.dir ? (node.open ? "▾" : "▸") : "·"),
+    el("span.mark", { ariaHidden: "true" }, node.dir ? (node.open ? "▾" : "▸") : "·"),
     el("span", { className: `name key${hasSlash ? " slash" : ""}` }, el("span", { dir: "ltr" }, shown(label, 200))),
-    node.value === undefined ? null : el("span", { className: "value key" }, node.value && peek(node.value, PEEK)));
+    node.value === undefined ? null : el("span.value.key", node.value && peek(node.value, PEEK)));
     if (node.dir) row.setAttribute("aria-expanded", String(node.open));
     return place(row, at, node.level);
   }

@@ -13,7 +13,7 @@ export async function mayDiscard(draft = changedDraft()) {
   const may = !draft?.isChanged || await dialog("Discard unsaved changes?", (form, send, _, cancel) => {
     [send.textContent, cancel.textContent] = ["Discard", "Keep editing"];
     send.classList.add("danger");
-    form.append(el("p", {}, "Your changes to ", el("code", {}, shown(draft.key, 200)), " are not saved."));
+    form.append(el("p", "Your changes to ", el("code", shown(draft.key, 200)), " are not saved."));
   });
   if (may) drafts.delete(draft);
   return may;

@@ -14,7 +14,7 @@ const bytesOf = (text) => text.replace(/%(..)/g, (_, hex) => String.fromCharCode
 
 /** Renders the keys from `start` up to `end`, which is empty for no end. Both are percent-encoded. */
 function range(start, end) {
-  const key = (text) => el("code", {}, shown(unescaped(text), 200));
+  const key = (text) => el("code", shown(unescaped(text), 200));
   if (end === "") return start === "" || start === "%00" ? ["all keys"] : ["the keys from ", key(start), " on"];
   if (end === `${start}%00`) return ["the key ", key(start)];
   const afterPrefix = bytesOf(start).replace(/([^\xff])\xff*$/, (_, last) => String.fromCharCode(last.charCodeAt(0) + 1));
@@ -25,7 +25,7 @@ function range(start, end) {
 function permissions(grants) {
   return grants.length === 0 ? faint("span", "none") : grants.map((grant) => {
     const [, right, start, end] = /^(\w+)=(.*),(.*)$/.exec(grant);
-    return el("div", {}, `${RIGHTS[right]} `, range(start, end));
+    return el("div", `${RIGHTS[right]} `, range(start, end));
   });
 }
 
@@ -37,14 +37,14 @@ export async function users({ all }, { set, signal }) {
   const named = (name) => shown(unescaped(name));
   const user = ({ name, value }) => {
     const own = value.split(" roles=")[1].split(",").filter((role) => role !== "");
-    return [named(name), value.startsWith("password=yes") ? "yes" : "no", own.length === 0 ? faint("span", "none") : own.map((role) => el("div", {}, named(role))),
+    return [named(name), value.startsWith("password=yes") ? "yes" : "no", own.length === 0 ? faint("span", "none") : own.map((role) => el("div", named(role))),
       [name, ...own].includes("root") ? "everything" : permissions([...new Set(own.flatMap((role) => grants.get(role) ?? []))])];
   };
   const role = ({ name }) => [named(name), permissions(grants.get(name))];
   const table = (id, titles, found, row) => (found.length === 0 ? [faint("p", `There are no ${id}.`)]
     : [list(id, titles, (all ? found : found.slice(0, PART)).map(row)),
-      all || found.length <= PART ? null : el("p", {}, button({ onclick: () => set({ all: "true" }) }, `Show all ${found.length.toLocaleString()} ${id}`))]);
-  return [el("p", {}, account.enabled ? "Authentication is enabled." : "Authentication is disabled: every client may do everything."),
-    el("h2", {}, "Users"), ...table("users", ["User", "Password", "Roles", "Permissions"], users, user),
-    el("h2", {}, "Roles"), ...table("roles", ["Role", "Permissions"], roles, role)];
+      all || found.length <= PART ? null : el("p", button({ onclick: () => set({ all: "true" }) }, `Show all ${found.length.toLocaleString()} ${id}`))]);
+  return [el("p", account.enabled ? "Authentication is enabled." : "Authentication is disabled: every client may do everything."),
+    el("h2", "Users"), ...table("users", ["User", "Password", "Roles", "Permissions"], users, user),
+    el("h2", "Roles"), ...table("roles", ["Role", "Permissions"], roles, role)];
 }

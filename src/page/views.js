@@ -1,6 +1,7 @@
 // The views other than that of a key, and the buttons that select them. A view is loaded on demand, and does not follow changes.
 
-import { button, el, fill, fillKeepingFocus } from "./dom.js";
+import { restart } from "./api.js";
+import { button, byId, el, fill, fillKeepingFocus } from "./dom.js";
 import { leases } from "./leases.js";
 import { top } from "./top.js";
 import { users } from "./users.js";
@@ -19,27 +20,26 @@ export class Views {
     this.go = go;
     this.buttons = new Map([[null, { label: "Keys" }], ...Object.entries(VIEWS)].map(([view, { label }]) =>
       [view, button({ id: `view-${view ?? "keys"}`, onclick: () => go({ view, options: {} }) }, label)]));
-    fill(document.getElementById("views"), [...this.buttons.values()]);
+    fill(byId("views"), [...this.buttons.values()]);
   }
 
   /** Shows a view; null leaves the element to the selected key. */
   async show(view, options) {
-    this.stop?.abort();
+    const signal = restart(this);
     this.element.ariaBusy = String(view !== null);
     for (const [name, one] of this.buttons) one.ariaCurrent = name === view ? "page" : null;
     const isEntered = view !== this.view;
     this.view = view;
     if (view === null) return;
-    this.stop = new AbortController();
-    const [{ signal }, { title, render }] = [this.stop, VIEWS[view]];
+    const { title, render } = VIEWS[view];
     const set = (change) => this.go({ view, options: Object.fromEntries(Object.entries({ ...options, ...change }).filter(([, value]) => value)) });
-    const heading = el("div", { className: "title" }, el("h1", {}, title), button({ id: "refresh", onclick: () => set({}) }, "Refresh"));
+    const heading = el("div.title", el("h1", title), button({ id: "refresh", onclick: () => set({}) }, "Refresh"));
     if (isEntered) fill(this.element, heading);
     let content;
     try {
       content = await render(options, { go: this.go, set, signal });
     } catch (error) {
-      content = [el("p", { className: "problem" }, error.message)];
+      content = [el("p.problem", error.message)];
     }
     if (signal.aborted) return;
     this.element.ariaBusy = "false";

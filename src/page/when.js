@@ -84,7 +84,7 @@ async function askFor(title, ...points) {
       }
       input.setCustomValidity(problem);
     });
-    return { input, element: el("div", {}, el("label", {}, label, input), meaning) };
+    return { input, element: el("div", el("label", label, input), meaning) };
   });
   const isSent = await dialog(title, (form) => form.append(...fields.map(({ element }) => element)));
   return isSent ? fields.map(({ input }) => input.value) : null;

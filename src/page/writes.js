@@ -13,17 +13,17 @@ import { drafts, mayDiscard } from "./unsaved.js";
 
 export function command(method, path, fields) {
   const text = curl(method, path, fields);
-  return el("p", { className: "curl" }, el("code", { title: text }, `$ ${text}`), button({ onclick: () => copy(text) }, "Copy"));
+  return el("p.curl", el("code", { title: text }, `$ ${text}`), button({ onclick: () => copy(text) }, "Copy"));
 }
 
 /** Renders changed keys with their values before and after. */
 export function changeTable(changes, most, name = (key) => shown(key, 200)) {
-  const row = ({ key, from, to }) => el("tr", {}, el("td", { className: "key" }, name(key)),
-    el("td", { className: "value key" }, from === undefined ? "" : el("span", { className: "del" }, peek(from))),
-    el("td", { className: "value key" }, to === undefined ? "" : el("span", { className: "add" }, peek(to))));
-  const rest = changes.length > most ? el("tr", {}, el("td", { colSpan: 3, className: "faint" }, `and ${(changes.length - most).toLocaleString()} more`)) : "";
-  return el("table", { className: "list" }, head("Key", "Before", "After"),
-    el("tbody", {}, changes.slice(0, most).map(row), rest));
+  const row = ({ key, from, to }) => el("tr", el("td.key", name(key)),
+    el("td.value.key", from === undefined ? "" : el("span.del", peek(from))),
+    el("td.value.key", to === undefined ? "" : el("span.add", peek(to))));
+  const rest = changes.length > most ? el("tr", el("td", { colSpan: 3, className: "faint" }, `and ${(changes.length - most).toLocaleString()} more`)) : "";
+  return el("table.list", head("Key", "Before", "After"),
+    el("tbody", changes.slice(0, most).map(row), rest));
 }
 
 const restorePath = (key) => (key === ALL ? "/v1/restore/?all=true" : `/v1/restore${inPath(key)}`);
@@ -92,7 +92,7 @@ export class Writes {
     const isMine = await dialog("The key has changed", (form, send) => {
       send.textContent = "Overwrite";
       const what = theirs === null ? "Another client deleted this key. Your value:" : "Another client changed this key. Difference from its value to yours:";
-      form.append(el("p", {}, what), difference(theirs?.value, value));
+      form.append(el("p", what), difference(theirs?.value, value));
     });
     if (!isMine) return null;
     edit.begin(theirs);
@@ -130,10 +130,10 @@ export class Writes {
     const text = el("textarea", { id: "new-value", spellcheck: false });
     const read = load(text, value);
     const ttl = el("input", { type: "number", min: 1, placeholder: "no expiry" });
-    const [warning, refusal] = [supervise(text), el("p", { className: "bad warning", role: "alert" })];
+    const [warning, refusal] = [supervise(text), el("p.bad.warning", { role: "alert" })];
     const complete = (form, send) => {
       send.textContent = "Create";
-      form.append(el("label", {}, "Key", name), el("label", {}, "Value", text), warning, el("label", {}, "TTL in seconds", ttl), refusal);
+      form.append(el("label", "Key", name), el("label", "Value", text), warning, el("label", "TTL in seconds", ttl), refusal);
     };
     const untouched = text.value;
     const draft = {
@@ -175,7 +175,7 @@ export class Writes {
     const typed = el("input", { id: "confirm", autocomplete: "off", spellcheck: false });
     const isSent = await dialog(`Revert ${named} to the state after #${at}`, (form, send, _, cancel) => {
       label(send, "Change", changes);
-      form.append(el("div", { className: "wide" }, changes.slice(0, 200).map(comparison), changes.length > 200 && "…", erased));
+      form.append(el("div.wide", changes.slice(0, 200).map(comparison), changes.length > 200 && "…", erased));
       if (mirror.source) {
         withoutSending(send, cancel);
         const keys = key === ALL ? { all: true } : inPath(key).includes("?") ? { exact: key } : { key };
@@ -184,7 +184,7 @@ export class Writes {
       if (changes.length > 1) {
         send.disabled = true;
         typed.addEventListener("input", () => { send.disabled = typed.value !== named; });
-        form.append(el("label", {}, `Type “${named}” to confirm`, typed));
+        form.append(el("label", `Type “${named}” to confirm`, typed));
       }
       form.append(command("POST", path, { at, leases: true, if_index: seen }));
     });
@@ -218,7 +218,7 @@ async function isAccepted(value, before) {
   const problem = brokenJson(value, before);
   return problem === null || brokenJson(before) !== null || dialog("The value is not valid JSON", (form, send, _, cancel) => {
     [send.textContent, cancel.textContent] = ["Save anyway", "Keep editing"];
-    form.append(el("p", {}, problem));
+    form.append(el("p", problem));
   });
 }
 
@@ -226,6 +226,6 @@ function confirmed(title, text) {
   return dialog(title, (form, send) => {
     send.textContent = "Delete";
     send.classList.add("danger");
-    form.append(el("p", {}, text));
+    form.append(el("p", text));
   });
 }
