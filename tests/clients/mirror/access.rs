@@ -81,12 +81,6 @@ fn refused(status: i32, command: &mut Command) -> String {
     text
 }
 
-/// Waits for a log line, which may also have come before the mirror was ready.
-fn logged(pair: &mut Pair, what: &str) -> String {
-    let earlier = pair.server().startup_log.iter().find(|line| line.contains(what)).cloned();
-    earlier.unwrap_or_else(|| pair.wait_for_log(what))
-}
-
 #[test]
 fn mirror_reads_with_a_password_or_a_certificate() {
     let Some(folder) = require(&ETCD_3_4) else { return };
@@ -111,9 +105,9 @@ fn read_with_credentials(folder: &Path) {
     etcdctl(&pair, &["role", "grant-permission", "reader", "--prefix", "read", "/a"]);
 
     restart_mirror(&mut pair, "--mirror-user alice --mirror-password-file wrong");
-    logged(&mut pair, "invalid user ID or password");
+    pair.logged("invalid user ID or password");
     restart_mirror(&mut pair, AS_ALICE);
-    logged(&mut pair, "the mirror needs a user or a certificate that may read all keys");
+    pair.logged("the mirror needs a user or a certificate that may read all keys");
     etcdctl(&pair, &["role", "grant-permission", "reader", "--prefix", "read", ""]);
     until_value(&pair, "first");
 
@@ -189,8 +183,8 @@ fn mirror_with_credentials_is_closed_until_it_has_authentication() {
 
     restart_mirror(&mut pair, &format!("{AS_ALICE} -w 0"));
     assert_closed(pair.server());
-    assert!(logged(&mut pair, "refusing clients").contains(ADVICE));
-    let page = logged(&mut pair, "INFO page: ");
+    assert!(pair.logged("refusing clients").contains(ADVICE));
+    let page = pair.logged("INFO page: ");
     let page = Caller::of(page.split_once("page: ").unwrap().1);
     assert!(page.fail("kv/range", &json!({"key": bytes("/a")})).contains(ADVICE));
     let get = ["--endpoints", &*pair.server().url, "get", "/a"];

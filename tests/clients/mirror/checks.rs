@@ -71,8 +71,31 @@ pub(super) fn read_current(caller: &Caller, key: &str) -> Value {
 }
 
 /// Sets a key, and returns the revision.
-pub(super) fn put(etcd: &Caller, key: &str, value: &str) -> u64 {
+pub(crate) fn put(etcd: &Caller, key: &str, value: &str) -> u64 {
     revision(&etcd.put(key, value))
+}
+
+/// Puts a multiple of 50 keys below a directory, with values of this length.
+pub(crate) fn fill(etcd: &Caller, directory: &str, count: usize, length: usize) {
+    let value = bytes(&"v".repeat(length));
+    for first in (0..count).step_by(50) {
+        let keys = (first..first + 50).map(|at| bytes(&format!("{directory}/{at:03}")));
+        let puts = keys.map(|key| json!({"request_put": {"key": key, "value": value}}));
+        etcd.succeed("kv/txn", &json!({"success": puts.collect::<Vec<_>>()}));
+    }
+}
+
+pub(crate) fn compact(etcd: &Caller, revision: u64) {
+    etcd.succeed("kv/compaction", &json!({"revision": revision, "physical": true}));
+}
+
+/// Runs a command against the mirror, checks its exit status, and returns all that it has printed.
+#[track_caller]
+pub(super) fn run(pair: &Pair, line: &str, code: i32) -> String {
+    let output = pair.run(&line.split(' ').collect::<Vec<_>>());
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    assert_eq!(output.status.code(), Some(code), "{line}: {text}");
+    text
 }
 
 /// Deletes a key, and returns the revision.

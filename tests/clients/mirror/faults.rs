@@ -9,22 +9,14 @@ use chrono::{DateTime, SecondsFormat, TimeDelta, Utc};
 use serde_json::{Value, json};
 
 use super::checks::{
-    Bound, assert_follows, assert_one_gap, delete, events, events_before_gap, gaps, listings,
-    logged, put, watch,
+    Bound, assert_follows, assert_one_gap, compact, delete, events, events_before_gap, fill, gaps,
+    listings, put, watch,
 };
 use super::pair::{Pair, all_keys};
 use crate::clients::caller::{Caller, bytes};
 use crate::support::port::kept_address;
 use crate::support::require::{ETCD_3_4, ETCD_3_7, require};
 use crate::support::{eventually, program};
-
-fn wait_for(pair: &mut Pair, text: &str) -> String {
-    logged(pair.mirror.as_mut().unwrap(), text)
-}
-
-fn compact(etcd: &Caller, revision: u64) {
-    etcd.succeed("kv/compaction", &json!({"revision": revision, "physical": true}));
-}
 
 fn timestamp(time: DateTime<Utc>) -> String {
     time.to_rfc3339_opts(SecondsFormat::Nanos, true)
@@ -136,6 +128,25 @@ fn backlog_is_caught_up_with_up_to_its_limit_and_is_a_gap_beyond() {
 }
 
 #[test]
+fn running_watch_that_falls_behind_is_dropped() {
+    let Some(mut pair) = Pair::start() else { return };
+    pair.start_mirror(&["--mirror-backlog", "5"]);
+    let etcd = pair.etcd();
+    // A pause makes a gap only if the revision of etcd arrives before the changes are recorded.
+    eventually("the mirror has dropped its watch", || {
+        pair.catch_up();
+        pair.server().signal("-STOP");
+        (0..10).for_each(|_| fill(&etcd, "/many", 50, 8 << 10));
+        pair.server().signal("-CONT");
+        pair.catch_up();
+        !listings(pair.server()).is_empty()
+    });
+    let gap = listings(pair.server()).remove(0);
+    assert!(gap.cause == "backlog" && gap.to.unwrap().revision > gap.from.revision + 5, "{gap:?}");
+    assert_follows(&pair, put(&etcd, "/a", "later"));
+}
+
+#[test]
 fn reserved_key_stops_the_mirror_until_it_is_deleted_and_open_watches_end() {
     let Some(mut pair) = Pair::start() else { return };
     let etcd = pair.etcd();
@@ -144,7 +155,7 @@ fn reserved_key_stops_the_mirror_until_it_is_deleted_and_open_watches_end() {
     let before = put(&etcd, "/a", "1");
     put(&etcd, "/_etcd/x", "1");
     put(&etcd, "/a", "2");
-    wait_for(&mut pair, "cannot record /_etcd/x: keys below /_etcd are reserved");
+    pair.logged("cannot record /_etcd/x: keys below /_etcd are reserved");
     assert_eq!(all_keys(&pair.copy(), 0), all_keys(&etcd, before));
 
     let after = delete(&etcd, "/_etcd/x");
@@ -163,7 +174,7 @@ fn data_limit_stops_the_mirror_until_it_is_raised() {
     for key in 0..8 {
         put(&pair.etcd(), &format!("/large/{key}"), &"v".repeat(200_000));
     }
-    wait_for(&mut pair, "does not follow: cannot write the log: the data limit is reached");
+    pair.logged("does not follow: cannot write the log: the data limit is reached");
     eventually("the pause is a gap", || gaps(pair.server()).iter().any(|gap| gap.to.is_none()));
     let last = json!({"key": bytes("/large/7"), "serializable": true});
     assert!(pair.copy().succeed("kv/range", &last)["kvs"].is_null());
@@ -187,7 +198,7 @@ fn listing_continues_after_a_kill_and_its_partial_state_is_never_read() {
     put(&etcd, "/_etcd/x", "1");
     compact(&etcd, put(&etcd, "/z", "2"));
     pair.start_mirror(&[]);
-    wait_for(&mut pair, "cannot record /_etcd/x");
+    pair.logged("cannot record /_etcd/x");
     assert!(listings(pair.server())[0].to.is_none());
     assert_refused(&pair, "/v1/keys/z", 503, "The Mirror Is Copying The Keys");
     let error = pair.copy().fail("kv/range", &json!({"key": bytes("/z"), "serializable": true}));
@@ -212,7 +223,7 @@ fn late_changes_have_revisions_but_no_times() {
     pair.kill_mirror();
     let missed = put(&pair.etcd(), "/a", "2");
     let last = put(&pair.etcd(), "/a", "3");
-    // Changes are late after five seconds.
+    // The absence itself is the input: changes are late after five seconds.
     thread::sleep(Duration::from_millis(5100));
     pair.start_mirror(&[]);
     assert_follows(&pair, 2);
@@ -246,7 +257,7 @@ fn mirror_without_its_flag_warns_and_knows_no_later_time() {
     put(&pair.etcd(), "/a", "1");
     pair.catch_up();
     pair.start_without_flag();
-    wait_for(&mut pair, "without --mirror, it records nothing");
+    pair.logged("without --mirror, it records nothing");
     assert!(pair.mirror_dir().join("is-mirror").exists());
     eventually("a gap begins", || gaps(pair.server()).iter().any(|gap| gap.to.is_none()));
     assert_refused(
@@ -299,7 +310,7 @@ fn another_cluster_at_the_url_is_not_followed() {
     put(&pair.etcd(), "/a", "1");
     put(&pair.etcd(), "/a", "of the other cluster");
     pair.start_mirror(&[]);
-    wait_for(&mut pair, "another cluster needs another data directory");
+    pair.logged("another cluster needs another data directory");
     assert_no_linearizable_read(&pair);
     assert_eq!(all_keys(&pair.copy(), 0), keys);
 
@@ -336,12 +347,12 @@ fn lose_writes(pair: &mut Pair, tool: &str, flags: &[&str]) -> Value {
 }
 
 /// Checks that the mirror stops for good once etcd is restored, and has got other writes.
-fn assert_diverges(write: impl FnOnce(&Caller), evidence: &str) {
-    let Some(mut pair) = Pair::start() else { return };
+fn assert_diverges(write: impl FnOnce(&Caller), evidence: &str) -> Option<Pair> {
+    let mut pair = Pair::start()?;
     let keys = lose_writes(&mut pair, "etcdctl", &[]);
     write(&pair.etcd());
     pair.start_mirror(&[]);
-    let line = wait_for(&mut pair, "ERROR the mirror has stopped");
+    let line = pair.logged("ERROR the mirror has stopped");
     assert!(line.contains(evidence), "{line}");
     let assert_stopped = |pair: &Pair| {
         let reason = pair.server().get("/v1/keys/_etcd/mirror/diverged").body;
@@ -355,6 +366,7 @@ fn assert_diverges(write: impl FnOnce(&Caller), evidence: &str) {
     write_other_keys(&pair.etcd());
     pair.start_mirror(&[]);
     assert_stopped(&pair);
+    Some(pair)
 }
 
 fn write_other_keys(etcd: &Caller) {
@@ -370,7 +382,9 @@ fn etcd_at_a_lower_revision_stops_the_mirror() {
 
 #[test]
 fn etcd_with_another_history_stops_the_mirror() {
-    assert_diverges(write_other_keys, "at revision 4, etcd has another change of /other/1");
+    // The repeated revision shows it, unless the comparison of that revision is faster.
+    let Some(pair) = assert_diverges(write_other_keys, "at revision 4, ") else { return };
+    assert_eq!(all_keys(&pair.copy(), 0), all_keys(&pair.copy(), 4));
 }
 
 #[test]
@@ -411,7 +425,7 @@ fn restore_with_a_higher_revision_is_a_gap() {
     pair.catch_up();
     let keys = lose_writes(&mut pair, "etcdutl", &["--bump-revision=1000", "--mark-compacted"]);
     pair.start_mirror(&[]);
-    wait_for(&mut pair, "etcd seems to have been restored");
+    pair.logged("etcd seems to have been restored");
     assert_one_gap(pair.server(), "compacted", (4, 1002));
     assert_eq!(value_at(&pair, "/a", "rev:1002"), "saved");
     assert_eq!(all_keys(&pair.copy(), 4), keys);

@@ -1,7 +1,7 @@
 //! A mirror beside a real etcd.
 
 mod access;
-mod checks;
+pub(crate) mod checks;
 mod faults;
 mod pair;
 mod recording;

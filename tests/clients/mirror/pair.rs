@@ -7,6 +7,7 @@ use std::process::{Command, Output, Stdio};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use super::checks::{compact, logged};
 use crate::clients::caller::{Caller, bytes, revision};
 use crate::support::etcd3::as_only_member;
 use crate::support::port::{kept_address, kept_port};
@@ -107,9 +108,9 @@ impl Pair {
         self.mirror.as_ref().unwrap()
     }
 
-    /// Waits for a log line of the mirror, and returns it.
-    pub(crate) fn wait_for_log(&mut self, what: &str) -> String {
-        self.mirror.as_mut().unwrap().wait_for_log(what)
+    /// Returns the first log line of the mirror with a text, once there is one.
+    pub(crate) fn logged(&mut self, text: &str) -> String {
+        logged(self.mirror.as_mut().unwrap(), text)
     }
 
     /// Returns a client of etcd.
@@ -139,7 +140,7 @@ impl Pair {
         self.kill_mirror();
         write(&self.etcd());
         let after = revision(&self.etcd().succeed("kv/range", &json!({"key": bytes("a")})));
-        self.etcd().succeed("kv/compaction", &json!({"revision": after, "physical": true}));
+        compact(&self.etcd(), after);
         self.start_mirror(&[]);
         (before, self.catch_up())
     }

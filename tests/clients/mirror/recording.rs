@@ -13,7 +13,8 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::checks::{
-    assert_equal, assert_follows, delete, events, gaps, listings, logged, put, read_current,
+    assert_equal, assert_follows, delete, events, fill, gaps, listings, logged, put, read_current,
+    run,
 };
 use super::pair::{Pair, all_keys};
 use crate::clients::caller::{Caller, bytes, list, number, revision, text};
@@ -52,14 +53,6 @@ fn transact(etcd: &Caller, steps: &[Value]) -> u64 {
     revision(&etcd.succeed("kv/txn", &json!({"success": steps})))
 }
 
-/// Creates so many hundreds of keys below `/many`.
-fn fill(etcd: &Caller, hundreds: u32) {
-    for hundred in 0..hundreds {
-        let step = |at: u32| put_step(&format!("/many/{:04}", 100 * hundred + at), "v");
-        transact(etcd, &(0..100).map(step).collect::<Vec<_>>());
-    }
-}
-
 /// Grants lease 7, and attaches keys to it.
 fn lease(etcd: &Caller, seconds: u64, keys: &[&str]) {
     etcd.succeed("lease/grant", &json!({"ID": 7, "TTL": seconds}));
@@ -68,18 +61,12 @@ fn lease(etcd: &Caller, seconds: u64, keys: &[&str]) {
     }
 }
 
-/// Runs a command against the mirror, which must succeed.
-fn run(pair: &Pair, args: &[&str]) {
-    let output = pair.run(args);
-    assert!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
-}
-
 #[test]
 fn first_copy_under_writes_has_the_bytes_revisions_and_leases_of_etcd() {
     let Some(folder) = require(&ETCD_3_4) else { return };
     let mut pair = Pair::without_mirror(folder);
     let (etcd, stop) = (pair.etcd(), AtomicBool::new(false));
-    fill(&etcd, 21);
+    fill(&etcd, "/many", 2100, 1);
     lease(&etcd, 1000, &["/empty"]);
     let odd_keys = ODD_KEYS.map(|key| STANDARD.encode(key));
     for key in &odd_keys {
@@ -138,7 +125,7 @@ fn revision_is_atomic_and_keeps_the_order_of_its_changes() {
 fn deletion_that_needs_several_commands_is_atomic() {
     let Some(pair) = Pair::start() else { return };
     let (etcd, copy) = (pair.etcd(), pair.copy());
-    fill(&etcd, 21);
+    fill(&etcd, "/many", 2100, 1);
     pair.catch_up();
     let steps = [put_step("before", "1"), delete_step("/many/", "/many0"), put_step("after", "1")];
     let deleted = transact(&etcd, &steps);
@@ -249,10 +236,10 @@ fn erasure_and_retention_remove_values_although_etcd_has_not_compacted() {
     put(&etcd, "/password", "new");
     pair.catch_up();
     assert!(!files_with_marker(&dir).is_empty());
-    run(&pair, &["erase", "/password"]);
+    run(&pair, "erase /password", 0);
     wait_until_erased("/password", leaked);
 
-    run(&pair, &["retain", "/secrets/", "0"]);
+    run(&pair, "retain /secrets/ 0", 0);
     let leaked = put(&etcd, "/secrets/a", MARKER);
     put(&etcd, "/secrets/a", "new");
     let last = pair.catch_up();
@@ -261,7 +248,7 @@ fn erasure_and_retention_remove_values_although_etcd_has_not_compacted() {
 
     // What is erased is no difference from etcd, and does not return from there.
     pair.start_mirror(&[]);
-    logged(pair.mirror.as_mut().unwrap(), "the mirror equals etcd");
+    pair.logged("the mirror equals etcd");
     assert_follows(&pair, last + 1);
     assert!(files_with_marker(&dir).is_empty());
 }
@@ -273,7 +260,7 @@ fn restored_backup_has_the_same_revisions_and_continues() {
     lease(&etcd, 1000, &["/a", "/leased"]);
     put(&etcd, "/a", "saved");
     let saved = pair.catch_up();
-    run(&pair, &["backup", "make", "backup", "-d", "mirror"]);
+    run(&pair, "backup make backup -d mirror", 0);
     put(&etcd, "/a", "after the backup");
     pair.catch_up();
     pair.kill_mirror();
@@ -310,7 +297,7 @@ fn mirror_with_trimmed_history_resumes() {
     let missed = delete(&etcd, "/k/0");
     pair.start_mirror(&SMALL);
     assert_follows(&pair, missed);
-    logged(pair.mirror.as_mut().unwrap(), "the mirror equals etcd");
+    pair.logged("the mirror equals etcd");
     assert!(listings(pair.server()).is_empty());
 }
 

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::Pair;
+use super::checks::{compact, run};
 use crate::clients::caller::bytes;
 use crate::support::metrics::Metrics;
 use crate::support::port::kept_address;
@@ -24,15 +25,6 @@ fn status(server: &Server) -> Value {
 
 fn wait_for_state(server: &Server, state: &str) {
     eventually(state, || status(server)["state"] == state);
-}
-
-/// Runs a command, checks its exit status, and returns all that it has printed.
-#[track_caller]
-fn run(pair: &Pair, line: &str, code: i32) -> String {
-    let output = pair.run(&line.split(' ').collect::<Vec<_>>());
-    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-    assert_eq!(output.status.code(), Some(code), "{line}: {text}");
-    text
 }
 
 #[track_caller]
@@ -244,7 +236,7 @@ fn past_is_readable_during_a_listing_that_never_ends() {
     pair.kill_mirror();
     pair.etcd().put("/a", "3");
     pair.etcd().put("/_etcd/unsupported", "x");
-    pair.etcd().succeed("kv/compaction", &json!({"revision": 5, "physical": true}));
+    compact(&pair.etcd(), 5);
     pair.start_mirror(&[]);
     eventually("the present is unreadable", || pair.server().get("/v1/keys/a").status == 503);
     assert_eq!(status(pair.server())["revision"], 3);

@@ -52,6 +52,8 @@ struct Run {
     /// All events of etcd up to `read`. They are read before each compaction.
     stream: Vec<Value>,
     read: u64,
+    /// The revisions of all compactions.
+    compacted: Vec<u64>,
 }
 
 impl Run {
@@ -67,6 +69,7 @@ impl Run {
             Step::Compact => {
                 self.read_stream();
                 let revision = self.read.saturating_sub(self.choices.below(4));
+                self.compacted.push(revision);
                 // It is refused if an earlier one has gone further.
                 let request = json!({"revision": revision, "physical": true});
                 self.pair.etcd().call("kv/compaction", &request);
@@ -123,6 +126,13 @@ impl Run {
         let (copy, mut first) = (self.pair.copy(), 2);
         for gap in listings(self.pair.server()) {
             let (from, to) = (gap.from.revision, gap.to.unwrap().revision);
+            let has_cause = match gap.cause.as_str() {
+                "backlog" => to - from > 30,
+                // A compaction removes the deletions of its own revision, too.
+                "compacted" | "skipped" => self.compacted.iter().any(|at| (from..=to).contains(at)),
+                _ => false,
+            };
+            assert!(has_cause, "{gap:?}");
             for at in [from, to] {
                 assert_eq!(list(&all_keys(&copy, at)), self.keys_at(at), "{at} of {gap:?}");
             }
@@ -142,12 +152,13 @@ fn run_seeds(folder: &Path) {
     let variable =
         |name: &str, default: u64| env::var(name).map_or(default, |text| text.parse().unwrap());
     let first = variable("MIRROR_FIRST", 1);
+    let mut gaps = 0;
     for seed in first..first + variable("MIRROR_SEEDS", 3) {
         eprintln!("seed {seed}, with the etcd in {}", folder.display());
         // Small numbers would begin with similar choices.
         let choices = Choices(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15));
         let pair = Pair::without_mirror(folder);
-        let mut run = Run { pair, choices, stream: Vec::new(), read: 1 };
+        let mut run = Run { pair, choices, stream: Vec::new(), read: 1, compacted: Vec::new() };
         let steps: Vec<_> = (0..ROUNDS).map(|_| run.choices.of(&STEPS)).collect();
         for step in [Step::CatchUp].into_iter().chain(steps).chain([Step::CatchUp]) {
             run.take(step);
@@ -156,7 +167,9 @@ fn run_seeds(folder: &Path) {
         run.pair.catch_up();
         run.read_stream();
         run.compare();
+        gaps += listings(run.pair.server()).len();
     }
+    assert!(gaps > 0 || env::var_os("MIRROR_SEEDS").is_some(), "no seed has made a gap");
 }
 
 #[test]

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::Pair;
+use super::checks::compact;
 use crate::clients::caller::{Caller, bytes, list, number, revision};
 use crate::clients::take_over::{fill, keys_at, restore};
 use crate::support::etcd3::Etcd;
@@ -199,7 +200,7 @@ fn protected_source_needs_a_choice_of_accounts() {
     let [root, _] = pair.etcd().enable_auth();
     root.put("/a", "1");
     // etcd's snapshot has only what it has committed to its database, as a compaction does.
-    root.succeed("kv/compaction", &json!({"revision": 2, "physical": true}));
+    compact(&root, 2);
     root.save_snapshot(&pair.dir.path().join("theirs.db"));
     let [theirs, own] = ["secret", "own"].map(|password| {
         let path = pair.dir.path().join(password);

@@ -9,6 +9,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
+use super::checks::fill;
 use super::pair::{Pair, all_keys};
 use crate::clients::caller::{Caller, bytes, list, number, revision, text};
 use crate::support::require::{ETCD_3_4, ETCD_3_7, require};
@@ -52,16 +53,6 @@ fn contents(caller: &Caller) -> Vec<[Value; 2]> {
 fn delete_below(caller: &Caller, directory: &str) -> u64 {
     let (key, end) = (bytes(&format!("{directory}/")), bytes(&format!("{directory}0")));
     revision(&caller.succeed("kv/deleterange", &json!({"key": key, "range_end": end}))) - 1
-}
-
-/// Puts a multiple of 50 keys below a directory, with values of this length.
-fn fill(caller: &Caller, directory: &str, count: usize, length: usize) {
-    let value = bytes(&"v".repeat(length));
-    for first in (0..count).step_by(50) {
-        let keys = (first..first + 50).map(|at| bytes(&format!("{directory}/{at:03}")));
-        let puts = keys.map(|key| json!({"request_put": {"key": key, "value": value}}));
-        caller.succeed("kv/txn", &json!({"success": puts.collect::<Vec<_>>()}));
-    }
 }
 
 /// Returns the URL of a relay to etcd for one connection. Before it passes on a key for the `nth` time, it calls
