@@ -11,6 +11,9 @@ export const account = { enabled: false, user: null, root: true, writes: true, r
 /** Returns whether the user may read only some directories below `/`, or none. */
 export const isLimited = () => !account.readable.some((key) => key === "" || key === "/");
 
+/** Returns the user who has logged in, as `--user` takes it; otherwise false. */
+export const login = () => account.isLoggedIn && account.user?.replace(/[%:]/g, encodeURIComponent);
+
 /** Loads the account, and the state of a mirror, on which no user writes. Returns whether the account or the gaps have changed. */
 export async function loadAccount() {
   const state = () => JSON.stringify([account, mirror.gaps]);

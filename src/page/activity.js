@@ -4,7 +4,7 @@ import { ask, inPath, lines, restart } from "./api.js";
 import { byId, el, faint, fill, keyLink, peek } from "./dom.js";
 import { isIn, isSystem, what, when } from "./events.js";
 import { ALL, isReadable } from "./keys.js";
-import { gapLine, isGap } from "./mirror.js";
+import { gapLine, isGap, joinGaps } from "./mirror.js";
 
 /** The number of listed changes, and of those that are searched for them. */
 const [LISTED, READ] = [60, 200];
@@ -52,10 +52,9 @@ export class Activity {
       const path = isSystemShown ? "/v1/history/_etcd" : `/v1/history${inPath(this.scope)}`;
       const isEmpty = from !== null && from === to;
       const events = isEmpty ? [] : (await lines(await ask("GET", path, fields, signal))).filter((event) => !event.error);
-      const wanted = events.filter((event) => isIn(event, to) && (isGap(event) || isWanted(event)));
+      const wanted = joinGaps(events.filter((event) => isIn(event, to) && (isGap(event) || isWanted(event))));
       const nothing = events.length < READ ? "No changes." : `None of the last ${READ} changes.`;
-      fill(this.list, wanted.slice(0, LISTED).map((event) => this.event(event)));
-      if (wanted.length === 0) fill(this.list, faint("li", nothing));
+      fill(this.list, wanted.slice(0, LISTED).map((event) => this.event(event)), wanted.every(isGap) ? faint("li", nothing) : null);
     } catch (error) {
       if (error.name === "AbortError") return;
       this.isStale = true;

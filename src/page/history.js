@@ -4,7 +4,7 @@ import { ask, inPath, lines } from "./api.js";
 import { difference } from "./compare.js";
 import { button, el, faint, fill, head, peek } from "./dom.js";
 import { isIn, what, when } from "./events.js";
-import { beside, gapLine, isGap } from "./mirror.js";
+import { beside, gapLine, isGap, joinGaps } from "./mirror.js";
 
 /** The number of changes that are loaded at a time. */
 const CHANGES = 50;
@@ -64,6 +64,6 @@ export function table(recorded, { at, from }, go) {
   return el("div", el("h2", "History"),
     el("table.list", { id: "changes" },
       head(el("span", { className: changes.length > 1 ? null : "hidden" }, "Compare"), "Index", "Change", "Time"),
-      el("tbody", recorded.flatMap((line) => [line.isAfterCut && wide(faint("span", "…")), isGap(line) ? wide(gapLine(line)) : row(line)]))),
+      el("tbody", joinGaps(recorded).flatMap((line) => [line.isAfterCut && wide(faint("span", "…")), isGap(line) ? wide(gapLine(line)) : row(line)]))),
     changes.length > 1 || pick.from !== null ? differences : null);
 }

@@ -99,7 +99,8 @@ time.onstep = async (by) => {
   if (index === undefined) return void (by > 0 && go({ at: null }));
   // What a mirror has found by listing shows at the end of the gap. The step back from there leads to its beginning.
   const end = beside(index, "to");
-  go({ at: by < 0 && end >= (shown.at ?? Infinity) ? Math.max(beside(index, "from"), firstCopy() ?? 0) : end });
+  if (by > 0) go({ at: end > shown.at ? end : null });
+  else go({ at: end >= (shown.at ?? Infinity) ? Math.max(beside(index, "from"), firstCopy() ?? 0) : end });
 };
 time.onask = () => moment();
 

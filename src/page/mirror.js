@@ -64,21 +64,29 @@ export const cause = (gap) => `${gap.cause === "first" ? "First copy" : "Gap"}: 
 
 /** Renders a gap as a line of a history. */
 export const gapLine = (gap) => el("p.gap", cause(gap),
-  faint("small", gap.since && [time(gap.since), " to "], gap.to ? time(gap.to.time) : "now"));
+  faint("small", gap.count && `${gap.count} times from `, gap.since && [time(gap.since), " to "], gap.to ? time(gap.to.time) : "now"));
+
+/** Joins neighbouring gaps of one cause in a history that begins with its newest line. They would crowd out the changes. */
+export const joinGaps = (lines) => lines.reduce((joined, line) => {
+  const newer = joined.at(-1);
+  if (isGap(line) && line.cause === newer?.cause && !line.isAfterCut) [newer.since, newer.count] = [line.since, (newer.count ?? 1) + 1];
+  else joined.push(isGap(line) ? { ...line } : line);
+  return joined;
+}, []);
 
 /** Returns the gap in which a command was recorded, if there is one. */
 export const gapOf = (index) => mirror.gaps.find(({ from, to }) => index > from.index && index <= (to?.index ?? index));
 
-/** Returns an index, or if a gap hides its state, the one on a side of the gap: `from` or `to`. */
+/** Returns an index, or if a gap hides its state, the one on a side of the gap: `from` or `to`. An open gap has only the first. */
 export function beside(index, side) {
   const gap = gapOf(index);
-  return !gap || gap.cause === "late" || index === gap.to?.index ? index : gap[side]?.index ?? index;
+  return !gap || gap.cause === "late" || index === gap.to?.index ? index : (gap[side] ?? gap.from).index;
 }
 
 /** Returns the index at which the first copy was complete; undefined on any other cluster. */
 export const firstCopy = () => mirror.gaps.find((gap) => gap.cause === "first")?.to?.index;
 
-/** Renders the command that writes a revert to the source. It takes the fields of /v1/restore. */
+/** Renders the command that writes a revert to the source. It takes the fields of /v1/restore, and the `user` of the mirror. */
 export function revertCommand({ key = undefined, exact = undefined, ...fields }) {
   const name = key ?? exact;
   // A word that begins with a dash would be taken for a flag.

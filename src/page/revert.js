@@ -1,6 +1,6 @@
 // Finds changes by key, user and time, or deleted keys, and undoes those that stay selected in the preview.
 
-import { account } from "./account.js";
+import { account, login } from "./account.js";
 import { ask, lines } from "./api.js";
 import { difference } from "./compare.js";
 import { ask as dialog, el, fill, notify, shown } from "./dom.js";
@@ -16,7 +16,7 @@ const count = (keys) => `${keys.toLocaleString()} key${keys === 1 ? "" : "s"}`;
 /** Returns the first command of a span that begins at a time or a duration. */
 async function firstAfter(at, scope) {
   const { index } = await position(at, scope).catch((error) => {
-    if (!error.message.includes("First Copy")) throw error;
+    if (error.headers?.get("x-etcd-gap") !== "first") throw error;
     return { index: 0 };
   });
   if (index > 0) return at.startsWith("-") ? index + 1 : at;
@@ -76,7 +76,7 @@ async function preview(inputs, scope, select) {
 }
 
 /** Renders the command for a request on a mirror. It ends where the preview does, since it may be run much later. */
-const commandFor = ({ if_index, ...fields }) => revertCommand({ ...fields, to: fields.to ?? if_index });
+const commandFor = ({ if_index, ...fields }) => revertCommand({ ...fields, to: fields.to ?? if_index, user: login() });
 
 /** Sends a revert, and offers to undo it. */
 async function send(fields) {

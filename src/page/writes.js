@@ -1,5 +1,6 @@
 // Changes of keys: save, create, delete and revert, each with a message that can undo it.
 
+import { login } from "./account.js";
 import { ask, curl, inPath, lines } from "./api.js";
 import { difference } from "./compare.js";
 import { ask as dialog, button, copy, el, head, notify, peek, shown } from "./dom.js";
@@ -179,7 +180,7 @@ export class Writes {
       if (mirror.source) {
         withoutSending(send, cancel);
         const keys = key === ALL ? { all: true } : inPath(key).includes("?") ? { exact: key } : { key };
-        return form.append(revertCommand({ ...keys, at, leases: true, "if-index": seen }));
+        return form.append(revertCommand({ ...keys, at, leases: true, "if-index": seen, user: login() }));
       }
       if (changes.length > 1) {
         send.disabled = true;

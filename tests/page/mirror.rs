@@ -7,9 +7,12 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
 use crate::clients::mirror::Pair;
+use crate::clients::mirror::checks::{compact, fill, put};
 use crate::page::browser::{Browser, Window};
+use crate::page::users::log_in;
 use crate::page::{WIDE, assert_accessible, assert_usable, shows};
-use crate::support::program;
+use crate::support::users::{ROOT, enable_auth};
+use crate::support::{eventually, program};
 
 /// Returns the texts of the visible elements that match a selector.
 fn texts(window: &Window<'_>, selector: &str) -> Value {
@@ -26,11 +29,11 @@ fn errors(window: &Window<'_>) -> Vec<String> {
     window.errors().into_iter().filter(is_unexpected).collect()
 }
 
-/// Runs the command of the dialog in a shell, and returns it.
+/// Runs the command of the dialog in a shell, with the password of `root` as its input, and returns it.
 fn run_command(window: &Window<'_>) -> String {
     window.until("document.querySelector('#command pre')");
     let command = texts(window, "#command pre")[0].as_str().unwrap().to_owned();
-    let script = format!("etcd() {{ \"$0\" \"$@\"; }}; {command}");
+    let script = format!("etcd() {{ echo \"{ROOT}\" | \"$0\" \"$@\"; }}; {command}");
     let args = ["-c", script.as_str(), env!("CARGO_BIN_EXE_etcd")];
     let output = program(Path::new("sh"), &args).output().unwrap();
     assert!(output.status.success(), "{command}: {output:?}");
@@ -163,4 +166,59 @@ fn previews_end_with_a_command_that_reverts_any_key_in_etcd() {
     assert_eq!(value(&odd), Value::Null);
     assert_eq!(value(&STANDARD.encode("/kept")), STANDARD.encode("1"));
     assert_eq!(errors(&window), Vec::<String>::new());
+}
+
+#[test]
+fn command_names_the_user_of_the_mirror() {
+    let Some(browser) = Browser::take() else { return };
+    let Some(pair) = Pair::start() else { return };
+    pair.etcd().put("/a", "1");
+    pair.catch_up();
+    enable_auth(pair.server());
+    let window = browser.open(&pair.server().url, WIDE);
+    log_in(&window, "root", ROOT);
+    shows(&window, "#children", "/a");
+    window.click("#revert");
+    window.click("Preview");
+    let command = run_command(&window);
+    assert!(command.contains(" --user root "), "{command}");
+    let left = pair.etcd().succeed("kv/range", &json!({"key": STANDARD.encode("/a")}));
+    assert_eq!(left["kvs"], Value::Null);
+}
+
+#[test]
+fn neighbouring_gaps_are_one_line() {
+    let Some(browser) = Browser::take() else { return };
+    let Some(pair) = Pair::start() else { return };
+    let window = browser.open(&pair.server().url, WIDE);
+    shows(&window, "#events", "No changes.");
+    let gap = |cause: &str, since: u32| json!({"action": "GAP", "cause": cause, "since": since});
+    let set = json!({"action": "SET"});
+    let lines =
+        json!([gap("late", 5), gap("late", 4), gap("backlog", 3), set, set, gap("late", 1)]);
+    let joined =
+        window.run(&format!("return import('/page/mirror.js').then((it) => it.joinGaps({lines}))"));
+    let mut both = gap("late", 4);
+    both["count"] = json!(2);
+    assert_eq!(joined, json!([both, gap("backlog", 3), set, set, gap("late", 1)]));
+}
+
+#[test]
+fn step_into_a_listing_that_has_not_ended_leads_to_the_present() {
+    let Some(browser) = Browser::take() else { return };
+    let Some(mut pair) = Pair::start() else { return };
+    pair.etcd().put("/a", "before");
+    pair.catch_up();
+    let at = pair.server().get("/v1/keys/a").header("x-etcd-index").to_owned();
+    pair.kill_mirror();
+    // The listing records the first pages, and stops at the reserved key.
+    fill(&pair.etcd(), "/A", 200, 16 << 10);
+    compact(&pair.etcd(), put(&pair.etcd(), "/_etcd/unsupported", "x"));
+    pair.start_mirror(&[]);
+    eventually("a key is listed", || pair.server().get("/v1/history/A/000").body.contains("SET"));
+    let window = browser.open(&format!("{}/?at={at}", pair.server().url), WIDE);
+    shows(&window, "#source", "Read-only mirror");
+    shows(&window, "#children", "before");
+    window.click("[aria-label=\"Next change\"]");
+    window.until("location.search === ''");
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytesize::ByteSize;
 use etcd_log::{Index, Restore};
-use etcd_projections::{Denied, Permission, Refusal, unknown_variant};
+use etcd_projections::{Denied, Gap, Permission, Refusal, unknown_variant};
 use hyper::header::{self, HeaderName, HeaderValue};
 
 use super::gap_text::read_in_gap;
@@ -21,6 +21,9 @@ use crate::security::LoginError;
 /// The supported authentication schemes (RFC 9110, section 11.6.1).
 const SCHEMES: HeaderValue =
     HeaderValue::from_static("Basic realm=\"etcd\", charset=\"UTF-8\", Bearer");
+
+/// The cause of the gap that hides a point in time.
+const X_ETCD_GAP: HeaderName = HeaderName::from_static("x-etcd-gap");
 
 /// The text for everything that does not exist, as in the first etcd.
 const NOT_FOUND: &str = "404 page not found";
@@ -139,9 +142,7 @@ impl Problem {
                 let text = format!("{subject}: {moment} Is No Longer Kept; The Oldest Is {oldest}");
                 Self::new(ErrorCode::HistoryExpired, text)
             }
-            PastError::InGap { moment, gap } => {
-                Self::new(ErrorCode::MirrorGap, read_in_gap(subject, moment, &gap))
-            }
+            PastError::InGap { moment, gap } => Self::in_gap(subject, moment, &gap),
             PastError::NoUsers => Self::invalid("By: A Mirror Knows No Users"),
             PastError::Erased(erased) => Self::new(
                 ErrorCode::HistoryExpired,
@@ -188,6 +189,11 @@ impl Problem {
             }
             PastError::Write(error) => error.into(),
         }
+    }
+
+    fn in_gap(subject: &str, moment: PointInTime, gap: &Gap) -> Self {
+        let cause = gap.cause.to_string().try_into().expect("a cause is one word");
+        Self::new(ErrorCode::MirrorGap, read_in_gap(subject, moment, gap)).with(X_ETCD_GAP, cause)
     }
 
     fn with(self, name: HeaderName, value: HeaderValue) -> Self {

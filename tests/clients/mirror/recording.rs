@@ -95,6 +95,7 @@ fn first_copy_under_writes_has_the_bytes_revisions_and_leases_of_etcd() {
     let earlier = pair.server().get("/v1/keys/many/0000?at=rev:2");
     assert_eq!(earlier.status, 410, "{}", earlier.body);
     assert!(earlier.body.contains("Before The Mirror's First Copy"), "{}", earlier.body);
+    assert_eq!(earlier.header("x-etcd-gap"), "first");
 }
 
 #[test]
