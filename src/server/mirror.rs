@@ -1,7 +1,5 @@
 //! What `--mirror` adds to a start: it refuses other data, protects the peer port, and makes a new cluster a mirror.
 
-use std::path::PathBuf;
-
 use etcd_log::{LogReader, Payload, RaftIndex};
 use etcd_projections::{KeyTree, State};
 
@@ -27,11 +25,12 @@ pub(super) fn refuse_directory_of_etcd(options: &Options) -> Result<(), PlanErro
     Ok(())
 }
 
-/// Enables `--peer-auto-tls` for a mirror with credentials and no TLS between machines. Otherwise any process could
-/// join it, and read its log.
+/// Enables `--peer-auto-tls` for a mirror that has or had credentials, and no TLS between machines. Otherwise any
+/// process could join it, and read its log.
 pub(super) fn protect_peer_port(dir: &DataDir, options: &mut Options) -> Result<(), ServeError> {
     let has_credentials = options.mirror.as_ref().is_some_and(|it| it.source.has_credentials());
-    if !has_credentials || authorities_of(dir.path())?.is_some() {
+    let is_protected = has_credentials || (!options.start_empty && dir.is_of_protected_mirror());
+    if !is_protected || authorities_of(dir.path())?.is_some() {
         return Ok(());
     }
     if options.tls.peer_check == PeerCheck::Unverified {
@@ -51,7 +50,7 @@ pub(super) fn protect_peer_port(dir: &DataDir, options: &mut Options) -> Result<
             return Err(PlanError::MirrorWithoutTls.into());
         }
     }
-    tracing::info!("using --peer-auto-tls, since the mirror has credentials");
+    tracing::info!("using --peer-auto-tls, since the source of this mirror needs credentials");
     options.tls.own = true;
     Ok(())
 }
@@ -85,9 +84,10 @@ pub(super) fn spare_port_of_etcd(dir: &DataDir, options: &mut Options) {
 
 /// Completes the start of a machine whose cluster is a mirror. Logs how to open one that refuses its clients.
 pub(super) fn finish_start(node: &Node, dir: &DataDir) {
-    if node.current().state.tree().mirror().is_some() {
+    let is_protected = node.current().state.tree().mirror().map(|it| it.source.is_protected);
+    if let Some(is_protected) = is_protected {
         node.mark_if_not_recording();
-        if let Err(error) = dir.note_mirror() {
+        if let Err(error) = dir.note_mirror(is_protected) {
             tracing::warn!("cannot mark the directory as that of a mirror: {}", ErrorChain(&error));
         }
     }
@@ -101,11 +101,11 @@ pub(super) fn finish_start(node: &Node, dir: &DataDir) {
 
 /// The start of a machine with `--mirror`.
 pub(super) struct MirrorStart {
-    dir: PathBuf,
     /// Whether the directory had an identity.
     is_known: bool,
     /// Whether the machine has created its cluster.
     is_founder: bool,
+    has_credentials: bool,
 }
 
 impl MirrorStart {
@@ -113,25 +113,25 @@ impl MirrorStart {
     pub(super) fn of(
         node: &Node,
         options: Option<MirrorOptions>,
-        dir: &DataDir,
-        (identity, is_known): (&Identity, bool),
+        identity: &Identity,
+        is_known: bool,
     ) -> Option<Self> {
-        node.start_recorder(options?);
-        Some(Self { dir: dir.path().to_owned(), is_known, is_founder: !identity.joined })
+        let options = options?;
+        let has_credentials = options.source.has_credentials();
+        node.start_recorder(options);
+        Some(Self { is_known, is_founder: !identity.joined, has_credentials })
     }
 
-    /// Refuses a directory with other data, before the machine writes any command. Returns the start if it has to
+    /// Refuses a directory with other data, before the machine writes any command. Returns whether it has to
     /// make the cluster a mirror. A machine that has just joined another cluster stays: that may need its vote.
-    pub(super) async fn check(self, node: &Node) -> Result<Option<Self>, ServeError> {
+    pub(super) async fn check(self, node: &Node, dir: &DataDir) -> Result<bool, ServeError> {
         if self.is_known && !node.can_mirror().await {
-            return Err(ServeError::NoMirror(self.dir));
+            return Err(ServeError::NoMirror(dir.path().to_owned()));
         }
         let is_mirror = node.current().state.tree().mirror().is_some();
-        Ok((self.is_founder && !is_mirror).then_some(self))
-    }
-
-    /// Makes the cluster a mirror. No client may write before that.
-    pub(super) async fn bootstrap(self, node: &Node) -> Result<(), ServeError> {
-        if node.become_mirror().await { Ok(()) } else { Err(ServeError::NoMirror(self.dir)) }
+        if self.is_founder || is_mirror {
+            dir.note_mirror(self.has_credentials)?;
+        }
+        Ok(self.is_founder && !is_mirror)
     }
 }

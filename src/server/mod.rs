@@ -281,7 +281,7 @@ impl Server {
         startup.reach(Stage::CatchingUp(node.clone()));
         let recovery = Recovery { recovered, from, started, joined: identity.joined, has_list };
         let logs_ready_line = options.logs_ready_line;
-        let mirror = MirrorStart::of(&node, options.mirror, data_dir, (&identity, is_known));
+        let mirror = MirrorStart::of(&node, options.mirror, &identity, is_known);
         Ok(Self { node, consensus, wal, listeners, identity, recovery, logs_ready_line, mirror })
     }
 
@@ -314,7 +314,7 @@ impl Server {
             );
         }
         let serve = async {
-            let is_new = prepare_new(&node, mirror).await?;
+            let is_new = prepare_new(&node, mirror, data_dir).await?;
             startup.reach(Stage::Serving(node.clone()));
             task::spawn_in(&mut serving, api::serve_clients(clients, node.clone(), client_port));
             if !is_new {
@@ -355,15 +355,20 @@ impl Server {
 }
 
 /// Waits until a new machine may serve clients. Returns whether it is new.
-async fn prepare_new(node: &Node, mirror: Option<MirrorStart>) -> Result<bool, ServeError> {
-    let mirror = if let Some(mirror) = mirror { mirror.check(node).await? } else { None };
+async fn prepare_new(
+    node: &Node,
+    mirror: Option<MirrorStart>,
+    dir: &DataDir,
+) -> Result<bool, ServeError> {
+    let becomes_mirror = if let Some(it) = mirror { it.check(node, dir).await? } else { false };
     let is_empty = node.current().state.position().index == Index(0);
-    if !is_empty && !node.is_founding() && mirror.is_none() {
+    if !is_empty && !node.is_founding() && !becomes_mirror {
         return Ok(false);
     }
     node.introduce().await;
-    if let Some(mirror) = mirror {
-        mirror.bootstrap(node).await?;
+    // No client may write before that.
+    if becomes_mirror && !node.become_mirror().await {
+        return Err(ServeError::NoMirror(dir.path().to_owned()));
     }
     node.until_in_role().await;
     node.until_bootstrapped().await;

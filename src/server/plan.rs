@@ -76,7 +76,7 @@ pub enum PlanError {
     MirrorInEtcd(PathBuf),
     /// TLS on one machine would cut it off from the others.
     #[error(
-        "a mirror with credentials needs TLS between its machines, and these have none; start each with --cluster-secret and --peer-plain-too, and then without --peer-plain-too"
+        "a mirror with credentials needs TLS between its machines, and this one has none; if the others have TLS, give it its flags; otherwise start each with --cluster-secret and --peer-plain-too, and then without --peer-plain-too"
     )]
     MirrorWithoutTls,
     /// Any process could join it.

@@ -13,6 +13,7 @@
 //!   clock.json     the difference between log clock and wall clock, if any
 //!   events/        the event store: a cache, which may be deleted while the machine is stopped
 //!   is-mirror      the machine is of a mirror, and leaves port 2379 to etcd
+//!   is-protected   the source of that mirror needs credentials, so the peer port needs TLS
 //!   tls-required   written by a restore, if the lost cluster used TLS between its machines
 //!   admin.sock     the admin socket: root access for the directory's owner while the machine runs
 //!   ballast        disk space that is released when the disk is nearly full
@@ -44,9 +45,10 @@ pub fn admin_socket_path(dir: &Path) -> PathBuf {
 /// The file that makes a machine use TLS between machines, whatever its flags are.
 const TLS_REQUIRED: &str = "tls-required";
 const MIRROR: &str = "is-mirror";
+const PROTECTED: &str = "is-protected";
 
 /// The entries that [`DataDir::move_aside`] moves, besides those of another etcd.
-pub(super) const CONTENTS: [&str; 13] = [
+pub(super) const CONTENTS: [&str; 14] = [
     "node.json",
     "joining.json",
     "founding.json",
@@ -58,6 +60,7 @@ pub(super) const CONTENTS: [&str; 13] = [
     "clock.json",
     TLS_REQUIRED,
     MIRROR,
+    PROTECTED,
     UNSTARTED,
     FORCED,
 ];
@@ -189,13 +192,29 @@ impl DataDir {
         self.path.join(MIRROR).exists()
     }
 
-    /// Records durably that the machine is of a mirror.
-    pub(crate) fn note_mirror(&self) -> Result<(), DataDirError> {
-        if self.is_of_mirror() {
-            return Ok(());
+    /// Returns whether the source of that mirror needs credentials.
+    pub(crate) fn is_of_protected_mirror(&self) -> bool {
+        self.path.join(PROTECTED).exists()
+    }
+
+    /// Records durably that the machine is of a mirror, and if its source needs credentials, that too.
+    pub(crate) fn note_mirror(&self, is_protected: bool) -> Result<(), DataDirError> {
+        let note = |name: &str, text: &str| {
+            let path = self.path.join(name);
+            if path.exists() {
+                Ok(())
+            } else {
+                write_durably(&path, |mut file: &File| writeln!(file, "{text}"))
+            }
+        };
+        note(MIRROR, "This machine is of a mirror, and listens on 2379 only if a flag says so.")?;
+        if is_protected {
+            note(
+                PROTECTED,
+                "The source of this mirror needs credentials, so its machines need TLS.",
+            )?;
         }
-        let text = "This machine is of a mirror, and listens on 2379 only if a flag says so.";
-        Ok(write_durably(&self.path.join(MIRROR), |mut file: &File| writeln!(file, "{text}"))?)
+        Ok(())
     }
 
     /// Returns the path of the file that [`Self::require_peer_tls`] writes.

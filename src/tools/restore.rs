@@ -312,7 +312,7 @@ fn restore_all(
     log.close(cluster.batches(&state, &machine.identity))?;
     let tls = PreviousTls::of(state.machines().iter());
     tls.keep_in(dir)?;
-    let identity = machine.finish(cluster.format(&state))?;
+    let identity = machine.finish_after(&state, cluster)?;
     Ok(RestoredMachine { identity, position: state.position(), tls })
 }
 

@@ -93,7 +93,7 @@ pub(in crate::tools) fn fork_into(
     walk.check_end(Some(fork.at), bound)?;
     MirrorGaps::of(source, walk.state()).check("At", Some(fork.at), walk.position())?;
     log.close(cluster.batches(walk.state(), &machine.identity))?;
-    Ok((machine.finish(cluster.format(walk.state()))?, walk.position()))
+    Ok((machine.finish_after(walk.state(), cluster)?, walk.position()))
 }
 
 /// Copies the batches up to a bound. Returns the name of the first machine in them.

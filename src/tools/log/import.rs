@@ -56,7 +56,7 @@ pub fn import(import: &Import, dir: &Path, out: &mut dyn Write) -> Result<(), To
         machine.identity.name = name;
     }
     log.close(NewCluster::Copy.batches(walk.state(), &machine.identity))?;
-    let identity = machine.finish(NewCluster::Copy.format(walk.state()))?;
+    let identity = machine.finish_after(walk.state(), NewCluster::Copy)?;
     let Position { index, time, .. } = walk.position();
     writeln!(out, "imported {} commands; the last is {index} at {time}", walk.commands())?;
     Ok(report_founder(&identity, out)?)

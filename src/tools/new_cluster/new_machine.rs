@@ -8,7 +8,9 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use etcd_log::LogFormat;
+use etcd_projections::State;
 
+use super::batches::NewCluster;
 use super::log_writer::LogWriter;
 use crate::storage::data_dir::{DataDir, DataDirError, Identity, check_other_etcd};
 use crate::storage::etcd_guard;
@@ -63,6 +65,18 @@ impl NewMachine {
         self.dir.claim(&self.identity, format)?;
         self.is_finished = true;
         Ok(self.identity.clone())
+    }
+
+    /// Finishes a machine whose history has led to a state. Its first start must know of a mirror before it listens.
+    pub(crate) fn finish_after(
+        self,
+        state: &State,
+        cluster: NewCluster,
+    ) -> Result<Identity, DataDirError> {
+        if let Some(mirror) = state.tree().mirror() {
+            self.dir.note_mirror(mirror.source.is_protected)?;
+        }
+        self.finish(cluster.format(state))
     }
 
     /// Keeps the directory for a machine that gets its log and its identity when it joins.

@@ -212,7 +212,38 @@ fn mirror_with_credentials_is_closed_until_it_has_authentication() {
     pair.kill_mirror();
     assert_closed(&Server::start(&pair.mirror_dir()));
     run(&pair, "restore backups -d restored");
-    assert_closed(&Server::start(&pair.dir.path().join("restored")));
+    run(&pair, "log fork mirror -d forked --at rev:3");
+    for copy in ["restored", "forked"].map(|name| pair.dir.path().join(name)) {
+        assert!(copy.join("is-mirror").exists(), "{}", copy.display());
+        let machine = Server::start(&copy);
+        assert_closed(&machine);
+        assert!(machine.peer_url.starts_with("https://"), "{}", machine.peer_url);
+    }
+}
+
+#[test]
+fn peer_port_stays_closed_without_the_flags_of_its_certificates() {
+    let Some(folder) = require(&ETCD_3_4) else { return };
+    let (mut pair, ca) = (with_files(folder), Ca::new());
+    let own = ca.sign("peer", &CertSpec::default());
+    let [ca, cert, key] =
+        [&ca.file(), &own.cert, &own.key].map(|it| Path::new(it).display().to_string());
+    let tls = format!("--peer-trusted-ca-file {ca} --peer-cert-file {cert} --peer-key-file {key}");
+    restart_mirror(&mut pair, &format!("{AS_ALICE} {tls}"));
+    pair.start_without_flag();
+    assert!(pair.server().peer_url.starts_with("https://"), "{}", pair.server().peer_url);
+    restart_mirror(&mut pair, &format!("{AS_ALICE} {tls}"));
+    pair.etcd().put("/a", "first");
+    until_value(&pair, "first");
+
+    // This machine has no credentials itself. With a CA of its own, it would be cut off.
+    let (peer, dir) = (pair.server().peer_url.replace("https://", ""), pair.dir.path().join("j"));
+    let flags = format!("-C {peer} --replica {tls}");
+    let joined = Server::start_with(&dir, &flags.split(' ').collect::<Vec<_>>());
+    eventually("it knows of the credentials", || dir.join("is-protected").exists());
+    joined.kill();
+    let error = refused(3, etcd(&["-c", "0", "-s", "0", "-d"]).arg(&dir));
+    assert!(error.contains("needs TLS between its machines"), "{error}");
 }
 
 #[test]
