@@ -46,6 +46,8 @@ pub(crate) struct Hindsight {
     pub(crate) is_mirror: bool,
     /// Whether their clients now need credentials.
     pub(crate) is_protected: bool,
+    /// The last time at which a mirror had all changes, if it has not caught up since.
+    pub(crate) behind_since: Option<LogTime>,
     /// The lifetimes of leases that the mirror has learnt since.
     pub(crate) lifetimes: Vec<(LeaseId, Ttl)>,
 }
@@ -59,6 +61,10 @@ impl Hindsight {
             revision: newest.tree().revision(),
             is_mirror: mirror.is_some(),
             is_protected: mirror.map_or(newest.access().is_enabled(), |it| it.source.is_protected),
+            behind_since: mirror.and_then(|mirror| {
+                let stopped = mirror.diverged.is_some().then_some(newest.position().time);
+                mirror.open_gap().map(|gap| gap.since).or(stopped)
+            }),
             lifetimes: assumed.filter_map(lifetime).collect(),
         }
     }

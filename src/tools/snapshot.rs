@@ -63,9 +63,10 @@ pub(crate) enum SnapshotError {
     #[error("{} exists; remove it, or name another file", .0.display())]
     Exists(PathBuf),
     #[error(
-        "these keys need credentials now, but the snapshot would lack authentication; add --accounts-from with a snapshot that has it, or --without-accounts to let any client read and write"
+        "these keys {} credentials now, but the snapshot would lack authentication; add --accounts-from with a snapshot that has it, or --without-accounts to let any client read and write",
+        if *is_certain { "need" } else { "may need" }
     )]
-    WouldBeOpen,
+    WouldBeOpen { is_certain: bool },
     #[error("{0} has a release without this command; upgrade it, or use --backup")]
     EarlierRelease(String),
     #[error("cannot read the state that the machine has sent")]
@@ -88,7 +89,7 @@ impl Snapshot {
             return Err(SnapshotError::Exists(file));
         }
         let chosen = accounts.read()?;
-        let StateAt { mut state, time, hindsight } = match from {
+        let StateAt { mut state, time, hindsight, knows_end } = match from {
             SnapshotSource::Machine(mut client) => state_of_machine(&mut client, at).await?,
             SnapshotSource::Log(log) => state_at(&log, at, false)?,
             SnapshotSource::Backups(url, keys) => state_in_backups((&url, &keys), at, out)?,
@@ -109,10 +110,14 @@ impl Snapshot {
             None if hindsight.is_mirror => SnapshotSettings::none(),
             None => SnapshotSettings::of(tree, state.access(), state.quotas()),
         };
-        let may_be_open = !hindsight.is_protected || matches!(accounts, AccountChoice::Without);
+        let may_be_open =
+            (knows_end && !hindsight.is_protected) || matches!(accounts, AccountChoice::Without);
         let has_authentication = settings.has_authentication();
         if !may_be_open && !keeps_own && !has_authentication {
-            return Err(SnapshotError::WouldBeOpen);
+            return Err(SnapshotError::WouldBeOpen { is_certain: knows_end });
+        }
+        if let (None, Some(since)) = (at, hindsight.behind_since) {
+            tracing::warn!("the mirror is not current: changes after {since} may be missing");
         }
         warn_of_erased(tree);
         let writer =
@@ -160,7 +165,7 @@ async fn state_of_machine(
     }
     // This fails if items are missing.
     let state = State::from_checkpoint(&state, items, 1).map_err(invalid)?;
-    Ok(StateAt { state, time, hindsight })
+    Ok(StateAt { state, time, hindsight, knows_end: true })
 }
 
 fn invalid(error: impl Error + Send + Sync + 'static) -> SnapshotError {

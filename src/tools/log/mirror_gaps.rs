@@ -17,25 +17,26 @@ pub(super) struct MirrorGaps(State);
 impl MirrorGaps {
     /// Reads the gaps of a log that has a state. It reads nothing if that shows an ordinary cluster.
     pub(super) fn of(source: &Source, reached: &State) -> Self {
-        Self::read(source, reached, may_be_mirror)
-    }
-
-    /// As [`Self::of`], and reads any log to its end.
-    pub(super) fn with_newest(source: &Source, reached: &State) -> Self {
-        Self::read(source, reached, |_| true)
-    }
-
-    fn read(source: &Source, reached: &State, goes_on: fn(&KeyTree) -> bool) -> Self {
         let mut gaps = Self(reached.clone());
         // Damage must not keep the tools from the history before it.
-        if goes_on(reached.tree())
-            && let Err(error) = gaps.read_to_end(source, goes_on)
+        if may_be_mirror(reached.tree())
+            && let Err(error) = gaps.read_to_end(source, may_be_mirror)
             && gaps.0.tree().mirror().is_some()
         {
             let (index, error) = (gaps.0.position().index, ErrorChain(&error));
             tracing::warn!("cannot look for gaps of the mirror after command {index}: {error}");
         }
         gaps
+    }
+
+    /// As [`Self::of`], and reads any log to its end. Also returns whether that has succeeded.
+    pub(super) fn with_newest(source: &Source, reached: &State) -> (Self, bool) {
+        let mut gaps = Self(reached.clone());
+        let read = gaps.read_to_end(source, |_| true).inspect_err(|error| {
+            let (index, error) = (gaps.0.position().index, ErrorChain(error));
+            tracing::warn!("cannot read the log after command {index}: {error}");
+        });
+        (gaps, read.is_ok())
     }
 
     fn read_to_end(

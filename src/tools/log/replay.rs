@@ -49,6 +49,8 @@ pub(in crate::tools) struct StateAt {
     /// The time for which expiries are computed.
     pub(in crate::tools) time: LogTime,
     pub(in crate::tools) hindsight: Hindsight,
+    /// Whether that is from the end of the log, and not from before damage.
+    pub(in crate::tools) knows_end: bool,
 }
 
 /// Replays a log up to a point in time that it must contain, or to its end. If another log has later
@@ -68,11 +70,20 @@ pub(in crate::tools) fn state_at(
     walk.check_start(at, bound)?;
     walk.go(bound)?;
     walk.check_end(at, bound)?;
-    let gaps = MirrorGaps::with_newest(&source, walk.state());
+    let (gaps, knows_end) = MirrorGaps::with_newest(&source, walk.state());
     gaps.check("At", at, walk.position())?;
     let time = if let Some(Bound::Time(time)) = bound { time } else { walk.position().time };
-    let hindsight = Hindsight::of(gaps.newest(), walk.state().tree());
-    Ok(StateAt { state: walk.into_state(), time, hindsight })
+    let (newest, last) = (gaps.newest().tree(), gaps.newest().position().time);
+    // An ordinary cluster has no writes after its log. The source of a mirror may have.
+    if newest.mirror().is_some() && time > last {
+        let revision = PointInTime::Revision(newest.revision());
+        return Err(ToolError::InGap(format!(
+            "{time} is after the last command of the mirror, at {last}; name a revision, such as {revision}"
+        )));
+    }
+    let mut hindsight = Hindsight::of(gaps.newest(), walk.state().tree());
+    hindsight.behind_since = hindsight.behind_since.or(newest.mirror().map(|_| last));
+    Ok(StateAt { state: walk.into_state(), time, hindsight, knows_end })
 }
 
 /// Writes all keys of a state as JSON lines, in the format of a listing of the API.

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::Pair;
-use super::checks::compact;
+use super::checks::{compact, gaps};
 use crate::clients::caller::{Caller, bytes, list, number, revision};
 use crate::clients::take_over::{fill, keys_at, restore};
 use crate::support::etcd3::Etcd;
@@ -117,6 +117,41 @@ fn only_root_gets_a_snapshot_with_the_passwords_of_that_time() {
     server.stop("-TERM");
     assert_refused(&dir, &line, "would lack authentication");
     run(&dir, &format!("{line} --without-accounts")).unwrap();
+}
+
+#[test]
+fn damage_after_the_point_does_not_hide_that_keys_need_credentials() {
+    let dir = TempDir::new().unwrap();
+    let server = Server::start(&dir.path().join("node"));
+    let caller = Caller::of(&server.url);
+    let at = revision(&caller.put("/a", "1"));
+    caller.put("/a", "2");
+    caller.put("/damaged", "1");
+    caller.enable_auth();
+    server.stop("-TERM");
+    let log = run(&dir, "log export -d node").unwrap();
+    fs::write(dir.path().join("log"), log.replace("/damaged", "\"")).unwrap();
+
+    let line = format!("snapshot --at rev:{at} -d log open.db");
+    assert_refused(&dir, &line, "may need credentials now");
+    let report = run(&dir, &format!("{line} --without-accounts")).unwrap();
+    assert!(report.contains("cannot read the log after command"), "{report}");
+}
+
+#[test]
+fn mirror_that_does_not_follow_says_what_it_lacks() {
+    let Some(mut pair) = Pair::start() else { return };
+    pair.etcd().put("/a", "1");
+    pair.catch_up();
+    pair.kill_mirror();
+    let line = format!("snapshot -d mirror no.db --at {}", now());
+    assert_refused(&pair.dir, &line, "name a revision, such as rev:2");
+    assert!(run(&pair.dir, "snapshot -d mirror stopped.db").unwrap().contains("may be missing"));
+
+    pair.start_without_flag();
+    eventually("a gap begins", || gaps(pair.server()).iter().any(|gap| gap.to.is_none()));
+    let report = run(&pair.dir, "snapshot -d mirror last.db").unwrap();
+    assert!(report.contains("may be missing") && report.contains("revision 2,"), "{report}");
 }
 
 #[test]
