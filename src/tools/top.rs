@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use bytesize::ByteSize;
 use etcd_follow::{Client, Method, Request, StatusCode};
+use etcd_log::GapCause;
 use serde_json::Number;
 
 use super::client::{LONG_TIMEOUT, SERVER_TIMEOUT_SECONDS};
 use super::keys::KeyError;
-use super::table;
+use super::{mirror, table};
 use crate::past::{DataReport, Measure, TopQuery, TopReport, WritesReport};
 use crate::util::printable::Printable;
 use crate::util::scope::Scope;
@@ -28,13 +29,25 @@ pub(crate) async fn show(
         return Err(KeyError::Refused(text));
     }
     let body = response.check()?.body;
+    let TopReport { writes, data } = serde_json::from_slice(&body)?;
+    warn_of_gaps(client, &writes).await;
     if json {
         return Ok(out.write_all(&body)?);
     }
-    let TopReport { writes, data } = serde_json::from_slice(&body)?;
     print_writes(writes, out)?;
     writeln!(out)?;
     Ok(print_data(data, out)?)
+}
+
+/// Logs the gaps of a mirror in the span of a report, unless they lack only times.
+async fn warn_of_gaps(client: &mut Client, WritesReport { from, to, .. }: &WritesReport) {
+    for gap in mirror::read(client).await.into_iter().flat_map(|status| status.gaps) {
+        let is_within =
+            gap.from.index.0 < to.index && gap.to.is_none_or(|end| end.index.0 > from.index);
+        if is_within && (gap.cause != GapCause::Late || gap.to.is_none()) {
+            tracing::warn!("{}", gap.text());
+        }
+    }
 }
 
 fn request(query: &TopQuery) -> Request {

@@ -41,7 +41,11 @@ pub(super) async fn route(client: &Client, request: &mut ApiRequest) -> Result<R
 
 async fn status(client: &Client, timeout: Duration) -> Result<MirrorStatus, Problem> {
     let status = client.mirror_status(timeout).await?;
-    status.ok_or(Problem::new(ErrorCode::NameNotFound, "This Cluster Is Not A Mirror"))
+    status.ok_or_else(not_a_mirror)
+}
+
+pub(super) fn not_a_mirror() -> Problem {
+    Problem::new(ErrorCode::NameNotFound, "This Cluster Is Not A Mirror")
 }
 
 async fn verify(client: &Client, request: &mut ApiRequest) -> Result<Response, Problem> {

@@ -22,6 +22,7 @@ use serde::Serialize;
 use super::api_request::ApiRequest;
 use super::escapes::to_vec;
 use super::idempotency::idempotency_key;
+use super::mirror::not_a_mirror;
 use super::past::{change_line, send_lines};
 use super::problem::Problem;
 use super::request::{Fields, REQUEST_TIMEOUT};
@@ -134,7 +135,7 @@ pub(super) async fn revert(
     let source = client.source_to_revert(&query).map_err(problem)?;
     match source {
         None if for_source => {
-            return Err(Problem::invalid("Restore: This Cluster Is Not A Mirror"));
+            return Err(not_a_mirror());
         }
         Some(urls) if !dry_run => return Err(WriteError::Mirror(urls).into()),
         _ => {}

@@ -12,6 +12,7 @@ use super::lookup::never_existed;
 use super::write::Report;
 use crate::node::{RevertQuery, Undone};
 use crate::tools::log::{DiffQuery, write_json_lines, write_net_change};
+use crate::tools::mirror;
 use crate::util::printable::Printable;
 
 /// Longer than the minute that a machine gives a revert.
@@ -173,13 +174,15 @@ pub(super) async fn send(
     if response.is_ok() {
         return Ok(response);
     }
-    let text = response.message();
-    Err(match text.rsplit_once(' ') {
-        // The text ends with the URLs of the source.
-        Some((_, urls)) if response.code() == "mirror" => KeyError::Refused(format!(
-            "a mirror only plans a revert; to write it to the source, add --write-to {urls}"
-        )),
-        _ if text.ends_with("Is Not A Mirror") => {
+    Err(match response.code() {
+        "mirror" => {
+            let source = mirror::read(client).await?.source;
+            KeyError::Refused(format!(
+                "a mirror only plans a revert; to write it to the source, add --write-to {}",
+                Printable(source)
+            ))
+        }
+        "name-not-found" if mode == Mode::ForSource => {
             KeyError::Refused(format!("{} is not a mirror; omit --write-to", response.url))
         }
         _ => KeyError::of_response(&response, &query.keys.scope()),

@@ -89,7 +89,15 @@ impl WriteTo {
         }
         let (total, again) = (spool.total, how_to_repeat(&query.undone, source.time));
         let (changed, transactions, revision) = (0, 0, 0);
-        let mut writer = Writer { endpoint, total, again, changed, transactions, revision };
+        let mut writer = Writer {
+            endpoint,
+            total,
+            again,
+            is_diverged: source.diverged,
+            changed,
+            transactions,
+            revision,
+        };
         let result = writer.write(&mut spool, self.in_parts).await;
         let Writer { changed, transactions, revision, .. } = writer;
         if changed > 0 {
@@ -253,6 +261,8 @@ struct Writer {
     total: usize,
     /// The advice that ends an error.
     again: String,
+    /// Whether the mirror has stopped, so that another plan would have the same guards.
+    is_diverged: bool,
     changed: usize,
     transactions: usize,
     /// The revision of the last transaction.
@@ -322,6 +332,10 @@ impl Writer {
         let done = format!("; reverted {} of {}", self.changed, keys(self.total));
         let name = |key: &[u8]| Printable(KeyPath::from_bytes(key).unwrap_or_else(KeyPath::top));
         Err(match error {
+            TxnError::Conflict(key) if self.is_diverged => KeyError::Condition(format!(
+                "{} has changed at {url}{done}; the mirror has stopped, so leave that key out, and get its value with etcd get --at",
+                name(&key)
+            )),
             TxnError::Conflict(key) => KeyError::Condition(format!(
                 "{} has changed at {url}{done}; check that key, and {again}, which may overwrite it",
                 name(&key)

@@ -104,7 +104,10 @@ pub fn show(from: &LogPath, selection: &Selection, out: &mut dyn Write) -> Resul
             show_step(&step, (selection, &span), out)?;
         }
     }
-    walk.check_end()
+    walk.check_end()?;
+    // The commands that begin and end a gap may not be selected.
+    walk.warn_of_gaps();
+    Ok(())
 }
 
 /// Returns the span to show. If the log ends before the requested last command, shows it to its

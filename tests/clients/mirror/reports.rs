@@ -197,7 +197,12 @@ fn history_has_a_line_for_each_gap_in_its_span() {
     let mut line = gap.clone();
     (line["action"], line["index"]) = ("GAP".into(), (from + 1).into());
     assert!(run(&pair, "history /a --json", 0).lines().any(|it| parse(it) == line), "{line}");
-    for command in ["history /a --reverse --limit 2", "log history /a -d mirror"] {
+    for command in [
+        "history /a --reverse --limit 2",
+        "log history /a -d mirror",
+        "log show --key /a -d mirror",
+        "top",
+    ] {
         assert_has(&run(&pair, command, 0), "gap after revision 2 (compacted)");
     }
     let url = &pair.server().url;

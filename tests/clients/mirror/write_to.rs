@@ -308,7 +308,8 @@ fn values_are_compared_after_a_divergence() {
     pair.etcd().put("/b", "other");
     pair.start_mirror(&[]);
 
-    ends(&revert(&pair, &format!("/b --at rev:{at}")), 5, "/b has changed");
+    let conflict = ends(&revert(&pair, &format!("/b --at rev:{at}")), 5, "/b has changed");
+    assert!(conflict.contains("etcd get --at"), "{conflict}");
     assert_eq!(text(&get(&pair.etcd(), "/b")["value"]), "other");
     ends(&revert(&pair, &format!("/c --at rev:{}", at + 3)), 1, "to get lost writes back");
     // The mirror does not see the first run.
