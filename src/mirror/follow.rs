@@ -61,7 +61,7 @@ struct Follower<'s> {
     complete: Revision,
     incomplete: Option<Incomplete>,
     /// The commands of the revisions up to that, which are not proposed yet.
-    waiting: Vec<MirrorStep>,
+    waiting: Vec<Command>,
     amount: Amount,
 }
 
@@ -174,17 +174,17 @@ impl Follower<'_> {
         let Some(mut last) = self.incomplete.take() else { return Ok(()) };
         last.keep_deletions();
         let Incomplete { revision, changes, staged, amount, .. } = last;
-        let step = MirrorStep::Revision { revision, changes, staged };
-        match self.session.recorder.admit(&Command::Mirror(step.clone())) {
+        let command = Command::Mirror(MirrorStep::Revision { revision, changes, staged });
+        match self.session.recorder.admit(&command) {
             Ok(()) => {}
             Err(WriteError::TooLarge | WriteError::TooManyDeletions) => {
-                return Err(too_large(step.changes()));
+                return Err(too_large(changes_of(&command)));
             }
             Err(error) => return Err(error.into()),
         }
         self.complete = revision;
         self.amount.absorb(&amount);
-        self.waiting.push(step);
+        self.waiting.push(command);
         Ok(())
     }
 
@@ -212,13 +212,15 @@ impl Follower<'_> {
             return Ok(());
         }
         let (session, recorder) = (self.session, self.session.recorder);
-        let steps = take(&mut self.waiting);
+        let commands = take(&mut self.waiting);
         self.amount = Amount::default();
         recorder.mark_if_late_in(Duration::ZERO).await?;
-        let commands = steps.iter().cloned().map(Command::Mirror).collect();
-        let response =
-            recorder.proposer.propose_group(commands, true).await.map_err(WriteError::from)?;
-        lock(&session.unasked).add(steps.iter().flat_map(MirrorStep::changes), recorder);
+        let response = recorder
+            .proposer
+            .propose_group(commands.clone(), true)
+            .await
+            .map_err(WriteError::from)?;
+        lock(&session.unasked).add(commands.iter().flat_map(changes_of), recorder);
         let reached = recorder.read(KeyTree::revision);
         if reached == self.complete {
             return Ok(());
@@ -227,13 +229,21 @@ impl Follower<'_> {
             return Err(WriteError::DataLimit.into());
         }
         // A group has no results. So the first refused command is proposed once more, for its reason.
-        let is_next = |it: &MirrorStep| matches!(it, MirrorStep::Revision { revision, .. } if *revision == reached.next());
-        let refused = steps.into_iter().find(is_next).ok_or(Halt::Overtaken)?;
-        Err(match recorder.propose(refused).await {
+        let refused = commands.into_iter().find_map(|command| match command {
+            Command::Mirror(step @ MirrorStep::Revision { revision, .. }) => {
+                (revision == reached.next()).then_some(step)
+            }
+            _ => None,
+        });
+        Err(match recorder.propose(refused.ok_or(Halt::Overtaken)?).await {
             Err(Halt::Diverged(why)) => Halt::Diverged(format!("at {}, {why}", reached.next())),
             result => result.err().unwrap_or(Halt::Overtaken),
         })
     }
+}
+
+fn changes_of(command: &Command) -> &[MirroredChange] {
+    if let Command::Mirror(step) = command { step.changes() } else { &[] }
 }
 
 /// Returns what to do about a revision that is too large. A listing can spread several changes over commands.

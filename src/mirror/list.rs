@@ -216,7 +216,7 @@ impl Listing<'_> {
         self.propose_waiting().await?;
         let Self { session, gap, revision, returned, .. } = self;
         session.recorder.propose(MirrorStep::CloseGap { id: gap, revision }).await?;
-        lock(&session.recorder.0.tracker).has_resumed = false;
+        lock(&session.recorder.0.tracker).comparisons.listed();
         let keys = session.recorder.read(|tree| tree.count(&KeyRange::all()));
         tracing::info!("the copy is complete at {revision}; keys: {keys}");
         if returned > 0 {

@@ -18,7 +18,7 @@
 //! | `source` | chooses a member, and checks its cluster |
 //! | `session` | one connection: decides how to continue, and polls the revision of the source |
 //! | `follow`, `list` | turn the watch, or pages of keys, into commands |
-//! | `verify` | compares all keys at one revision |
+//! | `verify`, `schedule` | compare all keys at one revision, whenever that is due |
 //! | `lifetimes` | asks for those of leases |
 //! | `progress`, `lateness` | how far behind the mirror is, and the gaps that mark it |
 
@@ -29,6 +29,7 @@ mod lateness;
 mod lifetimes;
 mod list;
 mod progress;
+mod schedule;
 mod session;
 mod source;
 mod verify;

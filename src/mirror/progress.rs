@@ -9,7 +9,7 @@ use std::time::Duration;
 use etcd_log::{LogTime, Revision};
 use tokio::time::Instant;
 
-use crate::replica::View;
+use super::schedule::Schedule;
 
 /// The most polls that wait for their revision.
 const MAX_POLLS: usize = 600;
@@ -36,12 +36,7 @@ pub(super) struct Tracker {
     current_at: LogTime,
     /// Whether the current or last connection has opened a gap.
     pub(super) has_listed: bool,
-    /// Whether the recording has resumed since all keys were last compared.
-    pub(super) has_resumed: bool,
-    /// The keys from which it has resumed, until their comparison begins.
-    pub(super) resumed_from: Option<View>,
-    /// Whether a comparison is running, or the pause after one.
-    pub(super) is_comparing: bool,
+    pub(super) comparisons: Schedule,
     /// The earliest time of another listing.
     pub(super) next_listing: Option<Instant>,
 }

@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep};
 use super::changes::is_equal;
 use super::halt::Halt;
 use super::progress::elapsed;
+use super::schedule::Due;
 use super::source::Member;
 use super::{PROPOSAL_TIMEOUT, Recorder};
 use crate::etcd_client::{CallError, code};
@@ -23,7 +24,8 @@ use crate::storage::etcd_snapshot::KeyRecord;
 use crate::util::lock::lock;
 use crate::util::printable::Printable;
 
-const INTERVAL: Duration = Duration::from_hours(24);
+/// The longest pause after failed comparisons.
+const MAX_PAUSE: Duration = Duration::from_hours(1);
 
 /// The interval at which the leader checks whether a comparison is due.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -112,21 +114,18 @@ impl Recorder {
         self.verify_view(self.views.lasting(PROPOSAL_TIMEOUT).await?, &member).await
     }
 
-    /// Notes that the recording resumes from the current keys. Those are compared if that can begin at once: later
-    /// changes may hide a difference.
+    /// Notes that the recording resumes from the current keys.
     pub(super) async fn note_resumed(&self) {
         let view = self.views.lasting(Duration::ZERO).await.ok();
-        let mut tracker = lock(&self.0.tracker);
-        tracker.has_resumed = true;
-        if !tracker.is_comparing && tracker.resumed_from.is_none() {
-            tracker.resumed_from = view;
-        }
+        lock(&self.0.tracker).comparisons.resumed(view);
     }
 
-    /// Compares the keys from which the recording has resumed, or else the current ones.
-    async fn verify_from(&self, resumed: Option<View>) -> Result<Comparison, VerifyError> {
-        match (resumed, self.0.comparing.try_lock()) {
-            (Some(view), Ok(_only_one)) => self.verify_view(view, &self.connect().await?).await,
+    /// Compares the keys that are due. Behind a comparison on demand, it takes the current ones.
+    async fn verify_due(&self, due: Due) -> Result<Comparison, VerifyError> {
+        match (due, self.0.comparing.try_lock()) {
+            (Due::Resumed(view), Ok(_only_one)) => {
+                self.verify_view(*view, &self.connect().await?).await
+            }
             other => {
                 drop(other);
                 self.verify().await
@@ -157,29 +156,18 @@ impl Recorder {
         loop {
             sleep(CHECK_INTERVAL).await;
             let last = self.read(|tree| tree.mirror()?.compared_at());
-            let is_old = last.is_some_and(|at| elapsed(at, self.now()) >= INTERVAL);
-            // An old revision may be compacted.
-            let is_ready = self.reached().is_some() && self.keeps_up();
-            let resumed = {
-                let mut tracker = lock(&self.0.tracker);
-                tracker.is_comparing =
-                    tracker.resumed_from.is_some() || (is_ready && (tracker.has_resumed || is_old));
-                if !tracker.is_comparing {
-                    continue;
-                }
-                tracker.has_resumed = false;
-                tracker.resumed_from.take()
+            let age = last.map(|at| elapsed(at, self.now()));
+            let is_recent = self.reached().is_some() && self.keeps_up();
+            let Some(due) = lock(&self.0.tracker).comparisons.begin(age, is_recent) else {
+                continue;
             };
             let begun = Instant::now();
-            if let Err(error) = Box::pin(self.verify_from(resumed)).await {
+            let result = Box::pin(self.verify_due(due)).await.inspect_err(|error| {
                 tracing::warn!("cannot compare the mirror with etcd, trying again: {error}");
-                lock(&self.0.tracker).has_resumed = true;
-                pause = (2 * pause).min(INTERVAL / 24);
-            } else {
-                pause = CHECK_INTERVAL;
-            }
+            });
+            pause = if result.is_ok() { CHECK_INTERVAL } else { MAX_PAUSE.min(2 * pause) };
             sleep(pause.max(REST * begun.elapsed())).await;
-            lock(&self.0.tracker).is_comparing = false;
+            lock(&self.0.tracker).comparisons.end(result.is_err());
         }
     }
 }
@@ -203,4 +191,48 @@ async fn compare(tree: &KeyTree, member: &Member) -> Result<Comparison, VerifyEr
         sleep(begun.elapsed()).await;
     }
     Ok(comparison)
+}
+
+#[cfg(test)]
+mod tests {
+    use etcd_log::{Batch, Command, KeyPath, LogTime};
+    use etcd_projections::State;
+
+    use super::*;
+
+    #[test]
+    fn each_kind_of_difference_is_named() {
+        let set = |key: &str| Command::Set {
+            key: KeyPath::clean(key).unwrap(),
+            value: "1".into(),
+            ttl: None,
+        };
+        let mut state = State::new(1);
+        state.commit(&Batch::new(LogTime(1), ["/a", "/b", "/c", "/d"].map(set).into()));
+        let tree = state.tree();
+        let record = |key: &str, value: &str, lease: u64| {
+            let own = tree
+                .key_ref(&KeyPath::clean(key).unwrap())
+                .map_or((1, 1, 1).into(), |it| it.revisions);
+            let (created, modified, version) = (own.created.0, own.modified.0, own.version);
+            KeyRecord { key: key.into(), created, modified, version, value: value.into(), lease }
+        };
+        let page = [
+            record("/a", "1", 0),
+            record("/b", "2", 0),
+            record("/c", "1", 7),
+            record("/e", "1", 0),
+        ];
+        let mut comparison = Comparison::default();
+        comparison.add(tree, &KeyRange::all(), &page);
+        let named = comparison.differences.iter().map(|it| format!("{} {}", it.key, it.difference));
+        let expected = [
+            "/b has another value",
+            "/c has other revisions, or another lease",
+            "/d is only in the mirror",
+            "/e is only in etcd",
+        ];
+        assert_eq!(named.collect::<Vec<_>>(), expected);
+        assert_eq!((comparison.keys, comparison.differing), (4, 4));
+    }
 }

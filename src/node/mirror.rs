@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use etcd_log::{Command, KeyPath, MirrorStep};
-use etcd_projections::{Denied, KeyTree, is_reserved};
+use etcd_projections::{Denied, KeyTree, State, is_reserved};
 use tokio::time::{Instant, sleep};
 
 use super::client::Client;
@@ -137,10 +137,14 @@ impl Client {
         }
     }
 
-    /// Returns whether the client lacks a user that it needs.
+    /// Returns whether the client lacks a user that it needs. A state that is behind may not have that user yet.
     async fn is_anonymous(&self, timeout: Duration) -> Result<bool, Unavailable> {
-        let now = self.node.inner.reads.state(Freshness::Linearizable, timeout).await?;
-        Ok(now.state.access().is_enabled() && self.author(&now.state).is_none())
+        let lacks_user =
+            |state: &State| state.access().is_enabled() && self.author(state).is_none();
+        if !lacks_user(&self.node.current().state) {
+            return Ok(false);
+        }
+        Ok(lacks_user(&self.node.inner.reads.state(Freshness::Linearizable, timeout).await?.state))
     }
 }
 

@@ -14,7 +14,7 @@ use crate::api::transport::grpc_request::Requests;
 use crate::api::transport::message_stream::ResponseSender;
 use crate::memory::Hold;
 use crate::node::View;
-use crate::node::{Client, Freshness, check_complete};
+use crate::node::{Client, Freshness};
 use crate::storage::etcd_snapshot::{SnapshotSettings, SnapshotWriter};
 use crate::util::blocking::blocking_on_client;
 
@@ -58,7 +58,6 @@ pub(super) async fn snapshot(
     };
     let view = client.read_lasting(MEMORY_TIMEOUT, with_memory).await?;
     client.permit_range(&KeyRange::all())?;
-    check_complete(&view.tree)?;
     if view.tree.mirror().is_some_and(|mirror| mirror.source.is_protected) {
         return Err(LACKS_ACCOUNTS);
     }
