@@ -1,4 +1,4 @@
-//! The client port: connection limits and authentication.
+//! The client port: its connections, and their limits.
 //!
 //! ```text
 //! connection ─▶ regular slot free? ─▶ served
@@ -17,7 +17,6 @@ use std::io;
 use std::net::Ipv4Addr;
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::future::Either;
 use hyper::Request;
@@ -27,27 +26,25 @@ use tokio::task::JoinSet;
 
 use super::access_log::AccessLog;
 use super::client_listener::{Accepted, ClientListener};
+use super::client_port::ClientPort;
 use super::dispatch::{is_monitoring, respond};
 use super::multiplexed::serve_multiplexed;
 use super::reserve_slots::ReserveSlots;
-use super::same_origin::SameOrigin;
 use super::transport::connection_budget::ConnectionBudget;
 use super::transport::connection_state::ConnectionState;
 use super::transport::error_code::ErrorCode;
 use super::transport::full_flag::FullFlag;
-use super::transport::grpc::{Code, Failure};
 use super::transport::http1::Http1;
-use super::transport::limits::{AddressLimits, CountedConnection, Limits, RateKey, RequestRates};
+use super::transport::limits::{AddressLimits, CountedConnection, RequestRates};
 use super::transport::protocol_detection::{HANDSHAKE, close_with, first_byte, raw_error};
 use super::transport::socket::{Socket, Wire};
 use super::v1::idempotency::RequestIdUse;
 use super::v1::problem::Problem;
-use super::v3::{self, CallCounters, RequestLimits};
+use super::v3::CallCounters;
 use crate::metrics::ShedReason;
-use crate::node::{Client, Node, Shutdown, Visitor};
-use crate::security::{LoginError, Principal, Proof};
-use crate::tls::{CommonName, HandshakeAddresses, PortKind, RefusalCause, ReloadableTls, Session};
-use crate::util::network::network;
+use crate::node::{Node, Shutdown, Visitor};
+use crate::security::Principal;
+use crate::tls::{HandshakeAddresses, PortKind, RefusalCause, ReloadableTls, Session};
 use crate::util::rate_limit::RateLimit;
 use crate::util::task;
 
@@ -145,7 +142,7 @@ pub(super) async fn serve_port(
 #[derive(Clone)]
 pub(super) struct Clients {
     pub(super) port: Arc<Port>,
-    visitor: Arc<Visitor>,
+    pub(super) visitor: Arc<Visitor>,
     /// Whether the connection is one to the port for clients of etcd.
     pub(super) is_etcd_port: bool,
     /// Counts the connection towards the limit of its address, until it is dropped.
@@ -166,73 +163,9 @@ pub(super) struct Port {
     /// many as for connections.
     request_slots: Arc<Semaphore>,
     request_limits: AddressLimits,
-    rates: Option<RequestRates>,
+    pub(super) rates: Option<RequestRates>,
     pub(super) access_log: AccessLog,
     pub(super) calls: CallCounters,
-}
-
-/// The configuration of a client port.
-#[derive(Clone, Debug)]
-pub struct ClientPort {
-    /// The rules for web pages of other origins.
-    pub same_origin: SameOrigin,
-    /// The TLS configuration; `None` for plain HTTP.
-    pub tls: Option<ReloadableTls>,
-    /// The name in a client's certificate that is its user; `None` if certificates are no users.
-    pub certificate_user: Option<CommonName>,
-    /// The limits of each client.
-    pub limits: Limits,
-    /// The limits of each request of etcd v3.
-    pub request_limits: RequestLimits,
-    /// The duration from which a request is logged as slow.
-    pub slow: Duration,
-    /// The interval at which idle watches of etcd v3 report their progress, if they are asked to.
-    pub watch_progress_interval: Duration,
-    /// Whether the web page is served.
-    pub has_page: bool,
-    /// Whether the JSON gateway of etcd v3 is served.
-    pub has_gateway: bool,
-    /// The use of `X-Request-Id` in writes.
-    pub request_id_use: RequestIdUse,
-    /// Whether clients on other hosts are refused while authentication is disabled.
-    pub awaits_authentication: bool,
-}
-
-impl Default for ClientPort {
-    fn default() -> Self {
-        Self {
-            same_origin: SameOrigin::default(),
-            tls: None,
-            certificate_user: Some(CommonName::First),
-            limits: Limits::default(),
-            request_limits: RequestLimits::DEFAULT,
-            slow: Duration::MAX,
-            watch_progress_interval: Duration::from_mins(10),
-            has_page: false,
-            has_gateway: true,
-            request_id_use: RequestIdUse::default(),
-            awaits_authentication: false,
-        }
-    }
-}
-
-impl ClientPort {
-    /// Returns whether a connection is refused while authentication is disabled. Other loopback addresses than the
-    /// usual ones count as other hosts, since a sidecar proxy forwards from them.
-    pub(super) fn awaits_authentication(&self, stream: &Accepted) -> bool {
-        let Accepted::Tcp(stream, _) = stream else { return false };
-        let is_local = || {
-            let (own, other) = (stream.local_addr().ok()?.ip(), stream.peer_addr().ok()?.ip());
-            Some(other == own || other.to_canonical() == Ipv4Addr::LOCALHOST)
-        };
-        self.awaits_authentication && is_local() != Some(true)
-    }
-
-    /// Returns the user that a client certificate names.
-    pub(super) fn certificate_user(&self, session: Option<&Session>) -> Option<Principal> {
-        let user = session?.user(self.certificate_user?)?.parse().ok()?;
-        Some(Principal::user(user, Proof::Certificate))
-    }
 }
 
 impl Clients {
@@ -371,94 +304,6 @@ impl Clients {
             http1.serve(handler, shutdown.clone(), evicted, expired.as_mut()).await
         {
             Box::pin(serve_multiplexed(self, socket, shutdown, expired)).await;
-        }
-    }
-
-    /// Authenticates a client by the credentials that it shows, and counts its request. Without valid
-    /// credentials, a request that `is_open` is admitted too.
-    pub(super) async fn admit(
-        &self,
-        shown: Option<&[u8]>,
-        is_open: bool,
-        is_counted: bool,
-    ) -> Result<Client, NotAdmitted> {
-        let (Port { node, rates, .. }, visitor) = (&*self.port, &self.visitor);
-        if visitor.awaits_authentication && !is_open && !node.current().state.access().is_enabled()
-        {
-            return Err(NotAdmitted::OtherHost);
-        }
-        if !is_open && !visitor.is_trusted() && node.is_closed_mirror() {
-            return Err(NotAdmitted::ClosedMirror);
-        }
-        let principal = match node.recall(visitor, shown) {
-            Some(principal) => principal,
-            None if is_open => Principal::Anonymous,
-            // Boxed, because few requests need a full login, and all others would reserve memory for
-            // it.
-            None => {
-                let login = Box::pin(node.log_in(visitor, shown.unwrap_or_default()));
-                login.await.map_err(NotAdmitted::Login)?
-            }
-        };
-        let is_counted = is_counted && principal != Principal::Owner;
-        if let Some(rates) = rates.as_ref().filter(|_| is_counted) {
-            let key = principal
-                .claimed_user(node.current().state.access())
-                .map_or(RateKey::Address(network(visitor.address)), RateKey::User);
-            if let Err(wait) = rates.count(&key) {
-                node.metrics().shed(ShedReason::Rate);
-                return Err(NotAdmitted::Rate(wait));
-            }
-        }
-        Ok(node.client(principal).at_address(visitor.address).trusted_if(visitor.is_trusted()))
-    }
-}
-
-/// Why a client is not served.
-#[derive(Debug)]
-pub(super) enum NotAdmitted {
-    /// Its credentials are wrong.
-    Login(LoginError),
-    /// It has sent too many requests, and has to wait.
-    Rate(Duration),
-    /// It has to wait until authentication is enabled.
-    OtherHost,
-    /// The same, on a mirror whose source needs credentials.
-    ClosedMirror,
-}
-
-impl From<NotAdmitted> for Failure {
-    fn from(error: NotAdmitted) -> Self {
-        match error {
-            NotAdmitted::Login(error) => error.into(),
-            NotAdmitted::Rate(_) => v3::TOO_MANY_REQUESTS,
-            NotAdmitted::OtherHost => Self(
-                Code::Unavailable,
-                "ETCD_ROOT_PASSWORD is set, but authentication is disabled: enable it on the host of this member",
-            ),
-            NotAdmitted::ClosedMirror => Self(
-                Code::PermissionDenied,
-                "the source of this mirror needs credentials, but authentication is disabled here: on its host, give commands -d DIR, or run etcd user add root -d DIR and etcd auth enable -d DIR",
-            ),
-        }
-    }
-}
-
-impl From<NotAdmitted> for Problem {
-    fn from(error: NotAdmitted) -> Self {
-        match error {
-            NotAdmitted::Login(error) => error.into(),
-            NotAdmitted::Rate(wait) => {
-                Self::too_early(ErrorCode::TooManyRequests, "Too Many Requests", wait)
-            }
-            NotAdmitted::OtherHost => Self::unavailable(
-                ErrorCode::NotReady,
-                "ETCD_ROOT_PASSWORD Is Set, But Authentication Is Disabled: Enable It On The Host Of This Machine",
-            ),
-            NotAdmitted::ClosedMirror => Self::new(
-                ErrorCode::NotPermitted,
-                "The Source Of This Mirror Needs Credentials, But Authentication Is Disabled Here: On Its Host, Give Commands -d DIR, Or Run etcd user add root -d DIR And etcd auth enable -d DIR",
-            ),
         }
     }
 }

@@ -13,8 +13,10 @@
 
 mod access_log;
 mod admin_socket;
+mod admission;
 mod calls;
 mod client_listener;
+mod client_port;
 mod clients;
 mod dispatch;
 mod error_form;
@@ -33,7 +35,8 @@ mod v3;
 
 pub use admin_socket::serve_admin_socket;
 pub use client_listener::{CLIENT_PORT, ClientListener, ETCD_PORT, ListenAddress, PortRole};
-pub use clients::{ClientPort, serve_clients};
+pub use client_port::ClientPort;
+pub use clients::serve_clients;
 pub use monitoring::{serve_monitoring, serve_page};
 pub(crate) use new_machine::NewMachine;
 pub use peer_port::{PeerPort, serve_peers};

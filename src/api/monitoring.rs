@@ -8,7 +8,8 @@
 use tokio::net::TcpListener;
 
 use super::client_listener::ClientListener;
-use super::clients::{ClientPort, ClientSlots, Clients, serve_port};
+use super::client_port::ClientPort;
+use super::clients::{ClientSlots, Clients, serve_port};
 use crate::node::Node;
 use crate::tls::ReloadableTls;
 

@@ -21,7 +21,8 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 
 use super::client_listener::{Accepted, ClientListener};
-use super::clients::{ClientPort, Clients, Service, accept_tls, until_expired};
+use super::client_port::ClientPort;
+use super::clients::{Clients, Service, accept_tls, until_expired};
 use super::dispatch::respond;
 use super::error_form::ErrorForm;
 use super::transport::connection_state::ConnectionState;
