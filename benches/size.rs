@@ -256,7 +256,7 @@ async fn with_retention(column: &mut Column, dir: &Path) {
 }
 
 /// Returns the median duration of a request.
-async fn median(request: impl AsyncFn() -> Result<(), String>) -> String {
+async fn median<T>(request: impl AsyncFn() -> Result<T, String>) -> String {
     let mut times = Vec::new();
     for _ in 0..201 {
         let begun = Instant::now();

@@ -6,14 +6,13 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use futures_util::stream::{self, StreamExt as _};
-use prost::Message;
 use rustix::time::{ClockId, clock_gettime};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::oneshot;
 use tokio::time::{sleep_until, timeout};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::client::{Client, Query, Responses};
+use crate::client::{Client, Query, Responses, WatchResponse};
 use crate::support::kit::WAIT_TIMEOUT;
 
 /// The puts in each second.
@@ -24,41 +23,6 @@ pub(crate) const VALUE_BYTES: u64 = 1024;
 const PREFIX: &str = "/load/";
 /// A put that takes longer has failed.
 const PUT_TIMEOUT: Duration = Duration::from_secs(5);
-
-#[derive(Message)]
-struct Put {
-    #[prost(string, tag = "1")]
-    key: String,
-    #[prost(bytes, tag = "2")]
-    value: Vec<u8>,
-}
-
-/// A header or a key: both have their revision in the same field.
-#[derive(Message)]
-struct Stamp {
-    #[prost(uint64, tag = "3")]
-    revision: u64,
-}
-
-#[derive(Message)]
-struct PutResponse {
-    #[prost(message, required, tag = "1")]
-    header: Stamp,
-}
-
-#[derive(Message)]
-struct Event {
-    #[prost(message, required, tag = "2")]
-    key: Stamp,
-}
-
-#[derive(Message)]
-struct WatchResponse {
-    #[prost(bool, tag = "4")]
-    canceled: bool,
-    #[prost(message, repeated, tag = "11")]
-    events: Vec<Event>,
-}
 
 /// The results of a load.
 #[derive(Default)]
@@ -108,8 +72,7 @@ async fn write(client: &Client, stopped: oneshot::Receiver<()>) -> Writes {
     };
     let put = |(number, due): (u32, Instant)| async move {
         let key = format!("{PREFIX}{}", number % KEYS);
-        let request = Put { key, value: random_value(number.into(), VALUE_BYTES) };
-        let call = client.call::<PutResponse>("KV/Put", request.encode_to_vec());
+        let call = client.put(vec![(key, random_value(number.into(), VALUE_BYTES))]);
         let response = timeout(PUT_TIMEOUT, call).await.ok().and_then(Result::ok);
         (response, due, Instant::now())
     };
@@ -118,7 +81,7 @@ async fn write(client: &Client, stopped: oneshot::Receiver<()>) -> Writes {
     while let Some((response, due, ended)) = puts.next().await {
         writes.slowest = writes.slowest.max(ended - due);
         match response {
-            Some(response) => writes.acknowledged.push((response.header.revision, ended)),
+            Some(revision) => writes.acknowledged.push((revision, ended)),
             None => writes.failed += 1,
         }
     }
@@ -143,7 +106,7 @@ async fn receive(mut watch: Responses, mut stopped: oneshot::Receiver<u64>) -> E
         tokio::select! {
             revision = &mut stopped, if last.is_none() => last = Some(revision.unwrap_or(0)),
             response = timeout(WAIT_TIMEOUT, watch.next::<WatchResponse>()) => {
-                let Ok(Ok(Some(WatchResponse { canceled: false, events }))) = response else {
+                let Ok(Ok(Some(WatchResponse { canceled: false, events, .. }))) = response else {
                     break;
                 };
                 let now = Instant::now();

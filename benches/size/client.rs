@@ -69,14 +69,33 @@ pub(crate) struct Page {
     more: bool,
 }
 
+/// The response to a put or a transaction.
 #[derive(Message)]
-struct WatchResponse {
+struct Written {
+    #[prost(message, required, tag = "1")]
+    header: Header,
+}
+
+#[derive(Message)]
+pub(crate) struct Changed {
+    #[prost(uint64, tag = "3")]
+    pub(crate) revision: u64,
+}
+
+#[derive(Message)]
+pub(crate) struct Event {
+    #[prost(message, required, tag = "2")]
+    pub(crate) key: Changed,
+}
+
+#[derive(Message)]
+pub(crate) struct WatchResponse {
     #[prost(bool, tag = "3")]
     created: bool,
     #[prost(bool, tag = "4")]
-    canceled: bool,
+    pub(crate) canceled: bool,
     #[prost(message, repeated, tag = "11")]
-    events: Vec<()>,
+    pub(crate) events: Vec<Event>,
 }
 
 #[derive(Message)]
@@ -175,7 +194,7 @@ impl Client {
         Ok(Responses { body: response.into_body(), received: BytesMut::new() })
     }
 
-    pub(crate) async fn call<M: Message + Default>(
+    async fn call<M: Message + Default>(
         &self,
         method: &str,
         request: Vec<u8>,
@@ -187,14 +206,16 @@ impl Client {
         response.ok_or_else(|| "no response".to_owned())
     }
 
-    /// Writes one key with a put, or several with a transaction.
-    pub(crate) async fn put(&self, pairs: Vec<Pair>) -> Result<(), String> {
+    /// Writes one key with a put, or several with a transaction. Returns the revision.
+    pub(crate) async fn put(&self, pairs: Vec<Pair>) -> Result<u64, String> {
         let put = |(key, value): &Pair| [nested(1, key.as_ref()), nested(2, value)].concat();
-        if let [pair] = &pairs[..] {
-            return self.call("KV/Put", put(pair)).await;
-        }
-        let steps = pairs.iter().flat_map(|pair| nested(2, &nested(2, &put(pair))));
-        self.call("KV/Txn", steps.collect()).await
+        let (method, request) = match &pairs[..] {
+            [pair] => ("KV/Put", put(pair)),
+            all => {
+                ("KV/Txn", all.iter().flat_map(|pair| nested(2, &nested(2, &put(pair)))).collect())
+            }
+        };
+        Ok(self.call::<Written>(method, request).await?.header.revision)
     }
 
     /// Sends many writes. Those that are refused under load are sent again.
