@@ -165,7 +165,9 @@ impl Window<'_> {
         eventually(what, || {
             let element = self.find(what);
             let done = try_post(&self.url(&format!("element/{element}/{action}")), with);
-            let is_stale = done["error"] == "stale element reference";
+            // The second error is that for an element which is replaced while it is about to get the focus.
+            let is_stale = done["error"] == "stale element reference"
+                || (done["error"] == "element not interactable" && self.find(what) != element);
             assert!(is_stale || done["error"].is_null(), "{what}: {}", done["message"]);
             !is_stale
         });
