@@ -227,4 +227,8 @@ fn old_history_leaves_the_bucket() {
     let restored = dir.path().join("restored");
     let printed = bucket.run(&["restore", target, "--at", "-1s", "-d", restored.to_str().unwrap()]);
     assert!(printed.contains("restored up to index"), "{printed}");
+    let file = dir.path().join("snapshot.db");
+    let printed =
+        bucket.run(&["snapshot", "--backup", target, "--at", "-1s", file.to_str().unwrap()]);
+    assert!(printed.starts_with("wrote ") && file.exists(), "{printed}");
 }

@@ -1,4 +1,4 @@
-//! A setting of etcd that names no port for clients leaves port 4001 open.
+//! A setting of etcd that names no port for clients leaves port 4001 open, and a mirror leaves port 2379 free.
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::process::Command;
@@ -6,7 +6,7 @@ use std::process::Command;
 use tempfile::TempDir;
 
 use crate::program::etcd_settings::{client_addresses, command};
-use crate::support::port::kept_port;
+use crate::support::port::{kept_address, kept_port};
 use crate::support::users::enable_auth;
 use crate::support::{Server, WAIT_TIMEOUT, agent};
 
@@ -46,5 +46,20 @@ fn port_4001_is_left_out_if_it_is_taken_or_clients_have_their_own() {
         let dir = TempDir::new().unwrap();
         let server = Server::start_command(&mut machine(&dir, &line));
         assert_eq!(client_addresses(&server).len(), 1, "{line}");
+    }
+}
+
+#[test]
+fn mirror_leaves_port_2379_free_also_without_its_flag() {
+    let (dir, ip) = (TempDir::new().unwrap(), own_address());
+    let addresses = |flags: &str| {
+        let server = Server::start_command(&mut command(&dir, &format!("-s 0 -a {ip} {flags}")));
+        let addresses = client_addresses(&server);
+        server.kill();
+        addresses
+    };
+    assert_eq!(addresses("-d other"), [format!("{ip}:4001"), format!("{ip}:2379")]);
+    for flags in [&format!("-d mirror --mirror {}", kept_address()), "-d mirror"] {
+        assert_eq!(addresses(flags), [format!("{ip}:4001")], "{flags}");
     }
 }
