@@ -13,6 +13,7 @@ use super::checks::{
     listings, put, watch,
 };
 use super::pair::{Pair, all_keys};
+use super::relay::relay;
 use crate::clients::caller::{Caller, bytes};
 use crate::support::port::kept_address;
 use crate::support::require::{ETCD_3_4, ETCD_3_7, require};
@@ -347,11 +348,19 @@ fn lose_writes(pair: &mut Pair, tool: &str, flags: &[&str]) -> Value {
 }
 
 /// Checks that the mirror stops for good once etcd is restored, and has got other writes.
-fn assert_diverges(write: impl FnOnce(&Caller), evidence: &str) -> Option<Pair> {
-    let mut pair = Pair::start()?;
+fn assert_diverges(write: impl FnOnce(&Caller), evidence: &str) {
+    assert_diverges_at(|pair| pair.source.url.clone(), write, evidence);
+}
+
+/// Checks the same of a mirror that reaches the restored etcd at a URL.
+fn assert_diverges_at(url: fn(&Pair) -> String, write: impl FnOnce(&Caller), evidence: &str) {
+    let Some(mut pair) = Pair::start() else { return };
     let keys = lose_writes(&mut pair, "etcdctl", &[]);
     write(&pair.etcd());
+    let url = url(&pair);
+    let own = replace(&mut pair.source.url, url);
     pair.start_mirror(&[]);
+    pair.source.url = own;
     let line = pair.logged("ERROR the mirror has stopped");
     assert!(line.contains(evidence), "{line}");
     let assert_stopped = |pair: &Pair| {
@@ -366,7 +375,6 @@ fn assert_diverges(write: impl FnOnce(&Caller), evidence: &str) -> Option<Pair> 
     write_other_keys(&pair.etcd());
     pair.start_mirror(&[]);
     assert_stopped(&pair);
-    Some(pair)
 }
 
 fn write_other_keys(etcd: &Caller) {
@@ -382,9 +390,10 @@ fn etcd_at_a_lower_revision_stops_the_mirror() {
 
 #[test]
 fn etcd_with_another_history_stops_the_mirror() {
-    // The repeated revision shows it, unless the comparison of that revision is faster.
-    let Some(pair) = assert_diverges(write_other_keys, "at revision 4, ") else { return };
-    assert_eq!(all_keys(&pair.copy(), 0), all_keys(&pair.copy(), 4));
+    // A comparison could find it first, but needs a second connection.
+    let one_connection = |pair: &Pair| relay(pair, ("never", 0), |_| true);
+    let evidence = "at revision 4, etcd has another change of /other/1";
+    assert_diverges_at(one_connection, write_other_keys, evidence);
 }
 
 #[test]

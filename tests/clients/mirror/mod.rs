@@ -5,6 +5,7 @@ pub(crate) mod checks;
 mod faults;
 mod pair;
 mod recording;
+mod relay;
 mod reports;
 mod seeded;
 mod snapshots;

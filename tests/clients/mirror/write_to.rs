@@ -1,8 +1,6 @@
 //! `etcd revert --write-to`: a mirror plans, and the command writes to a real etcd.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use std::io::{Read as _, Write as _};
-use std::net::{Shutdown, TcpListener, TcpStream};
 use std::process::{Command, Output};
 
 use base64::Engine as _;
@@ -11,6 +9,7 @@ use serde_json::{Value, json};
 
 use super::checks::fill;
 use super::pair::{Pair, all_keys};
+use super::relay::relay;
 use crate::clients::caller::{Caller, bytes, list, number, revision, text};
 use crate::support::require::{ETCD_3_4, ETCD_3_7, require};
 use crate::support::{Server, etcd, eventually};
@@ -53,32 +52,6 @@ fn contents(caller: &Caller) -> Vec<[Value; 2]> {
 fn delete_below(caller: &Caller, directory: &str) -> u64 {
     let (key, end) = (bytes(&format!("{directory}/")), bytes(&format!("{directory}0")));
     revision(&caller.succeed("kv/deleterange", &json!({"key": key, "range_end": end}))) - 1
-}
-
-/// Returns the URL of a relay to etcd for one connection. Before it passes on a key for the `nth` time, it calls
-/// `interfere`, and disconnects if that returns `false`.
-fn relay(pair: &Pair, (key, nth): (&'static str, usize), interfere: fn(&Caller) -> bool) -> String {
-    let (listener, caller) = (TcpListener::bind("127.0.0.1:0").unwrap(), pair.etcd());
-    let url = format!("http://{}", listener.local_addr().unwrap());
-    let mut server = TcpStream::connect(pair.source.url.trim_start_matches("http://")).unwrap();
-    std::thread::spawn(move || {
-        let (mut client, _) = listener.accept().unwrap();
-        let (mut from, mut to) = (server.try_clone().unwrap(), client.try_clone().unwrap());
-        std::thread::spawn(move || std::io::copy(&mut from, &mut to));
-        let (mut buffer, mut seen) = (vec![0; 1 << 16], 0);
-        while let Ok(length @ 1..) = client.read(&mut buffer) {
-            let received = &buffer[..length];
-            let before = seen;
-            seen += received.windows(key.len()).filter(|it| *it == key.as_bytes()).count();
-            if (before < nth && nth <= seen && !interfere(&caller))
-                || server.write_all(received).is_err()
-            {
-                break;
-            }
-        }
-        [client, server].map(|stream| stream.shutdown(Shutdown::Both).is_ok())
-    });
-    url
 }
 
 fn any_bytes_come_back_in_one_revision(pair: &Pair) {
