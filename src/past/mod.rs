@@ -33,6 +33,7 @@ mod erasable;
 mod eraser;
 mod error;
 mod fill;
+mod first_index;
 mod gaps;
 mod handle;
 mod history;

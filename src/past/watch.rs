@@ -25,6 +25,7 @@ use etcd_projections::{KeyTree, Position, Skipped, TreeChange, TreeEvent, WatchR
 use tokio::sync::futures::Notified;
 
 use super::cursor::{Cursor, WatchError};
+use super::first_index::FirstIndex;
 use super::handle::Past;
 use super::mirror_gaps::gap_from_cursor;
 use super::old_events::{EventSource, OldEvents, Part, Wanted};
@@ -37,7 +38,8 @@ use crate::state::watch_hub::Listener;
 pub enum Start {
     /// At the next event.
     Now,
-    /// At the first event with this index or a later one.
+    /// At the first event with this index or a later one, or at an expiry directly before that command
+    /// that has not happened yet.
     Index(Index),
     /// At the event after this one.
     After(EventNumber),
@@ -60,10 +62,7 @@ pub struct Watch {
     filter: Filter,
     /// Where it continues. It never passes the start of a gap of a mirror.
     cursor: Cursor,
-    /// Events with a lower index are skipped.
-    from_index: Index,
-    /// Whether the log has reached that index.
-    has_begun: bool,
+    first_index: FirstIndex,
     /// A lower bound of the position. Its event number is replaced by that of the cursor.
     seen: Position,
     listener: Listener,
@@ -109,40 +108,33 @@ impl Watch {
     pub(super) fn new(past: Past, filter: Filter, start: Start, permit: Permit) -> Self {
         let listener = past.published.listen(&filter);
         let now = past.published.position();
-        let nothing = Position::default();
-        let (cursor, from_index, seen) = match start {
-            Start::Now => (Cursor::Number(now.event.next()), Index(0), now),
+        let next_event = Cursor::Number(now.event.next());
+        let (cursor, first_index, seen) = match start {
+            Start::Now => (next_event, FirstIndex::Passed, now),
+            Start::Index(index) if index == now.index.next() => {
+                (next_event, FirstIndex::Passed, now)
+            }
+            Start::Index(index) if index > now.index => {
+                (next_event, FirstIndex::Awaited(index), now)
+            }
             Start::Index(index) => {
                 let index = index.max(Index(1));
-                (Cursor::Index(index), index, upto(index))
+                (Cursor::Index(index), FirstIndex::Applied(index), upto(index))
             }
             Start::After(EventNumber(number)) => {
-                (Cursor::Number(EventNumber(number.saturating_add(1))), Index(0), nothing)
+                let cursor = Cursor::Number(EventNumber(number.saturating_add(1)));
+                (cursor, FirstIndex::Passed, Position::default())
             }
         };
-        let (has_begun, shutdown) = (from_index == Index(0), past.shutdown.clone());
         let behind = filter.actions.refresh.then(|| {
-            let is_past = match cursor {
-                Cursor::Number(number) => number <= now.event,
-                Cursor::Index(index) => index <= now.index,
-            };
-            let after = (!is_past).then_some(now);
+            let after = cursor.is_after(now).then_some(now);
             let wanted = Wanted::Refreshes(after);
-            let source = EventSource::new(past.clone(), filter.prefix.clone(), from_index, wanted);
+            let prefix = filter.prefix.clone();
+            let source = EventSource::new(past.clone(), prefix, first_index.lowest(), wanted);
             Behind::new(source, Some(after.unwrap_or_default()))
         });
-        Self {
-            past,
-            filter,
-            cursor,
-            from_index,
-            has_begun,
-            seen,
-            listener,
-            behind,
-            shutdown,
-            permit,
-        }
+        let shutdown = past.shutdown.clone();
+        Self { past, filter, cursor, first_index, seen, listener, behind, shutdown, permit }
     }
 
     /// Returns the position of the watch, from which another one can continue.
@@ -153,13 +145,14 @@ impl Watch {
         if let Err(WatchError::Gap(gap)) = self.check_before_gap(self.cursor) {
             return Seen::Upto(gap.start.position);
         }
-        match self.cursor {
-            Cursor::Number(next) if self.has_begun => {
+        match (self.cursor, self.first_index) {
+            (Cursor::Index(index), _) | (_, FirstIndex::Awaited(index)) => {
+                Seen::NothingBefore(index)
+            }
+            (Cursor::Number(next), FirstIndex::Passed | FirstIndex::Applied(_)) => {
                 let event = EventNumber(next.0.saturating_sub(1));
                 Seen::Upto(Position { event, ..self.seen })
             }
-            Cursor::Number(_) => Seen::NothingBefore(self.from_index),
-            Cursor::Index(index) => Seen::NothingBefore(index),
         }
     }
 
@@ -224,9 +217,15 @@ impl Watch {
             Some(false) => return RingLookup::Nothing,
             None => {}
         }
-        let Some(number) = self.next_in(now.state.ring()) else { return RingLookup::Behind };
+        let Some(mut number) = self.next_in(now.state.ring()) else { return RingLookup::Behind };
         // The ring has what was read from the store and not returned yet.
         self.behind = None;
+        if matches!(self.first_index, FirstIndex::Awaited(_))
+            && let Some(first) = self.first_index.first_event_in(&now.state)
+        {
+            number = number.max(first);
+            self.first_index = FirstIndex::Passed;
+        }
         let ring = now.state.ring();
         if let Some(event) = ring.events_since(number).find(|event| self.wants(event)) {
             self.cursor = up_to_gap(self.cursor, event.number, now.state.tree());
@@ -237,7 +236,6 @@ impl Watch {
         // The cursor of a watch that starts in the future stays where it is.
         self.cursor = up_to_gap(self.cursor, next.max(number), now.state.tree());
         self.seen = now.state.position();
-        self.has_begun |= self.seen.index >= self.from_index;
         RingLookup::Nothing
     }
 
@@ -266,8 +264,12 @@ impl Watch {
         let now = self.past.published.position();
         let behind = self.behind.get_or_insert_with(|| {
             let prefix = self.filter.prefix.clone();
-            let source =
-                EventSource::new(self.past.clone(), prefix, self.from_index, Wanted::Events);
+            let source = EventSource::new(
+                self.past.clone(),
+                prefix,
+                self.first_index.lowest(),
+                Wanted::Events,
+            );
             Behind::new(source, None)
         });
         let cursor = self.cursor;
@@ -281,7 +283,7 @@ impl Watch {
             let events = std::mem::take(&mut part.events).into_iter();
             let is_selected = |event: &Arc<TreeEvent>| {
                 is_next(event, cursor)
-                    && event.index >= self.from_index
+                    && self.first_index.admits(event)
                     && self.filter.passes(event)
                     && !self.permit.excludes(&event.key)
             };
@@ -301,7 +303,11 @@ impl Watch {
             };
             if !is_ahead {
                 self.cursor = up_to_gap(self.cursor, next, self.past.published.now().state.tree());
-                self.has_begun = true;
+            }
+            if let FirstIndex::Awaited(index) = self.first_index
+                && part.reached.index >= index
+            {
+                self.first_index = FirstIndex::Passed;
             }
             self.seen = self.seen.max(part.reached);
         }
@@ -322,7 +328,9 @@ impl Watch {
         let TreeEvent { index, number, time, .. } = *found;
         self.check_before_gap(Cursor::Number(number))?;
         self.cursor = Cursor::Number(number.next());
-        self.has_begun = true;
+        if matches!(self.first_index, FirstIndex::Awaited(_)) {
+            self.first_index = FirstIndex::Passed;
+        }
         // More events may have the same index.
         self.seen = Position { event: number, time, ..upto(index) };
         Ok(found)
@@ -336,7 +344,7 @@ impl Watch {
     }
 
     fn wants(&self, event: &TreeEvent) -> bool {
-        event.index >= self.from_index
+        self.first_index.admits(event)
             && self.filter.passes(event)
             && !self.permit.excludes(&event.key)
     }

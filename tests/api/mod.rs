@@ -26,5 +26,6 @@ mod tls;
 pub(crate) mod transcript;
 mod users;
 mod values;
+mod watched_expiries;
 mod watches;
 mod web_pages;
