@@ -32,7 +32,8 @@ cargo_deb() {
 }
 
 page_tools() {
-  [ -x "$node_modules/.bin/tsc" ] || timeout 300 npm install --prefix "$target/page" typescript@7.1.2 axe-core@4.14.1
+  [ -x "$node_modules/.bin/eslint" ] || timeout 300 npm install --prefix "$target/page" \
+    typescript@7.1.2 axe-core@4.14.1 eslint@10.17.0 @eslint/js@10.0.1 globals@17.15.1
 }
 
 # Runs promtool. It is only taken out of its package, which would start a service.

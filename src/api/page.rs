@@ -4,9 +4,12 @@
 //! hold any text, the content security policy allows only these scripts, and no text is inserted as
 //! markup.
 
-use std::sync::LazyLock;
+use std::io::Read as _;
+use std::sync::OnceLock;
 
-use hyper::header::{self, HeaderName, HeaderValue};
+use flate2::Compression;
+use flate2::bufread::GzEncoder;
+use hyper::header::{self, HeaderMap, HeaderValue};
 use hyper::{Method, Request};
 
 use super::transport::response::Response;
@@ -67,41 +70,8 @@ static FILES: [(&str, &str, &str); 34] = files! {
     "mirror.js": SCRIPT,
 };
 
-/// The contents of [`FILES`] as they are served.
-static SERVED: LazyLock<[String; FILES.len()]> = LazyLock::new(|| {
-    FILES.map(
-        |(_, kind, text)| {
-            if matches!(kind, SCRIPT | STYLE) { compact(text) } else { text.to_owned() }
-        },
-    )
-});
-
-/// Removes the indentation of a script or a style sheet, comments that fill a line, and some spaces. Line
-/// numbers stay. No string may span lines.
-fn compact(script: &str) -> String {
-    let is_comment = |line: &str| {
-        line.starts_with("//")
-            || (line.starts_with("/*") && line.find("*/") == Some(line.len() - 2))
-    };
-    let lines = script.lines().map(str::trim_start);
-    lines.map(|line| without_spaces(if is_comment(line) { "" } else { line }) + "\n").collect()
-}
-
-/// Removes the spaces around punctuation, up to the first template, comment or regular expression of a line.
-fn without_spaces(line: &str) -> String {
-    let (code, rest) = line.split_at(line.find(['"', '\'', '`', '/']).unwrap_or(line.len()));
-    let marks = [
-        "; ", " : ", ": ", " < ", " > ", " <= ", " >= ", " += ", ", ", " = ", " => ", " === ",
-        " !== ", " && ", " || ", " ?? ", " ? ", "{ ", " {", " }",
-    ];
-    let code = marks.iter().fold(code.to_owned(), |code, mark| code.replace(mark, mark.trim()));
-    match rest.strip_prefix('"').and_then(|rest| rest.split_once('"')) {
-        Some((text, after)) if !text.ends_with('\\') => {
-            format!("{code}\"{text}\"{}", without_spaces(after))
-        }
-        _ => code + rest,
-    }
-}
+/// The contents of [`FILES`] in gzip. Each is compressed at its first request.
+static COMPRESSED: [OnceLock<Vec<u8>>; FILES.len()] = [const { OnceLock::new() }; FILES.len()];
 
 /// Responds to requests for the files of the page; at `/`, other clients than browsers get the help
 /// text.
@@ -115,9 +85,48 @@ pub(super) fn respond<B>(request: &Request<B>) -> Option<Response> {
         path if path.starts_with("/page/") => path,
         _ => return None,
     };
-    let ((_, kind, _), text) = FILES.iter().zip(&*SERVED).find(|((name, ..), _)| *name == path)?;
-    let policy: HeaderName = header::CONTENT_SECURITY_POLICY;
-    Some(Response::whole(kind, text.as_str()).with(policy, POLICY))
+    let at = FILES.iter().position(|(name, ..)| *name == path)?;
+    let (_, kind, text) = FILES[at];
+
+    let response = if accepts_gzip(request.headers()) {
+        let compressed = COMPRESSED[at].get_or_init(|| gzip(text));
+        Response::whole(kind, compressed.as_slice())
+            .with(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"))
+    } else {
+        Response::whole(kind, text)
+    };
+    Some(
+        response
+            .with(header::CONTENT_SECURITY_POLICY, POLICY)
+            .with(header::VARY, HeaderValue::from_static("accept, accept-encoding")),
+    )
+}
+
+/// Returns whether `Accept-Encoding` allows gzip (RFC 9110, section 12.5.3).
+fn accepts_gzip(headers: &HeaderMap) -> bool {
+    let lines = headers.get_all(header::ACCEPT_ENCODING).iter();
+    let items = lines.filter_map(|line| line.to_str().ok()).flat_map(|line| line.split(','));
+
+    let mut accepts_any = false;
+    for item in items {
+        let item = item.to_ascii_lowercase().replace([' ', '\t'], "");
+        let (coding, weight) = item.split_once(";q=").unwrap_or((&item, "1"));
+        let is_accepted = weight.parse::<f32>().is_ok_and(|weight| weight > 0.0);
+        match coding {
+            "gzip" | "x-gzip" => return is_accepted,
+            "*" => accepts_any = is_accepted,
+            _ => {}
+        }
+    }
+    accepts_any
+}
+
+fn gzip(text: &str) -> Vec<u8> {
+    let mut compressed = Vec::new();
+    GzEncoder::new(text.as_bytes(), Compression::default())
+        .read_to_end(&mut compressed)
+        .expect("reading from memory succeeds");
+    compressed
 }
 
 fn wants_page<B>(request: &Request<B>) -> bool {
@@ -141,36 +150,4 @@ fn help<B>(request: &Request<B>) -> String {
          list machines    curl '{at}/v1/machines?detail=true'\n",
         version = env!("CARGO_PKG_VERSION"),
     )
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// The page must load quickly, and stay small enough to be read by those who audit it.
-    #[test]
-    fn page_is_small() {
-        let bytes: usize = SERVED.iter().map(String::len).sum();
-        assert!(bytes <= 125_000, "{bytes} bytes");
-    }
-
-    #[test]
-    fn only_code_loses_its_spaces() {
-        for (line, expected) in [
-            (r#"f("a, b", { c: "d: e" }, 1)"#, r#"f("a, b",{c:"d: e"},1)"#),
-            (r#"f(1, "a\", b", 2)"#, r#"f(1,"a\", b", 2)"#),
-            (r#"f("", /", "/, `, `)"#, r#"f("",/", "/, `, `)"#),
-        ] {
-            assert_eq!(without_spaces(line), expected);
-        }
-    }
-
-    /// Otherwise [`compact`] would change it.
-    #[test]
-    fn no_string_spans_lines() {
-        for (name, _, text) in FILES {
-            let is_open = |line: &&str| line.matches('`').count() % 2 == 1 || line.ends_with('\\');
-            assert_eq!(text.lines().find(is_open), None, "{name}");
-        }
-    }
 }

@@ -4,6 +4,7 @@
 mod any_keys;
 mod browser;
 mod editor;
+mod files;
 mod leases;
 mod mirror;
 mod points_in_time;

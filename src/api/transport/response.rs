@@ -285,7 +285,12 @@ impl Response {
             None => stateless(self.content_type),
         };
         for (name, value) in self.headers {
-            headers.insert(name, value);
+            // Several layers can each name a header on which the response depends.
+            if name == header::VARY {
+                headers.append(name, value);
+            } else {
+                headers.insert(name, value);
+            }
         }
         let mut response = hyper::Response::new(self.body);
         (*response.status_mut(), *response.headers_mut()) = (self.status, headers);

@@ -1,0 +1,16 @@
+// The rules for the scripts of the page. `.ci/run lints` installs ESLint, and runs it.
+const js = require("@eslint/js");
+const globals = require("globals");
+
+// These scripts are older than this check. Add none to the list.
+const unchecked = [
+  "account", "activity", "api", "chart", "cluster", "compare", "directory", "dom", "edit", "events", "first",
+  "gateway", "history", "key", "keys", "latest", "leases", "live", "main", "mirror", "revert", "system",
+  "text", "time", "top", "tree", "unsaved", "users", "views", "when", "writes",
+];
+
+module.exports = [
+  { ignores: unchecked.map((name) => `src/page/${name}.js`) },
+  js.configs.recommended,
+  { files: ["src/page/**/*.js"], languageOptions: { globals: globals.browser } },
+];
