@@ -107,7 +107,7 @@ struct Entries {
 
 impl History {
     /// Opens a log for reading: a machine's data directory, an `archive` directory, a copy of
-    /// either, or an exported log. Does not modify any file.
+    /// either, or an exported log, plain or in gzip. Does not modify any file.
     ///
     /// Verifies all segments immediately, and sealed files and recordings while they are read.
     ///

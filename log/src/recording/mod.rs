@@ -12,7 +12,7 @@
 //!
 //! Each line is a JSON object in UTF-8 that ends with `\n`, up to 32 MiB long. If its commands need format 9
 //! or later, they may have [`Command::MAX_BYTES`] instead. Empty lines are ignored, and so is a byte-order mark
-//! before the first line.
+//! before the first line. The whole file may be compressed with gzip.
 //!
 //! | field | meaning |
 //! |---|---|
@@ -126,6 +126,7 @@
 //! [`Recording`] reads all batches into memory, [`RecordingReader`] one at a time.
 
 mod reader;
+mod text;
 
 use std::io::{self, BufRead};
 use std::sync::Arc;

@@ -3,12 +3,13 @@
 //! A batch is returned once its line has been verified to follow the one before it. Digests are not
 //! verified here, because that requires the state (`etcd-projections`).
 
-use std::io::{self, BufRead, Read as _};
+use std::io::{self, BufRead};
 use std::sync::Arc;
 
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
+use super::text::Text;
 use super::{
     End, LINE_BYTES, Part, RecordedBatch, RecordedEnd, RecordedPart, RecordingError,
     UNPACKED_LINE_BYTES,
@@ -21,7 +22,7 @@ const MARK: &[u8] = "\u{feff}".as_bytes();
 /// An iterator over the batches of a recorded log. It ends after the first error.
 #[derive(Debug)]
 pub struct RecordingReader<R> {
-    lines: R,
+    lines: Text<R>,
     text: Vec<u8>,
     /// The number of lines read.
     line: usize,
@@ -38,8 +39,10 @@ enum Line {
 }
 
 impl<R: BufRead> RecordingReader<R> {
-    /// Creates a reader. `lines` must be at the beginning of the recording.
+    /// Creates a reader. `lines` must be at the beginning of the recording, which may be compressed
+    /// with gzip.
     pub fn new(lines: R) -> Self {
+        let lines = Text::new(lines);
         Self { lines, text: Vec::new(), line: 0, last: Index(0), end: None, is_over: false }
     }
 
@@ -59,8 +62,8 @@ impl<R: BufRead> RecordingReader<R> {
             self.text.clear();
             self.line += 1;
             // The line break, and one more byte to detect a line that is too long.
-            let max = UNPACKED_LINE_BYTES as u64 + 2;
-            if (&mut self.lines).take(max).read_until(b'\n', &mut self.text)? == 0 {
+            let max = UNPACKED_LINE_BYTES + 2;
+            if self.lines.read_line(&mut self.text, max)? == 0 {
                 return Ok(None);
             }
             if self.line == 1 {
@@ -68,7 +71,7 @@ impl<R: BufRead> RecordingReader<R> {
             }
             if self.text.last() != Some(&b'\n') {
                 let rest = (max_length(&self.text) + 2).saturating_sub(self.text.len());
-                (&mut self.lines).take(rest as u64).read_until(b'\n', &mut self.text)?;
+                self.lines.read_line(&mut self.text, rest)?;
             }
             if let Some(batch) = self.take()? {
                 return Ok(Some(batch));
