@@ -7,12 +7,12 @@ use anstream::{AutoStream, ColorChoice};
 use clap::Subcommand;
 use clap::error::ErrorKind;
 
-use super::log_args::{
-    BisectArgs, DiffArgs, ForkArgs, HistoryArgs, ImportArgs, LogArg, ReplayArgs, ShowArgs,
-    SpanArgs, TailArgs,
-};
+use super::log_arg::LogArg;
+use super::log_replay::{ForkArgs, ImportArgs, ReplayArgs};
+use super::log_search::{BisectArgs, DiffArgs, HistoryArgs, ShowArgs, SpanArgs, TailArgs};
 use super::output::is_closed_pipe;
 use crate::tools::log::{self, OutputStyle, ToolError};
+use crate::util::point_in_time::PointInTime;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum LogCommand {
@@ -28,16 +28,16 @@ pub(super) enum LogCommand {
     Tail(TailArgs),
     /// Show the changes of a key, or of all keys below it
     #[command(after_help = "Show the last two changes of a key:\n  \
-                            etcd log history /jobs/7 --reverse --limit 2")]
+                            etcd log history log.jsonl /jobs/7 --reverse --limit 2")]
     History(HistoryArgs),
     /// Show the difference between two points in time
     #[command(after_help = "Show what changed in the last hour:\n  \
-                            etcd log diff -1h --key /jobs")]
+                            etcd log diff node1 -1h --key /jobs")]
     Diff(DiffArgs),
     /// Find when a condition first holds, or where two logs differ
     #[command(
         after_help = "Find the command that set /a to x, and the command at which a copy differs:\n  \
-                            etcd log bisect --key /a --value x\n  \
+                            etcd log bisect node1 --key /a --value x\n  \
                             etcd log bisect node1 copy\n\n\
         This is a binary search over the checkpoints of the log. If the condition began\n\
         to hold several times, it finds one of them."
@@ -45,7 +45,7 @@ pub(super) enum LogCommand {
     Bisect(BisectArgs),
     /// Count commands by kind, busiest keys, and commands over time
     #[command(after_help = "Print the ten keys that change most often:\n  \
-                            etcd log stats -d node1 --json | jq .busiestKeys")]
+                            etcd log stats node1 --json | jq .busiestKeys")]
     Stats {
         #[command(flatten)]
         log: LogArg,
@@ -55,11 +55,11 @@ pub(super) enum LogCommand {
     },
     /// Rebuild the state from the log, and print it or serve it
     #[command(after_help = "Print the values of all keys at noon, or serve them to curl:\n  \
-                            etcd log replay -d node1 --to 2026-11-22T12:00:00Z --json\n  \
-                            etcd log replay -d node1 --to 41 --serve 4010")]
+                            etcd log replay node1 --at 2026-11-22T12:00:00Z --json\n  \
+                            etcd log replay log.jsonl --at 41 --serve 4010")]
     Replay(ReplayArgs),
     /// Check every byte of a log and its checkpoints
-    #[command(after_help = "Check a copy of a data directory:\n  etcd log verify -d backup")]
+    #[command(after_help = "Check a copy of a data directory:\n  etcd log verify backup")]
     Verify {
         #[command(flatten)]
         log: LogArg,
@@ -73,7 +73,7 @@ pub(super) enum LogCommand {
     },
     /// Export a log, or a part of it, as lines of JSON
     #[command(after_help = "Create a new machine with the history of another, up to index 41:\n  \
-        etcd log export -d node1 --to 41 | etcd log import - -d new\n\n\
+        etcd log export node1 --at 41 | etcd log import - -d new\n\n\
         A part that does not start at index 1 cannot be imported, because the state\n\
         before it is unknown. Its first line says where it starts.")]
     Export {
@@ -81,6 +81,9 @@ pub(super) enum LogCommand {
         log: LogArg,
         #[command(flatten)]
         span: SpanArgs,
+        /// The same as --to
+        #[arg(long, value_name = "WHEN", allow_hyphen_values = true, conflicts_with = "to")]
+        at: Option<PointInTime>,
         /// Omit the hashes of passwords and tokens: none
         /// works on a machine made from this log
         #[arg(long, verbatim_doc_comment)]
@@ -88,7 +91,7 @@ pub(super) enum LogCommand {
     },
     /// Create a new cluster from an exported log
     #[command(after_help = "Create a new machine with the history of another:\n  \
-                            etcd log export -d node1 | etcd log import - -d new")]
+                            etcd log export node1 | etcd log import - -d new")]
     Import(ImportArgs),
     /// Create a new cluster from a log, up to a point in time
     #[command(after_help = "Create a test cluster with the state of ten minutes ago:\n  \
@@ -140,10 +143,10 @@ impl LogCommand {
             Self::Diff(diff) => diff.run(style, out)?,
             Self::Bisect(bisect) => bisect.run(style, out)?,
             Self::Stats { log, json } => log::stats(&log.path(), (json, style), out)?,
-            Self::Replay(replay) => replay.run(out)?,
+            Self::Replay(replay) => replay.run(style, out)?,
             Self::Verify { log, live, json } => log::verify(&log.path(), (live, json), out)?,
-            Self::Export { log, span, without_secrets } => {
-                log::export(&log.path(), (span.from, span.to), !without_secrets, out)?;
+            Self::Export { log, span, at, without_secrets } => {
+                log::export(&log.path(), (span.from, span.to.or(at)), !without_secrets, out)?;
             }
             Self::Import(import) => import.run(out)?,
             Self::Fork(fork) => log::fork(&fork.fork(), out)?,

@@ -23,7 +23,9 @@ mod key_arg;
 mod keys;
 mod lock;
 mod log;
-mod log_args;
+mod log_arg;
+mod log_replay;
+mod log_search;
 mod machine;
 mod mirror;
 mod mirror_args;
@@ -222,6 +224,7 @@ impl Cli {
                 // clap requires a `'static` default.
                 command = environment::with_data_dir(command, Box::leak(dir.into()));
             }
+            let line = log_arg::as_flag(&command, line, &variables);
             let line = etcdctl::merge(&command, line, |name| std::env::var_os(name));
             let line = connection::merge(&command, line, &variables)?;
             let ignores_etcdctl = etcdctl::ignores_variables(&command, &line);
@@ -341,7 +344,14 @@ pub fn status(error: &(dyn Error + 'static)) -> u8 {
         return error.status();
     }
     match error.downcast_ref() {
-        Some(Name(_) | Election { .. } | Unadvertised(_) | Tls(_) | NoAuthority) => 2,
+        Some(
+            Name(_)
+            | Election { .. }
+            | Incompatible { .. }
+            | Unadvertised(_)
+            | Tls(_)
+            | NoAuthority,
+        ) => 2,
         Some(
             Removed
             | WasRemoved(_)

@@ -26,9 +26,10 @@ const OF_ETCDCTL: [(&str, &str); 3] = [
 Save the keys as they were at two o'clock, from a running machine:
   etcd snapshot --at 02:00 before.db
 
-The same from the directory of a stopped machine, and from a backup:
-  etcd snapshot --at 02:00 -d node1 before.db
+The same from a data directory or an exported log, and from a backup:
+  etcd snapshot --at 02:00 node1 before.db
   etcd snapshot --at 02:00 --backup /mnt/backups before.db")]
+#[command(override_usage = "etcd snapshot [OPTIONS] [LOG] <FILE>")]
 pub(super) struct SnapshotArgs {
     /// New file for the snapshot
     #[arg(value_name = "FILE")]
@@ -73,7 +74,7 @@ impl SnapshotArgs {
         let from = if let Some(url) = backup {
             SnapshotSource::Backups(url, identity.read()?)
         } else if let Some(dir) = cluster.stopped() {
-            SnapshotSource::Log(LogPath { path: dir.to_owned(), without_end: false })
+            SnapshotSource::Log(LogPath::new(dir))
         } else {
             SnapshotSource::Machine(Box::new(cluster.machines()?))
         };

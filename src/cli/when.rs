@@ -72,6 +72,13 @@ pub(super) fn revision(rev: Option<u64>) -> Option<PointInTime> {
     rev.filter(|rev| *rev > 0).map(|rev| PointInTime::Revision(Revision(rev)))
 }
 
+/// Returns whether a text has the form of a point in time.
+pub(super) fn reads_as_point(text: &str) -> bool {
+    text.eq_ignore_ascii_case("now")
+        || text.parse::<PointInTime>().is_ok()
+        || local_instant(text) != Err(WhenError::Unknown)
+}
+
 fn point(text: &str) -> Result<PointInTime, WhenError> {
     if text.eq_ignore_ascii_case("now") {
         return Ok(PointInTime::Ago(0));
@@ -79,8 +86,7 @@ fn point(text: &str) -> Result<PointInTime, WhenError> {
     if let Ok(point) = text.parse() {
         return Ok(point);
     }
-    let time =
-        instant(text, Local::now().date_naive(), |utc| Local.offset_from_utc_datetime(&utc))?;
+    let time = local_instant(text)?;
     let nanos = time.timestamp_nanos_opt().and_then(|nanos| u64::try_from(nanos).ok());
     let nanos = nanos.ok_or(WhenError::OutOfRange)?;
     let has_no_offset = time.offset().local_minus_utc() == 0;
@@ -89,6 +95,10 @@ fn point(text: &str) -> Result<PointInTime, WhenError> {
     // If standard error is closed, the command can run nevertheless.
     let _written = writeln!(io::stderr(), "etcd: {text:?} is {}{in_utc}", rfc3339(time));
     Ok(PointInTime::Time(LogTime(nanos)))
+}
+
+fn local_instant(text: &str) -> Result<DateTime<FixedOffset>, WhenError> {
+    instant(text, Local::now().date_naive(), |utc| Local.offset_from_utc_datetime(&utc))
 }
 
 /// Returns the instant of a day with an optional time. `offset_at` gives the local offset at a time in

@@ -197,7 +197,7 @@ pub fn verify_all(
                 .map_err(BackupCommandError::from);
             let verified = verified.and_then(|()| {
                 let path = near.clone();
-                Ok(verify(&LogPath { path, without_end: false }, (false, false), out)?)
+                Ok(verify(&LogPath::new(path), (false, false), out)?)
             });
             drop(private);
             match verified {

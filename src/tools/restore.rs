@@ -153,7 +153,7 @@ pub(super) fn state_in_backups(
     backups.read_best(at, out, |found| {
         let fetched = ScratchDir::create()?;
         fetch(&*backups.destination, &found.folder, fetched.path(), Purpose::Read, identities)?;
-        let log = LogPath { path: fetched.path().to_owned(), without_end: false };
+        let log = LogPath::new(fetched.path());
         Ok(state_at(&log, at, found.last < backups.newest)?)
     })
 }
@@ -264,7 +264,7 @@ fn restore_from(
     let tls = PreviousTls::at_end_of_log(&fetched)?;
     tls.keep_in(&machine.dir)?;
     let fork = Fork {
-        from: LogPath { path: fetched, without_end: false },
+        from: LogPath::new(fetched),
         at,
         into: restore.into.clone(),
         name: restore.name.clone(),

@@ -2,10 +2,12 @@
 //!
 //! ```text
 //! GET /v1/keys/K, /v1/list/P, /v1/machines, /version     as in the regular API
-//! other methods than GET and HEAD                        405
+//! GET, POST /v1/watch/P                                  the events up to that state
+//! writes                                                 405
 //! ```
 
 use etcd_projections::State;
+use hyper::body::Incoming;
 use hyper::header::HeaderValue;
 use hyper::{Method, Request};
 
@@ -14,19 +16,30 @@ use super::precondition::conditional_response;
 use super::problem::Problem;
 use super::request::{self, Fields};
 use super::stream::StreamFormat;
-use super::{admin, below, ignored};
+use super::{admin, below, frozen_watch, ignored};
 use crate::api::same_origin::SameOrigin;
 use crate::api::transport::response::{Body, Response};
 use crate::node::{PointInTime, TreeView, View};
+use crate::util::blocking::busy;
 use crate::util::scope::Scope;
 
 /// Responds to a request from a fixed state.
-pub fn respond<B>(state: &State, request: &Request<B>) -> hyper::Response<Body> {
-    let response = handle(state, request).map_or_else(Problem::into_response, |response| {
-        conditional_response(response, request.headers())
-            .with_ignored(ignored::of_read(request, false))
-    });
+pub async fn respond(state: &State, request: Request<Incoming>) -> hyper::Response<Body> {
+    let response = route(state, request).await.unwrap_or_else(Problem::into_response);
     response.read_at(state.position(), None).into_http_of(Some(&cluster(state)))
+}
+
+async fn route(state: &State, mut request: Request<Incoming>) -> Result<Response, Problem> {
+    // This is a local tool: only loopback host names, and no web pages of other origins.
+    SameOrigin::new(Vec::new(), Vec::new(), true).check(&request)?;
+
+    if let Some(path) = below(request.uri().path(), "/v1/watch") {
+        let key = request::key(path)?;
+        return frozen_watch::watch(state, key, &mut request).await;
+    }
+    let response = busy(true, || handle(state, &request))?;
+    let ignored = ignored::of_read(&request, false);
+    Ok(conditional_response(response, request.headers()).with_ignored(ignored))
 }
 
 /// Returns the cluster id of a state, or an empty header value if it has none yet.
@@ -36,9 +49,6 @@ fn cluster(state: &State) -> HeaderValue {
 }
 
 fn handle<B>(state: &State, request: &Request<B>) -> Result<Response, Problem> {
-    // This is a local tool: only loopback host names, and no web pages of other origins.
-    let rules = SameOrigin::new(Vec::new(), Vec::new(), true);
-    rules.check(request)?;
     if !matches!(*request.method(), Method::GET | Method::HEAD) {
         return Err(Problem::method("GET, HEAD"));
     }
@@ -102,8 +112,7 @@ mod tests {
                 let sync = Command::Sync { cluster: ClusterId(0xc1), format };
                 state.commit(&Batch::new(LogTime(1), vec![sync]));
             }
-            let response = respond(&state, &Request::get("/version").body(()).unwrap());
-            assert_eq!(response.headers()["x-etcd-cluster-id"], id);
+            assert_eq!(cluster(&state), id);
         }
     }
 }

@@ -11,6 +11,7 @@ mod escapes;
 mod event_line;
 mod form;
 pub mod frozen;
+mod frozen_watch;
 pub(crate) mod gap_text;
 mod health;
 pub(super) mod idempotency;

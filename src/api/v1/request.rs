@@ -33,7 +33,7 @@ pub(in crate::api) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_TIMEOUT: f64 = 365.0 * 24.0 * 3600.0;
 
 /// The maximum size of a body.
-const MAX_BODY_BYTES: usize = 1 << 20;
+pub(super) const MAX_BODY_BYTES: usize = 1 << 20;
 
 /// The maximum time to live, in seconds: a thousand years.
 const MAX_TTL: u64 = 1000 * 365 * 24 * 3600;
@@ -156,13 +156,29 @@ impl Fields {
 
     async fn of_form(request: &mut ApiRequest, selects: bool) -> Result<Self, Problem> {
         let (text, memory) = request.read_body(MAX_BODY_BYTES).await?;
-        let is_known = |name: &[u8]| NAMES.iter().any(|known| known.as_bytes() == name);
         let mut fields = Self { text, selects, _memory: memory, ..Self::default() };
         let is_long = fields.text.len() > LONG_BYTES;
-        let parse = || check_form(&fields.text, is_known).map(|()| fields.parse(0));
-        busy_limited(is_long, parse).await?;
+        busy_limited(is_long, || fields.parse_form()).await?;
         fields.add_query(request);
         Ok(fields)
+    }
+
+    /// As [`Self::of_request`], for a body that has been read.
+    pub(super) fn of_body_and_query<B>(
+        body: Vec<u8>,
+        request: &Request<B>,
+    ) -> Result<Self, Problem> {
+        let mut fields = Self { text: body, ..Self::default() };
+        fields.parse_form()?;
+        fields.add_query(request);
+        Ok(fields)
+    }
+
+    fn parse_form(&mut self) -> Result<(), Problem> {
+        let is_known = |name: &[u8]| NAMES.iter().any(|known| known.as_bytes() == name);
+        check_form(&self.text, is_known)?;
+        self.parse(0);
+        Ok(())
     }
 
     /// Removes all fields, and frees their text. Its memory stays reserved for the command that was made

@@ -119,12 +119,13 @@ impl StreamFormat {
         })
     }
 
-    fn serialize(self, event: &TreeEvent) -> Bytes {
+    /// Formats an event, and does not keep the result.
+    pub(super) fn serialize(self, event: &TreeEvent) -> Bytes {
         self.line_at(event.number, &json::streamed_event(event)).into()
     }
 
     /// Formats a bookmark; `None` if the stream has none.
-    fn bookmark(self, seen: Seen) -> Option<Vec<u8>> {
+    pub(super) fn bookmark(self, seen: Seen) -> Option<Vec<u8>> {
         match (self, seen) {
             (Self::Lines { bookmarks: false }, _) => None,
             (Self::Lines { bookmarks: true }, _) => Some(self.line(&json::bookmark(seen))),
@@ -136,7 +137,7 @@ impl StreamFormat {
     }
 
     /// Formats the reason why a stream ends early.
-    fn error(self, end_reason: &str) -> Vec<u8> {
+    pub(super) fn error(self, end_reason: &str) -> Vec<u8> {
         let line = self.line(&json::error(end_reason));
         match self {
             Self::Lines { .. } => line,

@@ -39,12 +39,7 @@ pub(super) async fn watch(
     let server_sent_events = StreamFormat::is_requested_by(request);
     let last_event_id = last_event_id(request)?;
     let fields = Fields::of_request(request).await?;
-    let after = last_event_id.or(fields.after()?);
-    let start = match (after, fields.index()?) {
-        (Some(number), _) => Start::After(number),
-        (None, Some(index)) => Start::Index(index),
-        (None, None) => Start::Now,
-    };
+    let start = start(&fields, last_event_id)?;
     let timeout = if waits { fields.timeout()? } else { Some(Duration::ZERO) };
     let deadline = timeout.map(|timeout| Instant::now() + timeout);
     let streams = server_sent_events || fields.flag("stream")?;
@@ -128,6 +123,16 @@ fn empty(watch: &mut Watch) -> Response {
             Response::empty().with_index(Index(index.0.saturating_sub(1)))
         }
     }
+}
+
+/// Parses where a watch starts.
+pub(super) fn start(fields: &Fields, last_event_id: Option<EventNumber>) -> Result<Start, Problem> {
+    let after = last_event_id.or(fields.after()?);
+    Ok(match (after, fields.index()?) {
+        (Some(number), _) => Start::After(number),
+        (None, Some(index)) => Start::Index(index),
+        (None, None) => Start::Now,
+    })
 }
 
 /// Parses which events are requested.

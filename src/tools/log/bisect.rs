@@ -16,9 +16,10 @@ use etcd_projections::{KeyTree, Position, TreeChange, TreeEvent, unknown_variant
 use serde::Serialize;
 
 use super::ToolError;
+use super::log_path::LogPath;
 use super::progress::Progress;
 use super::show::{CommitLine, commit_lines};
-use super::source::{LogPath, Source};
+use super::source::Source;
 use super::style::OutputStyle;
 use super::text::write_json;
 use super::walk::Walk;

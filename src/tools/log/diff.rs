@@ -15,9 +15,10 @@ use std::io::Write;
 use etcd_projections::{KeyChange, TreeChange};
 
 use super::ToolError;
+use super::log_path::LogPath;
 use super::mirror_gaps::MirrorGaps;
 use super::progress::Progress;
-use super::source::{LogPath, Source};
+use super::source::Source;
 use super::span;
 use super::style::OutputStyle;
 use super::text::write_lines;

@@ -17,9 +17,10 @@ use serde::Serialize;
 
 use super::ToolError;
 use super::bisect::{usable, walk_from, write_effort};
+use super::log_path::LogPath;
 use super::progress::Progress;
 use super::show::commit_lines;
-use super::source::{LogPath, Source};
+use super::source::Source;
 use super::style::OutputStyle;
 use super::text::write_json;
 use super::walk::Walk;

@@ -14,8 +14,9 @@ use etcd_projections::Position;
 use serde::Serialize;
 
 use super::ToolError;
+use super::log_path::LogPath;
 use super::progress::Progress;
-use super::source::{LogPath, Source};
+use super::source::Source;
 use super::span::{self, Span};
 use super::walk::Read;
 use crate::util::point_in_time::{Bound, PointInTime};

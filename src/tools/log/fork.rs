@@ -16,9 +16,10 @@ use etcd_log::{Batch, Check, Command, Index, Payload, RaftIndex};
 use etcd_projections::Position;
 
 use super::ToolError;
+use super::log_path::LogPath;
 use super::mirror_gaps::MirrorGaps;
 use super::progress::Progress;
-use super::source::{LogPath, Source};
+use super::source::Source;
 use super::walk::{Read, Walk, check_start};
 use crate::storage::data_dir::Identity;
 use crate::tools::new_cluster::{LogWriter, NewCluster, NewMachine, report_founder};

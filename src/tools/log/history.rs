@@ -8,8 +8,9 @@ use etcd_log::{Payload, UserName};
 use etcd_projections::{KeyChange, TreeEvent};
 
 use super::ToolError;
+use super::log_path::LogPath;
 use super::progress::Progress;
-use super::source::{LogPath, Source};
+use super::source::Source;
 use super::span::Span;
 use super::style::OutputStyle;
 use super::text::{write_decoded_event, write_event, write_lines};

@@ -6,8 +6,9 @@ use etcd_log::KeyPath;
 use etcd_projections::KeyTree;
 
 use super::ToolError;
+use super::log_path::LogPath;
 use super::progress::Progress;
-use super::source::{LogPath, Source};
+use super::source::Source;
 use crate::tools::key_name::{KeyName, warn_of_keys_outside_root};
 
 /// Returns the key that a command uses, and logs it if that is not the expected one.

@@ -17,10 +17,12 @@ mod export;
 mod fork;
 mod history;
 mod import;
+mod log_path;
 mod lookup;
 mod mirror_gaps;
 mod opened;
 mod progress;
+mod projection;
 mod proposers;
 mod recorded;
 pub mod remote;
@@ -58,15 +60,16 @@ pub(super) use fork::fork_into;
 pub use fork::{Fork, fork};
 pub use history::{HistoryQuery, history};
 pub use import::{Import, import};
+pub use log_path::LogPath;
 pub use lookup::{key_to_read, never_existed};
 pub(super) use opened::Opened;
+pub use projection::{Projection, print};
 pub use remote::Following;
 pub(super) use remote::write_net_change;
+pub use replay::replay;
 pub(super) use replay::{StateAt, state_at};
-pub use replay::{print, replay, write_lines};
-pub use serve::serve;
+pub use serve::{SERVED_EVENTS, serve};
 pub use show::{Selection, show};
-pub use source::LogPath;
 pub use stats::stats;
 pub use style::OutputStyle;
 pub(super) use text::write_lines as write_json_lines;
@@ -135,9 +138,6 @@ pub enum ToolError {
     /// A mirror does not know the keys of its source at a point in time. The text names the nearest known ones.
     #[error("{0}")]
     InGap(String),
-    /// Finding a revision takes a pass of its own over the log.
-    #[error("cannot find {0} in a log that can be read only once; save the log to a file")]
-    NotRereadable(PointInTime),
     /// Two logs have no command in common.
     #[error("{}: ends with command {last}, which {} no longer keeps; the oldest there is {oldest}", short.display(), trimmed.display())]
     NoOverlap {

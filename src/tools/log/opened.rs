@@ -199,7 +199,7 @@ fn checkpoints_in(dir: &Path) -> CheckpointStore {
 }
 
 /// Returns whether a directory contains sealed files, but no data directory.
-fn is_archive(path: &Path) -> Result<bool, ToolError> {
+pub(super) fn is_archive(path: &Path) -> Result<bool, ToolError> {
     let listed = match std::fs::read_dir(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
         listed => listed.map_err(IoError::at("list", path))?,

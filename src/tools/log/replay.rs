@@ -1,31 +1,27 @@
 //! `etcd log replay`: rebuilds the state from the log.
 
-use std::io::Write;
-
-use etcd_log::{KeyPath, LogTime};
-use etcd_projections::{KeyTree, State, TreeEntry, WatchRing};
+use etcd_log::LogTime;
+use etcd_projections::State;
 
 use super::ToolError;
+use super::log_path::LogPath;
 use super::mirror_gaps::MirrorGaps;
 use super::progress::Progress;
-use super::source::{LogPath, Source};
+use super::source::Source;
 use super::span::report_last;
-use super::text;
-use crate::api::v1::json;
 use crate::past::Hindsight;
 use crate::util::point_in_time::{Bound, PointInTime};
-use crate::util::printable::Printable;
 
-/// Replays a log up to a point in time.
+/// Replays a log up to a point in time, with a ring of `ring` events.
 ///
 /// # Errors
 ///
 /// If the log cannot be read or does not contain the point in time. If it ends before the requested
 /// command, it is replayed to its end, with a warning.
-pub fn replay(from: &LogPath, to: Option<PointInTime>) -> Result<State, ToolError> {
+pub fn replay(from: &LogPath, to: Option<PointInTime>, ring: usize) -> Result<State, ToolError> {
     let source = Source::open(from)?;
     let bound = to.map(|to| source.bound(to)).transpose()?;
-    let walk = source.walk(WatchRing::DEFAULT_CAPACITY)?;
+    let walk = source.walk(ring)?;
     let mut walk = walk.shown(Progress::of("replay", &source));
     walk.check_start(to, bound)?;
     walk.go(bound)?;
@@ -84,65 +80,4 @@ pub(in crate::tools) fn state_at(
     let mut hindsight = Hindsight::of(gaps.newest(), walk.state().tree());
     hindsight.behind_since = hindsight.behind_since.or(newest.mirror().map(|_| last));
     Ok(StateAt { state: walk.into_state(), time, hindsight, knows_end })
-}
-
-/// Writes all keys of a state as JSON lines, in the format of a listing of the API.
-///
-/// # Errors
-///
-/// If the output cannot be written.
-pub fn write_lines(state: &State, out: &mut dyn Write) -> Result<(), ToolError> {
-    let position = state.position();
-    for (key, node) in state.tree().files_below(&KeyPath::top()) {
-        text::write_lines(out, &json::listed_node(key, node, position.index, position.time))?;
-    }
-    Ok(())
-}
-
-/// Prints a state: its tree, the span of its ring, its deadlines and its digest.
-///
-/// # Errors
-///
-/// If the output cannot be written.
-pub fn print(state: &State, out: &mut dyn Write) -> Result<(), ToolError> {
-    writeln!(out, "tree: {} keys and directories", state.tree().len())?;
-    print_below(state.tree(), &KeyPath::top(), out)?;
-    match (state.ring().oldest(), state.ring().newest()) {
-        (Some(first), Some(last)) => writeln!(
-            out,
-            "ring: events {} to {}, index {} to {}",
-            first.number.0, last.number.0, first.index.0, last.index.0
-        )?,
-        _ => writeln!(out, "ring: empty")?,
-    }
-    writeln!(out, "deadlines: {}", state.expiry().len())?;
-    for (deadline, key) in state.expiry().iter() {
-        writeln!(out, "  {deadline} {}", Printable(key))?;
-    }
-    let position = state.position();
-    writeln!(out, "index: {}", position.index.0)?;
-    writeln!(out, "event: {}", position.event.0)?;
-    writeln!(out, "time: {}", position.time)?;
-    writeln!(out, "digest: {}", state.digest())?;
-    Ok(())
-}
-
-/// Prints a subtree, each directory before its children.
-fn print_below(tree: &KeyTree, directory: &KeyPath, out: &mut dyn Write) -> Result<(), ToolError> {
-    for (key, node) in tree.entries_in(directory) {
-        let shown = Printable(&key);
-        match node {
-            TreeEntry::File { value, deadline: None } => writeln!(out, "  {shown} = {value:?}")?,
-            TreeEntry::File { value, deadline: Some(deadline) } => {
-                writeln!(out, "  {shown} = {value:?} until {deadline}")?;
-            }
-            TreeEntry::Directory => {
-                if !key.is_root() {
-                    writeln!(out, "  {shown}/")?;
-                }
-                print_below(tree, &key, out)?;
-            }
-        }
-    }
-    Ok(())
 }

@@ -16,9 +16,12 @@ use tokio::net::TcpListener;
 use super::ToolError;
 use crate::api::v1::frozen;
 use crate::util::accept::accept;
-use crate::util::blocking::busy;
 use crate::util::rate_limit::RateLimit;
 use crate::util::task;
+
+/// The capacity of the ring of a served state, from which all watches are answered. Only
+/// [`WatchRing::MAX_BYTES`](etcd_projections::WatchRing::MAX_BYTES) bounds it.
+pub const SERVED_EVENTS: usize = usize::MAX;
 
 /// Serves a state on a local port until the process ends. Port 0 stands for any free one.
 ///
@@ -40,7 +43,7 @@ pub async fn serve(state: State, port: u16, out: &mut dyn Write) -> Result<(), T
         let state = Arc::clone(&state);
         let service = service_fn(move |request| {
             let state = Arc::clone(&state);
-            async move { Ok::<_, Infallible>(busy(true, || frozen::respond(&state, &request))) }
+            async move { Ok::<_, Infallible>(frozen::respond(&state, request).await) }
         });
         let mut http = http1::Builder::new();
         http.timer(TokioTimer::new());

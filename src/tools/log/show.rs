@@ -17,8 +17,9 @@ use serde::Serialize;
 
 use super::ToolError;
 use super::action::Action;
+use super::log_path::LogPath;
 use super::proposers::Proposers;
-use super::source::{LogPath, Source};
+use super::source::Source;
 use super::span::{Span, report_last};
 use super::style::OutputStyle;
 use super::text::{CommandText, EventText, ResultText, write_json};

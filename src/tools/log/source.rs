@@ -9,29 +9,19 @@
 //! The commands treat all of them alike. The one difference is that an exported log has no Raft
 //! entries, and so does not record who proposed a batch.
 
-use std::fs::File;
-use std::os::unix::fs::FileExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use etcd_log::{Index, IoError, LogTime, Payload, RaftIndex, RecordedEnd};
+use etcd_log::{Index, LogTime, Payload, RaftIndex};
 use etcd_projections::State;
 
 use super::ToolError;
+use super::log_path::LogPath;
 use super::opened::Opened;
 use super::recorded;
 use super::revision::bound_of;
 use super::walk::{Read, Reads, Walk};
 use crate::storage::checkpoint::{Checkpoint, CheckpointFile};
 use crate::util::point_in_time::{Bound, Fixed, PointInTime};
-
-/// The path of a log.
-#[derive(Clone, Debug)]
-pub struct LogPath {
-    /// A data directory, a copy of one, an archive, or an exported log.
-    pub path: PathBuf,
-    /// Whether to accept an exported log without an end marker.
-    pub without_end: bool,
-}
 
 /// An opened log.
 pub(super) enum Source {
@@ -42,7 +32,7 @@ pub(super) enum Source {
 impl Source {
     /// Opens a log, and logs warnings about its condition.
     pub(super) fn open(from: &LogPath) -> Result<Self, ToolError> {
-        if from.path.is_file() {
+        if from.is_exported() {
             return Ok(Self::Exported(from.clone()));
         }
         let opened = match Opened::open(&from.path) {
@@ -86,7 +76,8 @@ impl Source {
         match self {
             Self::Directory(opened) => opened.walk(ring),
             Self::Exported(from) => {
-                Ok(Walk::new(state_before_export(&from.path, ring), self.reads()?))
+                let state = State::new(ring).with_log_end(from.file()?.marked_end);
+                Ok(Walk::new(state, self.reads()?))
             }
         }
     }
@@ -162,21 +153,6 @@ impl Source {
     /// Reads an exported log.
     fn reads(&self) -> Result<Reads, ToolError> {
         let Self::Exported(from) = self else { unreachable!("a directory has entries") };
-        let file = File::open(&from.path).map_err(IoError::at("open", &from.path))?;
-        Ok(recorded::read(file, from.clone(), false))
+        Ok(recorded::read(from.file()?.bytes(), from.clone(), false))
     }
-}
-
-/// Returns the state from which an exported log is replayed.
-pub(super) fn state_before_export(path: &Path, ring: usize) -> State {
-    State::new(ring).with_log_end(marked_end(path).unwrap_or_default())
-}
-
-/// Returns the index in the end marker of a regular file, without reading the rest.
-fn marked_end(path: &Path) -> Option<Index> {
-    let mut tail = [0; 512];
-    let length = path.metadata().ok().filter(std::fs::Metadata::is_file)?.len();
-    File::open(path).ok()?.read_exact_at(&mut tail, length.checked_sub(512)?).ok()?;
-    let line = tail.trim_ascii_end().rsplit(|byte| *byte == b'\n').next()?;
-    Some(serde_json::from_slice::<RecordedEnd>(line).ok()?.end.index)
 }

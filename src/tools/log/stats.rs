@@ -19,9 +19,10 @@ use serde::Serialize;
 
 use super::ToolError;
 use super::action::Action;
+use super::log_path::LogPath;
 use super::progress::Progress;
 use super::show::{CommitLine, commit_lines};
-use super::source::{LogPath, Source};
+use super::source::Source;
 use super::style::OutputStyle;
 use super::text::write_json;
 use crate::util::printable::Printable;

@@ -13,9 +13,10 @@ use etcd_projections::{Position, RequestRecord, Skipped, State, TreeEntry, Watch
 use serde::Serialize;
 
 use super::ToolError;
+use super::log_path::LogPath;
 use super::opened::Opened;
 use super::progress::Progress;
-use super::source::{LogPath, Source};
+use super::source::Source;
 use super::text::write_json;
 use super::walk::Walk;
 use crate::storage::checkpoint::{Checkpoint, CheckpointFile};

@@ -1,49 +1,30 @@
-//! The arguments of the subcommands of `etcd log`.
+//! The arguments of the subcommands of `etcd log` that search a log: show, tail, history, diff and bisect.
 
 use std::error::Error;
 use std::io;
 use std::path::PathBuf;
 
 use clap::builder::{StringValueParser, TypedValueParser as _};
+use clap::error::ErrorKind;
 use clap::{ArgGroup, Args};
 use etcd_follow::Client;
 use etcd_log::{KeyPath, NodeId, UserName};
 
 use super::key_arg::ExactArg;
+use super::log_arg::{LOG_HELP, LogFlag};
 use super::secrets_arg::SecretsArg;
 use super::trust_args::TrustArgs;
-use super::values::{parse_limit, parse_name, with_client_port};
+use super::values::{parse_limit, with_client_port};
 use crate::storage::lock::is_in_use;
 use crate::tools::keys::{self, Reading};
 use crate::tools::log::{
-    self, Action, Condition, DiffQuery, Following, Fork, HistoryQuery, Import, LogPath,
-    OutputStyle, Selection, ToolError, remote,
+    self, Action, Condition, DiffQuery, Following, HistoryQuery, LogPath, OutputStyle, Selection,
+    ToolError, remote,
 };
 use crate::tools::{KeyName, admin_client, warn_of_unknown_key};
 use crate::util::point_in_time::PointInTime;
 use crate::util::scope::Scope;
 use crate::util::task;
-
-/// The location of a log.
-#[derive(Debug, Args)]
-pub(super) struct LogArg {
-    /// Log to read: the directory of a machine (running
-    /// or stopped) or a copy of it, an archive/, or an
-    /// exported log
-    #[arg(short = 'd', long = "data-dir", value_name = "DIR|FILE", verbatim_doc_comment)]
-    #[arg(default_value = "default.etcd")]
-    path: PathBuf,
-    /// Accept an exported log that has no end marker
-    #[arg(long)]
-    without_end: bool,
-}
-
-impl LogArg {
-    /// Returns the location of the log.
-    pub(super) fn path(self) -> LogPath {
-        LogPath { path: self.path, without_end: self.without_end }
-    }
-}
 
 /// A part of a log.
 #[derive(Debug, Args)]
@@ -63,7 +44,7 @@ pub(super) struct SpanArgs {
 #[derive(Debug, Args)]
 pub(super) struct WhereArgs {
     #[command(flatten)]
-    log: LogArg,
+    log: LogFlag,
     /// Read from a running cluster instead, by the client
     /// ports of its machines: http://HOST:PORT
     #[arg(verbatim_doc_comment)]
@@ -106,6 +87,8 @@ pub(super) struct FilterArgs {
 /// What to show.
 #[derive(Debug, Args)]
 pub(super) struct ShowArgs {
+    #[arg(value_name = "LOG", help = LOG_HELP, conflicts_with_all = ["path", "url"])]
+    log: Option<PathBuf>,
     #[command(flatten)]
     pub(super) place: WhereArgs,
     #[command(flatten)]
@@ -141,8 +124,8 @@ impl ShowArgs {
         style: OutputStyle,
         out: &mut dyn io::Write,
     ) -> Result<(), Box<dyn Error>> {
-        let Self { place, span: SpanArgs { from, to }, filter, machine, leader, follow, json } =
-            self;
+        let Self { log, place, span, filter, machine, leader, follow, json } = self;
+        let SpanArgs { from, to } = span;
         let (name, selection) = filter.selection()?;
         let selection = Selection { from, to, machine, leader, json, style, ..selection };
         let with = |key: KeyPath| Selection {
@@ -157,7 +140,7 @@ impl ShowArgs {
         if !place.url.is_empty() {
             return Ok(wait(ask(place.remote()?, out))?);
         }
-        let log = place.log.path();
+        let log = place.log.unless_named(log);
         // A machine reports events, not commands.
         let is_of_events = selection.machine.is_none()
             && selection.leader.is_none()
@@ -207,6 +190,7 @@ impl TailArgs {
 
 /// Which history to tell.
 #[derive(Debug, Args)]
+#[command(override_usage = "etcd log history [OPTIONS] [LOG] [KEY]")]
 pub(super) struct HistoryArgs {
     /// Key to show [default: all keys]
     #[arg(value_name = "KEY")]
@@ -274,15 +258,24 @@ impl HistoryArgs {
 
 /// What to compare.
 #[derive(Debug, Args)]
+#[command(override_usage = "etcd log diff [OPTIONS] [LOG] <A> [B]")]
 pub(super) struct DiffArgs {
     /// First point in time: an index, a date and time,
     /// or a duration before the end (with --url: before
     /// now)
     #[arg(verbatim_doc_comment)]
-    #[arg(value_name = "A", allow_hyphen_values = true)]
-    from: PointInTime,
+    #[arg(value_name = "A", allow_hyphen_values = true, required_unless_present = "from")]
+    first: Option<PointInTime>,
     /// Second point in time [default: the end]
     #[arg(value_name = "B", allow_hyphen_values = true)]
+    second: Option<PointInTime>,
+    /// The same as A
+    #[arg(long, alias = "since", value_name = "WHEN", allow_hyphen_values = true)]
+    #[arg(conflicts_with = "first")]
+    from: Option<PointInTime>,
+    /// The same as B
+    #[arg(long, alias = "until", value_name = "WHEN", allow_hyphen_values = true)]
+    #[arg(conflicts_with = "second")]
     to: Option<PointInTime>,
     #[command(flatten)]
     place: WhereArgs,
@@ -306,7 +299,9 @@ impl DiffArgs {
         style: OutputStyle,
         out: &mut dyn io::Write,
     ) -> Result<(), Box<dyn Error>> {
-        let Self { from, to, place, key, exact, json, secrets } = self;
+        let Self { first, second, from, to, place, key, exact, json, secrets } = self;
+        let from = first.or(from).expect("clap requires one of them");
+        let to = second.or(to);
         let name = exact.name(key.as_deref())?;
         let style = secrets.apply(style);
         let query = |key| DiffQuery { from, to, scope: Scope::Subtree(key), json, style };
@@ -327,13 +322,15 @@ impl DiffArgs {
 
 /// What to look for.
 #[derive(Debug, Args)]
-#[command(group(ArgGroup::new("what").required(true).args(["logs", "key", "exists", "count"])))]
+#[command(group(ArgGroup::new("condition").args(["key", "exists", "count"])))]
 pub(super) struct BisectArgs {
-    /// Two logs: find the first command that differs
-    #[arg(value_name = "LOG", num_args = 2, conflicts_with = "path")]
-    logs: Vec<PathBuf>,
+    #[arg(value_name = "LOG", help = LOG_HELP, conflicts_with = "path")]
+    named: Option<PathBuf>,
+    /// Second log: find the first command that differs
+    #[arg(value_name = "OTHER", conflicts_with = "condition")]
+    other: Option<PathBuf>,
     #[command(flatten)]
-    log: LogArg,
+    log: LogFlag,
     /// Find the first command after which this key holds
     /// --value
     #[arg(verbatim_doc_comment)]
@@ -366,12 +363,12 @@ impl BisectArgs {
         style: OutputStyle,
         out: &mut dyn io::Write,
     ) -> Result<(), Box<dyn Error>> {
-        let Self { logs, log, key, value, exists, count, over, exact, json } = self;
-        if let [left, right] = &logs[..] {
-            let at = |path: &PathBuf| LogPath { path: path.clone(), without_end: log.without_end };
-            return Ok(log::first_difference([&at(left), &at(right)], (json, style), out)?);
+        let Self { named, other, log: flag, key, value, exists, count, over, exact, json } = self;
+        let log = flag.unless_named(named);
+        if other.is_some() {
+            let other = flag.unless_named(other);
+            return Ok(log::first_difference([&log, &other], (json, style), out)?);
         }
-        let log = log.path();
         let found = |key: String| -> Result<_, Box<dyn Error>> {
             Ok(log::key_to_read(&log, &exact.name(Some(&key))?)?)
         };
@@ -379,106 +376,12 @@ impl BisectArgs {
             (Some((key, value)), ..) => Condition::Holds { key: found(key)?, value },
             (_, Some(key), _) => Condition::Exists(found(key)?),
             (_, _, Some((key, count))) => Condition::Over { directory: found(key)?, count },
-            _ => unreachable!("clap requires one of them"),
+            _ => {
+                let why = "nothing to find: add --key with --value, --exists, --count with --over, or a second log\n";
+                return Err(clap::Error::raw(ErrorKind::MissingRequiredArgument, why).into());
+            }
         };
         Ok(log::bisect(&log, &condition, (json, style), out)?)
-    }
-}
-
-/// Up to when to replay, and what for.
-#[derive(Debug, Args)]
-pub(super) struct ReplayArgs {
-    #[command(flatten)]
-    log: LogArg,
-    /// Stop at this point in time: an index, a date and
-    /// time, or a duration before the end (-10m)
-    #[arg(long, value_name = "WHEN", allow_hyphen_values = true, verbatim_doc_comment)]
-    to: Option<PointInTime>,
-    /// Print the keys as lines of JSON, as the API lists
-    /// them
-    #[arg(verbatim_doc_comment)]
-    #[arg(long)]
-    json: bool,
-    /// Serve the state on this port of localhost, for
-    /// curl (0: any free port)
-    #[arg(long, value_name = "PORT", conflicts_with = "json", verbatim_doc_comment)]
-    serve: Option<u16>,
-}
-
-impl ReplayArgs {
-    pub(super) fn run(self, out: &mut dyn io::Write) -> Result<(), ToolError> {
-        let state = log::replay(&self.log.path(), self.to)?;
-        match self.serve {
-            Some(port) => wait(log::serve(state, port, out)),
-            None if self.json => log::write_lines(&state, out),
-            None => log::print(&state, out),
-        }
-    }
-}
-
-/// What to import.
-#[derive(Debug, Args)]
-pub(super) struct ImportArgs {
-    /// Exported log; - reads the standard input
-    #[arg(value_name = "FILE")]
-    file: PathBuf,
-    /// Data directory of the new machine
-    /// (new or empty)
-    #[arg(verbatim_doc_comment)]
-    #[arg(short = 'd', long, value_name = "DIR", default_value = "default.etcd")]
-    data_dir: PathBuf,
-    /// Name of the new machine [default: that of the
-    /// first machine in the log]
-    #[arg(verbatim_doc_comment)]
-    #[arg(short = 'n', long, value_name = "NAME", value_parser = parse_name)]
-    name: Option<String>,
-    /// Accept a log that has no end marker: it may be
-    /// truncated (early versions exported none)
-    #[arg(long, verbatim_doc_comment)]
-    without_end: bool,
-    /// Import the log only up to this point in time
-    #[arg(long, value_name = "WHEN", allow_hyphen_values = true)]
-    to: Option<PointInTime>,
-}
-
-impl ImportArgs {
-    pub(super) fn run(self, out: &mut dyn io::Write) -> Result<(), ToolError> {
-        let Self { file, data_dir, name, without_end, to } = self;
-        log::import(&Import { file, name, without_end, to }, &data_dir, out)
-    }
-}
-
-/// What to fork.
-#[derive(Debug, Args)]
-pub(super) struct ForkArgs {
-    /// Log to read: the directory of a machine (running
-    /// or stopped) or a copy of it, an archive/, or an
-    /// exported log
-    #[arg(verbatim_doc_comment)]
-    #[arg(value_name = "LOG", default_value = "default.etcd")]
-    log: PathBuf,
-    /// Fork at this point in time: an index, a date and
-    /// time, or a duration before the end (-10m)
-    #[arg(long, value_name = "WHEN", allow_hyphen_values = true, verbatim_doc_comment)]
-    at: PointInTime,
-    /// Data directory of the new machine (new or empty)
-    #[arg(short = 'd', long = "data-dir", value_name = "DIR")]
-    into: PathBuf,
-    /// Name of the new machine [default: that of the
-    /// first machine in the log]
-    #[arg(verbatim_doc_comment)]
-    #[arg(short = 'n', long, value_name = "NAME", value_parser = parse_name)]
-    name: Option<String>,
-    /// Accept an exported log that has no end marker
-    #[arg(long)]
-    without_end: bool,
-}
-
-impl ForkArgs {
-    pub(super) fn fork(self) -> Fork {
-        let Self { log, at, into, name, without_end } = self;
-        let from = LogPath { path: log, without_end };
-        Fork { from, at, into, name, is_outdated: false }
     }
 }
 
@@ -498,7 +401,7 @@ fn running_machine(log: &LogPath) -> Option<Client> {
 }
 
 /// Runs a request to completion.
-fn wait(asked: impl Future<Output = Result<(), ToolError>>) -> Result<(), ToolError> {
+pub(super) fn wait(asked: impl Future<Output = Result<(), ToolError>>) -> Result<(), ToolError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     task::block_on(&runtime.map_err(ToolError::Start)?, asked)
 }
