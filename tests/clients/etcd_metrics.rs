@@ -11,7 +11,7 @@ use crate::clients::http2::{KEY, RANGE, connect, framed, request, status};
 use crate::support::cluster::Cluster;
 use crate::support::etcd3::Etcd;
 use crate::support::metrics::Metrics;
-use crate::support::require::{LAST_RELEASE, require};
+use crate::support::require::{RELEASE_0_6, require};
 use crate::support::{Credentials, Server, WAIT_TIMEOUT, agent, eventually, program, timeout};
 
 /// The beginnings of the names of etcd's metrics that are omitted, by reason.
@@ -254,8 +254,8 @@ fn metrics_stay_closed_in_a_cluster_that_was_created_with_own_flags() {
 }
 
 #[test]
-#[ignore = "builds the last release first"]
-fn metrics_stay_closed_in_a_cluster_of_the_last_release() {
-    let Some(released) = require(&LAST_RELEASE) else { return };
+#[ignore = "builds release 0.6.0 first"]
+fn metrics_stay_closed_in_a_cluster_of_release_0_6() {
+    let Some(released) = require(&RELEASE_0_6) else { return };
     assert_only_the_flag_opens(Some(released), FLAGS_OF_ETCD);
 }

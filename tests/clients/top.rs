@@ -10,7 +10,7 @@ use crate::api::erased::has_erased;
 use crate::api::past::{ARGS, fresh, set};
 use crate::clients::caller::{Caller, bytes};
 use crate::clients::grpc::Grpc;
-use crate::support::require::releases;
+use crate::support::require::{RELEASE_0_5, RELEASE_0_6, require};
 use crate::support::users::{ALICE, ROOT, change, enable_auth};
 use crate::support::{Reply, Server, etcd, eventually, program, refusal};
 
@@ -222,9 +222,9 @@ fn busy_key_is_found_among_more_keys_than_are_counted() {
 }
 
 #[test]
-#[ignore = "builds the last release first"]
-fn machine_of_the_last_release_is_named_as_too_old() {
-    for released in releases() {
+#[ignore = "builds releases 0.6.0 and 0.5.4 first"]
+fn machine_before_release_0_7_is_named_as_too_old() {
+    for released in [&RELEASE_0_6, &RELEASE_0_5].into_iter().filter_map(require) {
         let dir = TempDir::new().unwrap();
         let mut command = program(released, &["-c", "0", "-s", "0", "-d"]);
         let server = Server::start_command(command.arg(dir.path()));

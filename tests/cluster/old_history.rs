@@ -10,10 +10,11 @@ use serde_json::{Value, json};
 
 use super::erasing::{MARKER, assert_clean, files_with_marker, run, set, until_status, v3};
 use crate::support::cluster::Cluster;
-use crate::support::require::releases;
+use crate::support::require::{RELEASE_0_6, require};
 use crate::support::{Server, eventually};
 
-const SMALL: [&str; 6] = ["--segment-bytes", "16KiB", "--checkpoint-bytes", "24KiB", "-m", "2"];
+pub(super) const SMALL: [&str; 6] =
+    ["--segment-bytes", "16KiB", "--checkpoint-bytes", "24KiB", "-m", "2"];
 
 /// The number of changes of the key, which are about 160 KiB in sealed files.
 const CHANGES: usize = 80;
@@ -23,7 +24,7 @@ fn retain(size: &str) -> Vec<String> {
 }
 
 /// Writes the changes, between two values of a secret.
-fn write_history(server: &Server) {
+pub(super) fn write_history(server: &Server) {
     let hasher = BuildHasherDefault::<DefaultHasher>::default();
     set(server, "/secret", MARKER);
     for change in 0..CHANGES {
@@ -326,9 +327,9 @@ fn large_store_hides_outlived_values_at_once_and_cleans_its_files_later() {
 }
 
 #[test]
-#[ignore = "builds the last release first"]
+#[ignore = "builds release 0.6.0 first"]
 fn machine_gets_its_base_once_the_source_is_upgraded() {
-    let Some(release) = releases().next() else { return };
+    let Some(release) = require(&RELEASE_0_6) else { return };
     let args = [&SMALL[..], &["--retain", "120KiB"]].concat();
     let mut cluster = Cluster::start_programs(&[Some(release)], &args);
     write_history(cluster.server(0));

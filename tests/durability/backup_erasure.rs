@@ -9,7 +9,7 @@ use std::process::{Command, Output, Stdio};
 use etcd_log::LogFormat;
 use tempfile::TempDir;
 
-use crate::support::require::{LAST_RELEASE, require};
+use crate::support::require::{RELEASE_0_6, require};
 use crate::support::{Server, WAIT_TIMEOUT, agent, etcd, eventually};
 
 /// If `/lock` is `token`, this sets `/balance` to 200.
@@ -161,9 +161,9 @@ fn restore_to_a_redacted_command_keeps_the_log_format() {
 
 /// Its clients have seen what the mixture resulted in, so that is its history.
 #[test]
-#[ignore = "builds the last release"]
-fn cluster_that_the_last_release_restored_from_a_mixture_keeps_working() {
-    let Some(released) = require(&LAST_RELEASE) else { return };
+#[ignore = "builds release 0.6.0 first"]
+fn cluster_that_release_0_6_restored_from_a_mixture_keeps_working() {
+    let Some(released) = require(&RELEASE_0_6) else { return };
     let backup = Backup::with(&["--plays-format", "9"]);
     backup.put_mixture();
     let home = backup.home.path();

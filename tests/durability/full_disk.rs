@@ -11,7 +11,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use tempfile::TempDir;
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::support::require::{Tool, releases, require};
+use crate::support::require::{RELEASE_0_6, Tool, require};
 use crate::support::{Server, WAIT_TIMEOUT, etcd, eventually, program};
 
 const ARGS: [&str; 16] = [
@@ -188,9 +188,9 @@ fn machine_with_a_disk_full_of_history_recovers_with_less_retention() {
 }
 
 #[test]
-#[ignore = "builds the last release first"]
-fn directory_that_the_last_release_has_filled_recovers_by_itself() {
-    let (Some(disk), Some(release)) = (SmallDisk::mount(), releases().next()) else { return };
+#[ignore = "builds release 0.6.0 first"]
+fn directory_that_release_0_6_has_filled_recovers_by_itself() {
+    let (Some(disk), Some(release)) = (SmallDisk::mount(), require(&RELEASE_0_6)) else { return };
     let without_retention = &ARGS[..14];
     let server =
         Server::start_command(program(release, without_retention).arg("-d").arg(disk.data()));

@@ -11,7 +11,7 @@ use tempfile::TempDir;
 use crate::support::{Server, etcd};
 
 /// The folders, oldest first.
-const RELEASES: [&str; 2] = ["0.5.4-7094f630", "0.6.0-fd130252"];
+const RELEASES: [&str; 3] = ["0.5.4-7094f630", "0.6.0-fd130252", "0.7.0-40adec48"];
 
 /// A copy of the files of a release.
 struct Release(TempDir);
@@ -83,8 +83,22 @@ fn backups_are_restored() {
 }
 
 #[test]
+fn shortened_backups_and_snapshots_are_restored_with_authentication() {
+    for name in &RELEASES[2..] {
+        for source in ["shortened", "snapshot.db"] {
+            let release = Release::copy(name);
+            release.run(&format!("restore {source} -d restored"));
+            let server = Server::start(&release.path("restored"));
+            assert_eq!(server.get("/v1/keys/app/text").status, 401, "{source}");
+            let read = server.client_as("root", "secret").get("/v1/keys/app/text");
+            assert!(read.body.contains("grüße"), "{source}: {}", read.body);
+        }
+    }
+}
+
+#[test]
 fn snapshots_that_lack_authentication_are_restored_with_a_warning() {
-    let [without_users, without_passwords] = RELEASES.map(Release::copy);
+    let [without_users, without_passwords, ..] = RELEASES.map(Release::copy);
     let printed = without_users.run("restore snapshot.db -d restored");
     assert!(printed.contains("may lack users and authentication"), "{printed}");
 

@@ -269,7 +269,11 @@ fn manual_lists_the_settings_with_which_only_etcd_starts() {
 #[test]
 #[ignore = "builds etcd 3.7 and the last release"]
 fn what_starts_the_last_release_starts_this_version() {
-    let (Some([etcd, own]), Some(released)) = (programs(), releases().next()) else { return };
+    releases().take(2).for_each(compare_starts_with);
+}
+
+fn compare_starts_with(released: &Path) {
+    let Some([etcd, own]) = programs() else { return };
     let with_value = |odd: Option<&str>| {
         let host = Host::new();
         // Otherwise no difference could show.

@@ -9,7 +9,7 @@ use tempfile::TempDir;
 use super::exact_keys::{noted, put, quiet, run, run_with};
 use crate::support::certs::{Ca, CertSpec};
 use crate::support::port::kept_port;
-use crate::support::require::releases;
+use crate::support::require::{RELEASE_0_5, RELEASE_0_6, require};
 use crate::support::users::{ALICE, ROOT, enable_auth};
 use crate::support::{KillOnDrop, Server, etcd, program};
 
@@ -97,8 +97,9 @@ fn prefix_is_deleted_by_one_command_unless_it_is_empty() {
 }
 
 #[test]
+#[ignore = "builds releases 0.6.0 and 0.5.4 first"]
 fn released_machine_gives_an_error_instead_of_other_keys() {
-    for release in releases() {
+    for release in [&RELEASE_0_6, &RELEASE_0_5].into_iter().filter_map(require) {
         let dir = TempDir::new().unwrap();
         let mut start = program(release, &["-c", "0", "-s", "0", "-d"]);
         let server = Server::start_command(start.arg(dir.path()));

@@ -32,7 +32,11 @@ fill() {
 }
 
 "$program" --version >version.txt
-"$program" -d data -n recorded -c 0 -s 0 -m 4 --segment-bytes 8KiB --checkpoint-bytes 500 --ballast-bytes 0 2>"$log" &
+flags=(-d data -n recorded -c 0 -s 0 -m 4 --segment-bytes 8KiB --checkpoint-bytes 500 --ballast-bytes 0)
+if "$program" --help | grep -e --backup-retain >/dev/null; then
+  flags+=(--backup-to shortened --backup-interval 100ms --backup-retain 3s)
+fi
+"$program" "${flags[@]}" 2>"$log" &
 machine=$!
 eventually grep -q ' ready in ' "$log"
 url=$(sed -n 's/.*clients: \([^ ]*\) .*/\1/p' "$log")

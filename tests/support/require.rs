@@ -35,6 +35,11 @@ pub static LAST_RELEASE: Tool = Tool::new("the Git history, or ETCD_LAST_RELEASE
     named_by("ETCD_LAST_RELEASE").or_else(|| provide("tests/support/last-release/build.sh"))
 });
 
+/// Release 0.6.0, which has log format 9, and reads no prefixes.
+pub static RELEASE_0_6: Tool = Tool::new("the Git history, or ETCD_RELEASE_0_6", || {
+    named_by("ETCD_RELEASE_0_6").or_else(|| provide("tests/support/last-release/build.sh fd130252"))
+});
+
 /// Release 0.5.4, which has no handover, data limit or details.
 pub static RELEASE_0_5: Tool = Tool::new("the Git history, or ETCD_RELEASE_0_5", || {
     named_by("ETCD_RELEASE_0_5").or_else(|| provide("tests/support/last-release/build.sh 7094f630"))
@@ -61,9 +66,12 @@ pub fn require<T>(tool: &'static Tool<T>) -> Option<&'static T> {
     tool.found.as_ref()
 }
 
-/// Requires the programs of both releases.
+/// Requires the programs of the last three releases, newest first.
 pub fn releases() -> impl Iterator<Item = &'static Path> {
-    [&LAST_RELEASE, &RELEASE_0_5].into_iter().filter_map(require).map(PathBuf::as_path)
+    [&LAST_RELEASE, &RELEASE_0_6, &RELEASE_0_5]
+        .into_iter()
+        .filter_map(require)
+        .map(PathBuf::as_path)
 }
 
 /// Returns the path in an environment variable.

@@ -2,7 +2,7 @@
 # What the scripts of this folder share. They run in the root of the repository.
 
 # The last release. The argument of a script can name an earlier one.
-last=fd130252
+last=40adec48
 commit=${1:-$last}
 
 target="$(realpath -m "${CARGO_TARGET_DIR:-target}")"

@@ -21,7 +21,8 @@ mkdir "$old/projections/tests/random_log"
 cp projections/tests/projections/random_log.rs "$old/projections/tests/random_log/mod.rs"
 
 # One message names the newest log format, which has risen since.
-sed -i 's/reads log formats up to [0-9]*/reads log formats up to 10/' "$old/log/tests/later_words.rs"
+find "$old/log/tests" -name later_words.rs \
+  -exec sed -i 's/reads log formats up to [0-9]\+/reads log formats up to 10/' {} +
 
 # The libraries are those of today. The root package stays only for its examples and their tests.
 for crate in log projections follow; do
@@ -33,7 +34,7 @@ echo 'released = { path = "../released" }' >>"$old/projections/Cargo.toml"
 cp Cargo.lock "$old"
 sed -E '/^\[\[(bench|bin)\]\]/,/^$/d' Cargo.toml >"$old/Cargo.toml"
 share_dependencies "$old/Cargo.toml" programs
-rm -r "$old/src" "$old/benches" "$old/examples/sqlite/tests" "$old/tests/tidy.rs" "$old"/tests/*/main.rs
+rm -r "$old/src" "$old/benches" "$old/examples/sqlite/tests" "$old"/tests/*.rs "$old"/tests/*/main.rs
 mkdir "$old/src"
 echo '//! Empty.' >"$old/src/lib.rs"
 cat >"$old/tests/program/main.rs" <<'END'
