@@ -320,8 +320,8 @@ pub fn runs_machine(mut line: impl Iterator<Item = OsString>) -> bool {
 /// Commands for keys have further ones: see [`KeyError::status`].
 pub fn status(error: &(dyn Error + 'static)) -> u8 {
     use ServeError::{
-        Consensus, Election, Elsewhere, Join, Joining, Name, NoAuthority, NoCluster, NoMirror,
-        OtherName, Plan, Removed, RestoredAlone, Tls, Unadvertised, WasRemoved,
+        Consensus, Election, Elsewhere, Incompatible, Join, Joining, Name, NoAuthority, NoCluster,
+        NoMirror, OtherName, Plan, Removed, RestoredAlone, Tls, Unadvertised, WasRemoved,
     };
     if let Some(CommandStatus(status)) = error.downcast_ref() {
         return *status;

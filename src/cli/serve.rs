@@ -24,6 +24,7 @@ use super::values::{
 };
 use crate::api::{CLIENT_PORT, Origin};
 use crate::backup::{BackupUrl, Recipient};
+use crate::storage::release::Release;
 
 /// The latest log format that `--plays-format` accepts. Test builds also accept the next one, which
 /// stands for a future format without new commands.
@@ -157,6 +158,13 @@ pub(super) struct ServeArgs {
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     #[arg(help_heading = "Cluster")]
     restrict_joins: Option<bool>,
+
+    /// Write only what this release (0.7.0) can
+    /// use, so that an upgrade can be undone;
+    /// remove it to finalize the upgrade
+    #[arg(long, value_name = "RELEASE", verbatim_doc_comment)]
+    #[arg(help_heading = "Cluster")]
+    compatible_with: Option<Release>,
 
     /// Keep this many events in memory for
     /// watches, 64 MiB at most; older events are

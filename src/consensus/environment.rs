@@ -7,6 +7,7 @@ use etcd_log::{ClusterId, LogFormat, Machine};
 use super::timing::Timing;
 use crate::metrics::Metrics;
 use crate::peers::Connect;
+use crate::storage::release::Release;
 use crate::util::clock::Clock;
 
 /// The identity of a machine.
@@ -18,8 +19,20 @@ pub struct NodeIdentity {
     pub machine: Machine,
     /// The newest log format that this program reads.
     pub reads: LogFormat,
+    /// The release that must stay able to take its place, if there is one.
+    pub compatible_with: Option<Release>,
     /// Whether it creates the cluster if its log is empty. Otherwise it waits to be added.
     pub creates_cluster: bool,
+}
+
+impl NodeIdentity {
+    /// Returns the newest log format to which this machine lets the cluster rise.
+    pub(crate) fn allowed_format(&self) -> LogFormat {
+        match self.compatible_with {
+            Some(release) => release.log_format.min(self.reads),
+            None => self.reads,
+        }
+    }
 }
 
 /// The dependencies of a machine on the outside. Tests replace them.

@@ -72,8 +72,8 @@ impl Members {
     async fn try_to_register(&self) -> Result<(), JoinError> {
         self.barrier.confirm(TIMEOUT).await?;
         if self.published.index() == Index(0) {
-            let (cluster, format) = (self.identity.cluster, self.identity.reads);
-            let sync = Command::Sync { cluster, format };
+            let format = self.identity.allowed_format();
+            let sync = Command::Sync { cluster: self.identity.cluster, format };
             self.proposer.propose(sync, (Instant::now(), TIMEOUT), &Proposed::default()).await?;
         }
         let (machine, machines) = (&self.identity.machine, self.published.machines());

@@ -10,6 +10,9 @@
 //! prevents the upgrade. A member that does not respond prevents it too, because it may return with
 //! the old version.
 //!
+//! A machine with `--compatible-with` reports the format of that release, as if it still ran it. So one such
+//! machine holds the format of the whole cluster, under a leader of any version.
+//!
 //! No machine that reads less can join meanwhile: joins and upgrades exclude each other
 //! (`change`), and a join is checked against the format in force.
 
@@ -21,7 +24,6 @@ use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use super::{Members, RESPONSE_TIMEOUT};
-use crate::consensus::NodeIdentity;
 use crate::peers::{CallError, PeerRefusal, Request, Response};
 use crate::replica::{Unavailable, WriteError};
 
@@ -36,7 +38,8 @@ impl Members {
     /// leads.
     pub(super) async fn upgrade(self) {
         let mut shutdown = self.shutdown.clone();
-        while self.published.format() < self.identity.reads && shutdown.sleep(INTERVAL).await {
+        let allowed = self.identity.allowed_format();
+        while self.published.format() < allowed && shutdown.sleep(INTERVAL).await {
             if self.consensus.leads() {
                 // The next round tries again after a failure.
                 let _tried = self.try_to_upgrade().await;
@@ -52,7 +55,7 @@ impl Members {
         }
         let asked = join_all(self.others().into_iter().map(|node| self.ask_format(node))).await;
         let Some(others) = asked.into_iter().collect::<Option<Vec<_>>>() else { return Ok(()) };
-        let format = others.into_iter().fold(self.identity.reads, LogFormat::min);
+        let format = others.into_iter().fold(self.identity.allowed_format(), LogFormat::min);
         if format <= change.format {
             return Ok(());
         }
@@ -61,7 +64,7 @@ impl Members {
         Ok(())
     }
 
-    /// Returns the newest format that another machine reads, or `None` if it does not respond.
+    /// Returns the newest format that another machine allows, or `None` if it does not respond.
     async fn ask_format(&self, node: NodeId) -> Option<LogFormat> {
         let asking = self.peers.ask(node, &Request::LogFormat, &[], RESPONSE_TIMEOUT);
         match asking.await {
@@ -94,28 +97,46 @@ impl Members {
         in_time.ok().flatten().map(drop).ok_or(Unavailable::NoLeader.into())
     }
 
-    /// Describes a member that does not read a format, or does not respond.
+    /// Returns the format that this machine tells the others: the newest that it allows, or already has.
+    pub(crate) fn reported_format(&self) -> LogFormat {
+        self.identity.allowed_format().max(self.published.format())
+    }
+
+    /// Describes a member that does not allow a format, or does not respond.
     async fn preventing_member(&self, format: LogFormat) -> Option<String> {
-        let NodeIdentity { machine: me, reads, .. } = &self.identity;
-        if *reads < format {
-            return Some(describe(me, Some(*reads)));
+        let me = &self.identity.machine;
+        if self.reported_format() < format {
+            let release = self.identity.compatible_with.map(|release| release.to_string());
+            return Some(describe(me, self.identity.reads, release));
         }
+
         let machines = self.published.machines();
         let others = machines.iter().filter(|machine| machine.node != me.node);
         let asking =
             others.map(|machine| async move { (machine, self.ask_format(machine.node).await) });
         let asked = join_all(asking).await.into_iter();
-        let preventing = asked.filter(|(_, reads)| *reads < Some(format));
+        let preventing = asked.filter(|(_, reported)| *reported < Some(format));
         // A member that reads less takes precedence over one that does not respond.
-        let first = preventing.min_by_key(|(_, reads)| reads.is_none());
-        first.map(|(machine, reads)| describe(machine, reads))
+        let (machine, reported) = preventing.min_by_key(|(_, reported)| reported.is_none())?;
+        Some(match reported {
+            Some(reported) => describe(machine, reported, self.ask_release(machine.node).await),
+            None => format!("{} Does Not Respond", machine.name),
+        })
+    }
+
+    /// Returns the release with which another machine stays compatible, if it tells one.
+    async fn ask_release(&self, node: NodeId) -> Option<String> {
+        match self.peers.ask(node, &Request::Details, &[], RESPONSE_TIMEOUT).await {
+            Ok(Response::Details(details)) => details.compatible_with,
+            Ok(_) | Err(_) => None,
+        }
     }
 }
 
-/// Describes a machine by the newest format that it reads; `None` if it does not respond.
-fn describe(machine: &Machine, reads: Option<LogFormat>) -> String {
-    match reads {
-        Some(reads) => format!("{} Reads Log Format {reads}", machine.name),
-        None => format!("{} Does Not Respond", machine.name),
+/// Describes why a machine prevents an upgrade: by its setting, or else by the newest format that it reads.
+fn describe(machine: &Machine, reads: LogFormat, compatible_with: Option<String>) -> String {
+    match compatible_with {
+        Some(release) => format!("{} Has --compatible-with {release}", machine.name),
+        None => format!("{} Reads Log Format {reads}", machine.name),
     }
 }

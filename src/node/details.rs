@@ -13,6 +13,7 @@ use crate::backup::BackupTask;
 use crate::peers::{BackupAge, Details, ErasureStatus, Request, Response, history_lost_with};
 use crate::replica::data_limit::{DataLimit, Usage};
 use crate::retention::HistoryStatus;
+use crate::storage::release::Release;
 use crate::util::task;
 
 /// How long another machine may take to respond.
@@ -86,6 +87,7 @@ impl Node {
         let bytes = self.current().state.quotas().total();
         Details {
             version: env!("CARGO_PKG_VERSION").to_owned(),
+            compatible_with: self.compatible_release().map(|release| release.to_string()),
             bytes,
             authentication: self.access().is_enabled(),
             backup,
@@ -96,6 +98,12 @@ impl Node {
             history: Some(Box::new(self.history_status())),
             mirror: self.recording().map(Box::new),
         }
+    }
+
+    /// Returns the release of `--compatible-with`, if that can read the log.
+    pub(crate) fn compatible_release(&self) -> Option<Release> {
+        let release = self.inner.members.identity.compatible_with?;
+        (self.inner.published.format() <= release.log_format).then_some(release)
     }
 
     /// Returns the kept history. Its status is renewed once a second, and must not claim what a machine

@@ -76,7 +76,7 @@ impl Handler for Node {
             Request::Removed => members.handle_removal_notice().await,
             Request::Knows { node } => Ok(members.handle_knows(sender, node).await),
             Request::Process => Ok(Response::Process { number: self.inner.peers.process() }),
-            Request::LogFormat => Ok(Response::LogFormat(members.identity.reads)),
+            Request::LogFormat => Ok(Response::LogFormat(members.reported_format())),
             Request::LogTime => {
                 consensus.check_leads()?;
                 Ok(Response::LogTime(self.time(&self.current())))

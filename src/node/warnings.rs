@@ -15,7 +15,25 @@ impl Node {
         let access = self.access();
         let of_joins = self.inner.members.join_warning().map(str::to_owned);
         let of_hashes = missing_hashes(&access).filter(|_| self.inner.logins.hashes_for_etcd());
-        [lost_password(&access), of_joins, of_hashes].into_iter().flatten().collect()
+        [lost_password(&access), of_joins, of_hashes, self.lost_way_back()]
+            .into_iter()
+            .flatten()
+            .collect()
+    }
+
+    /// Warns that `--compatible-with` was set too late.
+    fn lost_way_back(&self) -> Option<String> {
+        let identity = &self.inner.members.identity;
+        let release = identity.compatible_with?;
+        if self.compatible_release().is_some() {
+            return None;
+        }
+        Some(format!(
+            "{} cannot go back to release {release}: the log already has format {}, and that release reads up to {}; remove --compatible-with, or name a later release",
+            identity.machine.name,
+            self.inner.published.format(),
+            release.log_format
+        ))
     }
 }
 

@@ -18,6 +18,9 @@ use crate::retention::{HistoryLimit, HistoryStatus};
 pub struct Details {
     /// The version of its program.
     pub version: String,
+    /// The release that can take its place: that of `--compatible-with`, unless the log is already beyond it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub compatible_with: Option<String>,
     /// The size of all keys and values.
     pub bytes: u64,
     /// Whether authentication is enabled in its state.

@@ -16,6 +16,7 @@ use super::plan::PlanError;
 use crate::consensus::ConsensusError;
 use crate::storage::data_dir::DataDirError;
 use crate::storage::recovery::RecoveryError;
+use crate::storage::release::Release;
 use crate::tls::{CertError, TlsFileError};
 use crate::util::error_chain::print_error;
 
@@ -51,6 +52,16 @@ pub enum ServeError {
         heartbeat: Duration,
         /// The minimum election timeout.
         min: Duration,
+    },
+    /// A flag would write what the release in `--compatible-with` cannot use.
+    #[error(
+        "cannot stay compatible with release {release}, which has no {flag}; remove that flag, or --compatible-with"
+    )]
+    Incompatible {
+        /// The flag.
+        flag: &'static str,
+        /// The release.
+        release: Release,
     },
     /// The machine listens on all addresses, and none is advertised.
     #[error(

@@ -248,6 +248,7 @@ impl Server {
                 cluster: identity.cluster,
                 machine,
                 reads: options.log_format,
+                compatible_with: options.compatible_with,
                 creates_cluster: !identity.joined,
             },
             environment: Environment {

@@ -17,6 +17,7 @@ use crate::security::{JoinToken, LoginSettings};
 use crate::storage::checkpoint::CheckpointDistance;
 use crate::storage::data_dir::{DataDir, Identity};
 use crate::storage::disk_space::Reserve;
+use crate::storage::release::Release;
 use crate::storage::restored_file::RestoreOrigin;
 use crate::tls::{ClientProtocols, ClusterSecret, CommonName, PeerCheck, TlsFiles};
 use crate::util::task;
@@ -224,6 +225,8 @@ pub struct Options {
     pub logs_ready_line: bool,
     /// The newest log format that the machine reads. An earlier one simulates an earlier version.
     pub log_format: LogFormat,
+    /// The release that must stay able to use all that the machine writes.
+    pub compatible_with: Option<Release>,
     /// Whether the existing data is moved aside.
     pub start_empty: bool,
     /// Whether the machine drops all other members, unless its last start had this option too.

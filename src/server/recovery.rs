@@ -97,6 +97,11 @@ impl Recovery {
         for warning in node.warnings() {
             tracing::warn!("{warning}");
         }
+        if let Some(release) = node.compatible_release() {
+            tracing::info!(
+                "staying compatible with release {release}; remove --compatible-with to finalize the upgrade"
+            );
+        }
         let now = node.current();
         let (index, keys) = (now.state.position().index, now.state.tree().len());
         let took = started.elapsed().as_millis();

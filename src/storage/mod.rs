@@ -23,6 +23,7 @@ pub mod machine_storage;
 pub mod other_etcd;
 mod ownership;
 pub mod recovery;
+pub mod release;
 pub mod restored_file;
 mod stocktaking;
 pub(crate) mod unstarted;

@@ -189,6 +189,7 @@ impl ClusterStatus {
         let titles = ["NAME", "ROLE", "CLIENTS", "VERSION", "LAG", "SIZE", "BACKUP", "CERT"];
         let now = Utc::now();
         table::write(out, titles, self.machines.iter().map(|machine| cells(machine, now)))?;
+        write_compatibility(&self.machines, out)?;
         write_erasure(&self.machines, out)?;
         write_history(&self.machines, out)?;
         if let Some(status) = &self.mirror {
@@ -201,6 +202,23 @@ impl ClusterStatus {
         self.warnings.iter().try_for_each(|it| writeln!(out, "warning: {}", Printable(it)))?;
         self.problems.iter().try_for_each(|it| writeln!(out, "problem: {}", Printable(it)))
     }
+}
+
+/// Writes the release to which each machine can go back, if any of them has `--compatible-with`.
+fn write_compatibility(machines: &[MachineRow], out: &mut dyn Write) -> io::Result<()> {
+    let mut details = machines.iter().filter_map(|machine| machine.status.as_ref());
+    if details.all(|details| details.compatible_with.is_none()) {
+        return Ok(());
+    }
+    writeln!(out, "\ncompatible with")?;
+    for machine in machines.iter().filter(|machine| machine.role != "unstarted") {
+        let release = match &machine.status {
+            Some(details) => details.compatible_with.as_deref().unwrap_or("only its own version"),
+            None => "not reported",
+        };
+        writeln!(out, "  {}: {}", Printable(&machine.name), Printable(release))?;
+    }
+    Ok(())
 }
 
 /// Writes which machines and backups still have the values of the newest erasure, if there is one.

@@ -63,6 +63,7 @@ async fn start(dir: &Path, log: MemoryLog, creates_cluster: bool) -> Node {
             cluster: ClusterId(1),
             machine,
             reads: LogFormat::NEWEST,
+            compatible_with: None,
             creates_cluster,
         },
         environment: Environment {

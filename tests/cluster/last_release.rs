@@ -239,7 +239,7 @@ fn check_mixed_cluster(released: &Path) {
 }
 
 /// Sends every kind of write below a key, and reads that need the leader.
-fn write_all_kinds(server: &Server, below: &str) {
+pub(super) fn write_all_kinds(server: &Server, below: &str) {
     let path = |key: &str| format!("/v1/keys/{below}/{key}");
     set(server, &format!("{below}/set"), "a");
     ok(server.post(&path("ttl"), &[("value", "a"), ("ttl", "3600")]));

@@ -30,3 +30,4 @@ mod three_machines;
 mod tls;
 mod upgrade;
 mod users;
+mod way_back;

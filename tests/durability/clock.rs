@@ -127,7 +127,13 @@ pub(crate) fn parts(dir: &Path, log: MemoryLog, clock: Clock) -> NodeParts<Memor
     };
     let reads = LogFormat::NEWEST;
     NodeParts {
-        identity: NodeIdentity { cluster: ClusterId(1), machine, reads, creates_cluster: true },
+        identity: NodeIdentity {
+            cluster: ClusterId(1),
+            machine,
+            reads,
+            compatible_with: None,
+            creates_cluster: true,
+        },
         environment: Environment {
             network: Arc::new(Sockets::Plain),
             hints: Vec::new(),

@@ -439,6 +439,7 @@ fn parts(
             cluster: identity.cluster,
             machine,
             reads: stored.reads(),
+            compatible_with: None,
             creates_cluster: identity.founder,
         },
         environment: Environment {

@@ -92,6 +92,7 @@ impl ServeArgs {
             mirror: None,
             logs_ready_line: false,
             log_format: LogFormat(self.plays_format),
+            compatible_with: self.compatible_with,
             start_empty: self.ignore,
             force_new_cluster: self.etcd.force_new_cluster == Some(true),
         };
@@ -150,8 +151,8 @@ impl ServeArgs {
     }
 }
 
-/// Checks the name, the timing, and that no address is announced that stands for all addresses. With
-/// `has_client_urls`, the flags of etcd have an error of their own for that.
+/// Checks the name, the timing, the release, and that no address is announced that stands for all addresses.
+/// With `has_client_urls`, the flags of etcd have an error of their own for that.
 fn errors_in(options: &Options, has_client_urls: bool) -> impl Iterator<Item = ServeError> {
     let (name, Timing { heartbeat, election: (min, _), .. }) = (&options.name, options.timing);
     let name = machine_key(name).is_none().then(|| ServeError::Name(name.clone()));
@@ -160,7 +161,21 @@ fn errors_in(options: &Options, has_client_urls: bool) -> impl Iterator<Item = S
     let clients = options.listen.first_port().filter(|_| options.client_url.is_none());
     let clients = clients.filter(|_| !has_client_urls).map(|it| it.0.ip());
     let unspecified = peers.into_iter().chain(clients).find(IpAddr::is_unspecified);
-    [name, election, unspecified.map(ServeError::Unadvertised)].into_iter().flatten()
+    [name, election, unspecified.map(ServeError::Unadvertised), incompatible_flag(options)]
+        .into_iter()
+        .flatten()
+}
+
+/// Finds a flag whose results the release in `--compatible-with` could not use.
+fn incompatible_flag(options: &Options) -> Option<ServeError> {
+    let release = options.compatible_with?;
+    if options.backup_retain.is_some() && !release.has_backup_retention {
+        return Some(ServeError::Incompatible { flag: "--backup-retain", release });
+    }
+    if options.mirror.is_some() && !release.has_mirror {
+        return Some(ServeError::Incompatible { flag: "--mirror", release });
+    }
+    None
 }
 
 #[cfg(test)]

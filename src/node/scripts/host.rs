@@ -182,6 +182,7 @@ impl Host {
                 cluster: CLUSTER,
                 machine: self.machine(),
                 reads: LogFormat::NEWEST,
+                compatible_with: None,
                 creates_cluster: self.first_start == FirstStart::Create,
             },
             environment: Environment {

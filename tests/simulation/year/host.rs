@@ -160,6 +160,7 @@ impl Host {
                 cluster: identity.cluster,
                 machine: Machine { node: identity.node, ..self.described() },
                 reads: LogFormat::NEWEST,
+                compatible_with: None,
                 creates_cluster: !identity.joined,
             },
             environment,
