@@ -10,20 +10,20 @@
 //! ```
 //!
 //! Clients continue with the index of their last event plus one. Such a watch has to return an expiry that
-//! happens while it waits, or a client would wait for ever on a free lock. It must not return an earlier
-//! one, or the client would get the same expiry again and again.
+//! happens while it waits, or a client would wait for ever on a free lock. It must not return one that
+//! this machine has applied before, or the client would get the same expiry again and again.
 
 use etcd_log::{EventNumber, Index};
-use etcd_projections::{State, TreeChange, TreeEvent};
+use etcd_projections::{State, TreeChange, TreeEvent, WatchRing};
 
 /// The index before which a watch skips events.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum FirstIndex {
-    /// There is none: the cursor alone tells where the watch is.
-    Passed,
+    /// Each event after the cursor belongs to the watch.
+    Any,
     /// The command was applied before the watch was created.
     Applied(Index),
-    /// The command was not applied yet. The cursor is after all events of that time.
+    /// The command was not applied when the watch was created. Its cursor began after the newest event.
     Awaited(Index),
 }
 
@@ -31,26 +31,30 @@ impl FirstIndex {
     /// Returns the lowest index that an event of the watch can have.
     pub(super) fn lowest(self) -> Index {
         match self {
-            Self::Passed => Index(0),
+            Self::Any => Index(0),
             Self::Applied(index) => index,
             Self::Awaited(index) => Index(index.0.saturating_sub(1)),
         }
     }
 
-    /// Returns whether an event after the cursor belongs to the watch.
+    /// Returns whether the index and the kind of an event show that it belongs to the watch.
     pub(super) fn admits(self, event: &TreeEvent) -> bool {
         match self {
-            Self::Passed => true,
-            Self::Applied(index) => event.index >= index,
+            Self::Any => true,
             Self::Awaited(index) if is_expiry(event) => event.index.next() >= index,
-            Self::Awaited(index) => event.index >= index,
+            Self::Applied(index) | Self::Awaited(index) => event.index >= index,
         }
     }
 
-    /// Returns the number from which on all events in the ring of a state belong to the watch; `None` if
-    /// commands that it skips are still to come.
+    /// Returns whether the ring has dropped events that tell where the watch begins.
+    pub(super) fn needs_events_before(self, ring: &WatchRing) -> bool {
+        matches!(self, Self::Awaited(_)) && !ring.reaches_back_to(self.lowest())
+    }
+
+    /// Returns the number of the watch's first event in the ring of a state; `None` if commands that the watch
+    /// skips are still to come.
     ///
-    /// That includes the keys of an expired lease, which are deletions that follow its expiry.
+    /// All later events belong to the watch too, such as the deletions that follow the expiry of a lease.
     pub(super) fn first_event_in(self, state: &State) -> Option<EventNumber> {
         let position = state.position();
         if position.index < self.lowest() {

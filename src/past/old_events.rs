@@ -14,13 +14,14 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_log::{Index, KeyPath};
+use etcd_log::KeyPath;
 use etcd_projections::{KeyChange, Position, TreeEvent};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::cursor::{Cursor, WatchError};
+use super::first_index::FirstIndex;
 use super::gaps::Unfillable;
 use super::handle::Past;
 use super::room::Room;
@@ -153,8 +154,7 @@ pub(super) enum Wanted {
 pub(super) struct EventSource {
     past: Past,
     prefix: KeyPath,
-    /// Events with a lower index are not wanted.
-    from: Index,
+    first_index: FirstIndex,
     /// Where the last part ended.
     reached: Option<Position>,
     /// A missing event after the cursor, without which the last read could not tell what is erased.
@@ -165,8 +165,13 @@ pub(super) struct EventSource {
 }
 
 impl EventSource {
-    pub(super) fn new(past: Past, prefix: KeyPath, from: Index, wanted: Wanted) -> Self {
-        Self { past, prefix, from, reached: None, lacked: None, free_at: None, wanted }
+    pub(super) fn new(
+        past: Past,
+        prefix: KeyPath,
+        first_index: FirstIndex,
+        wanted: Wanted,
+    ) -> Self {
+        Self { past, prefix, first_index, reached: None, lacked: None, free_at: None, wanted }
     }
 
     /// As [`Self::next`], with room for a large event, which comes alone. Several events get none: a client that
@@ -180,11 +185,36 @@ impl EventSource {
                 room.shrink_to(bytes);
                 part.size.set(part.size.bytes() - room.bytes());
                 part.room = room;
+                self.skip_to_first_index(&mut part).await;
                 return Ok(part);
             }
             drop(part);
             self.reached = reached;
             room = Room::wait_for(&self.past.limits.memory, bytes).await;
+        }
+    }
+
+    /// Removes the events that precede the first index.
+    async fn skip_to_first_index(&mut self, part: &mut Part) {
+        let first_index = self.first_index;
+        let FirstIndex::Awaited(awaited) = first_index else {
+            part.events.retain(|event| first_index.admits(event));
+            return;
+        };
+
+        // Only its position tells the key of an expired lease from one that the previous command has deleted.
+        let mut end_of_previous = None;
+        if let Some(events) = self.past.events.clone()
+            && part.reached.index >= first_index.lowest()
+        {
+            end_of_previous =
+                blocking(move || events.position_at_index(first_index.lowest())).await;
+        }
+        let follows_previous = |number| end_of_previous.is_some_and(|end| number > end.event);
+        part.events.retain(|event| first_index.admits(event) || follows_previous(event.number));
+
+        if part.reached.index >= awaited || follows_previous(part.reached.event.next()) {
+            self.first_index = FirstIndex::Any;
         }
     }
 
@@ -202,8 +232,8 @@ impl EventSource {
                 self.until_stored_here(self.lacked.unwrap_or(cursor)).await?;
                 continue;
             }
-            let Self { past, prefix, from, .. } = self;
-            let mut elsewhere = pin!(past.read_elsewhere(cursor, prefix, *from));
+            let Self { past, prefix, first_index, .. } = self;
+            let mut elsewhere = pin!(past.read_elsewhere(cursor, prefix, first_index.lowest()));
             let stored = tokio::select! {
                 received = &mut elsewhere => return received,
                 stored = past.until_stored(cursor) => stored,
@@ -319,6 +349,11 @@ pub(super) struct OldEvents {
 impl OldEvents {
     pub(super) fn new(source: EventSource) -> Self {
         Self { source: Some(source), reading: JoinSet::new() }
+    }
+
+    /// Returns whether all later events belong to the watch, whatever their index.
+    pub(super) fn takes_any_index(&self) -> bool {
+        self.source.as_ref().is_some_and(|source| matches!(source.first_index, FirstIndex::Any))
     }
 
     /// Returns the next part from the cursor on. The cursor must not change during a read.

@@ -11,12 +11,13 @@ use std::future::poll_fn;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
-use etcd_log::{EventNumber, Index, KeyPath, KeyRange, Revision};
+use etcd_log::{EventNumber, KeyPath, KeyRange, Revision};
 use etcd_projections::{EventRevisions, Gap, KeyChange, KeyTree, Skipped};
 
 use super::cursor::{Cursor, WatchError};
 use super::deadline::Deadline;
 use super::error::PastError;
+use super::first_index::FirstIndex;
 use super::handle::Past;
 use super::mirror_gaps::gap_from_revision;
 use super::old_events::{EventSource, OldEvents, Wanted};
@@ -309,7 +310,12 @@ impl RangeWatch {
                 needs_previous: self.needs_previous,
             });
             let prefix = self.directory.clone();
-            Box::new(OldEvents::new(EventSource::new(self.past.clone(), prefix, Index(0), wanted)))
+            Box::new(OldEvents::new(EventSource::new(
+                self.past.clone(),
+                prefix,
+                FirstIndex::Any,
+                wanted,
+            )))
         });
         let part = old_events.next(cursor).await?;
         self.find_gap(self.past.published.now().state.tree());

@@ -15,6 +15,7 @@ use tokio_stream::StreamExt as _;
 
 use super::cursor::Cursor;
 use super::fill::next_entry;
+use super::first_index::FirstIndex;
 use super::handle::Past;
 use super::old_events::{EventSource, Wanted};
 use crate::peers::{HistoryPart, HistoryRequest, Incoming, PeerRefusal, Response, encode_entries};
@@ -47,7 +48,8 @@ impl Past {
             return Err(PeerRefusal::NotReady);
         }
         let mut cursor = number.map_or(Cursor::Index(index), Cursor::Number);
-        let mut source = EventSource::new(self.clone(), prefix, index, Wanted::Events);
+        let mut source =
+            EventSource::new(self.clone(), prefix, FirstIndex::Applied(index), Wanted::Events);
         let mut sent_at = Instant::now();
         loop {
             // The throttle may delay it.

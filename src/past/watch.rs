@@ -38,8 +38,8 @@ use crate::state::watch_hub::Listener;
 pub enum Start {
     /// At the next event.
     Now,
-    /// At the first event with this index or a later one, or at an expiry directly before that command
-    /// that has not happened yet.
+    /// At the first event with this index or a later one. A watch that has to wait for that command also
+    /// returns the expiries that happen directly before it.
     Index(Index),
     /// At the event after this one.
     After(EventNumber),
@@ -110,10 +110,9 @@ impl Watch {
         let now = past.published.position();
         let next_event = Cursor::Number(now.event.next());
         let (cursor, first_index, seen) = match start {
-            Start::Now => (next_event, FirstIndex::Passed, now),
-            Start::Index(index) if index == now.index.next() => {
-                (next_event, FirstIndex::Passed, now)
-            }
+            Start::Now => (next_event, FirstIndex::Any, now),
+            // Only expiries can come before the next command.
+            Start::Index(index) if index == now.index.next() => (next_event, FirstIndex::Any, now),
             Start::Index(index) if index > now.index => {
                 (next_event, FirstIndex::Awaited(index), now)
             }
@@ -123,14 +122,14 @@ impl Watch {
             }
             Start::After(EventNumber(number)) => {
                 let cursor = Cursor::Number(EventNumber(number.saturating_add(1)));
-                (cursor, FirstIndex::Passed, Position::default())
+                (cursor, FirstIndex::Any, Position::default())
             }
         };
         let behind = filter.actions.refresh.then(|| {
             let after = cursor.is_after(now).then_some(now);
             let wanted = Wanted::Refreshes(after);
             let prefix = filter.prefix.clone();
-            let source = EventSource::new(past.clone(), prefix, first_index.lowest(), wanted);
+            let source = EventSource::new(past.clone(), prefix, first_index, wanted);
             Behind::new(source, Some(after.unwrap_or_default()))
         });
         let shutdown = past.shutdown.clone();
@@ -149,7 +148,7 @@ impl Watch {
             (Cursor::Index(index), _) | (_, FirstIndex::Awaited(index)) => {
                 Seen::NothingBefore(index)
             }
-            (Cursor::Number(next), FirstIndex::Passed | FirstIndex::Applied(_)) => {
+            (Cursor::Number(next), FirstIndex::Any | FirstIndex::Applied(_)) => {
                 let event = EventNumber(next.0.saturating_sub(1));
                 Seen::Upto(Position { event, ..self.seen })
             }
@@ -224,7 +223,7 @@ impl Watch {
             && let Some(first) = self.first_index.first_event_in(&now.state)
         {
             number = number.max(first);
-            self.first_index = FirstIndex::Passed;
+            self.first_index = FirstIndex::Any;
         }
         let ring = now.state.ring();
         if let Some(event) = ring.events_since(number).find(|event| self.wants(event)) {
@@ -243,6 +242,10 @@ impl Watch {
     /// reach back that far.
     fn next_in(&self, ring: &WatchRing) -> Option<EventNumber> {
         match self.cursor {
+            // The listener would skip the expiry of a lease, by which its keys are recognized.
+            Cursor::Number(number) if self.first_index.needs_events_before(ring) => {
+                ring.holds_from(number).then_some(number)
+            }
             Cursor::Number(number) => {
                 Some(self.listener.next_from(number)).filter(|number| ring.holds_from(*number))
             }
@@ -264,12 +267,8 @@ impl Watch {
         let now = self.past.published.position();
         let behind = self.behind.get_or_insert_with(|| {
             let prefix = self.filter.prefix.clone();
-            let source = EventSource::new(
-                self.past.clone(),
-                prefix,
-                self.first_index.lowest(),
-                Wanted::Events,
-            );
+            let source =
+                EventSource::new(self.past.clone(), prefix, self.first_index, Wanted::Events);
             Behind::new(source, None)
         });
         let cursor = self.cursor;
@@ -283,7 +282,6 @@ impl Watch {
             let events = std::mem::take(&mut part.events).into_iter();
             let is_selected = |event: &Arc<TreeEvent>| {
                 is_next(event, cursor)
-                    && self.first_index.admits(event)
                     && self.filter.passes(event)
                     && !self.permit.excludes(&event.key)
             };
@@ -304,10 +302,8 @@ impl Watch {
             if !is_ahead {
                 self.cursor = up_to_gap(self.cursor, next, self.past.published.now().state.tree());
             }
-            if let FirstIndex::Awaited(index) = self.first_index
-                && part.reached.index >= index
-            {
-                self.first_index = FirstIndex::Passed;
+            if behind.old_events.takes_any_index() {
+                self.first_index = FirstIndex::Any;
             }
             self.seen = self.seen.max(part.reached);
         }
@@ -329,7 +325,7 @@ impl Watch {
         self.check_before_gap(Cursor::Number(number))?;
         self.cursor = Cursor::Number(number.next());
         if matches!(self.first_index, FirstIndex::Awaited(_)) {
-            self.first_index = FirstIndex::Passed;
+            self.first_index = FirstIndex::Any;
         }
         // More events may have the same index.
         self.seen = Position { event: number, time, ..upto(index) };

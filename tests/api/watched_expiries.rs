@@ -52,8 +52,20 @@ fn watch_that_arrives_before_the_write_sees_only_its_expiry() {
 
 #[test]
 fn waiting_watch_sees_the_key_of_a_lease_that_expires() {
+    check_expiry_of_a_lease("1000", "delete");
+}
+
+#[test]
+fn waiting_watch_finds_the_key_of_an_expired_lease_in_the_event_store() {
+    for ring_size in ["1", "3"] {
+        check_expiry_of_a_lease(ring_size, "delete");
+    }
+    check_expiry_of_a_lease("1000", "delete,refresh");
+}
+
+fn check_expiry_of_a_lease(ring_size: &str, actions: &str) {
     let dir = TempDir::new().unwrap();
-    let server = Server::start(dir.path());
+    let server = Server::start_with(dir.path(), &["-c", "0", "-s", "0", "-m", ring_size]);
     let call = |method: &str, request: &str| {
         let url = format!("{}/v3/{method}", server.url);
         server.agent(WAIT_TIMEOUT).post(url).send(request).unwrap().status() == 200
@@ -62,7 +74,8 @@ fn waiting_watch_sees_the_key_of_a_lease_that_expires() {
     // On a busy computer, the leader may extend the lease, which takes an index.
     eventually("the lease expires directly after the put", || {
         let put = server.get("/v1/list/").number("x-etcd-index") + 2;
-        let mut stream = server.lines(&format!("/v1/watch/a?stream=true&index={}", put + 1), &[]);
+        let path = format!("/v1/watch/a?stream=true&action={actions}&index={}", put + 1);
+        let mut stream = server.lines(&path, &[]);
         call("lease/grant", r#"{"ID":7,"TTL":2}"#)
             && call("kv/put", r#"{"key":"L2E=","value":"MQ==","lease":7}"#)
             && next_event(&mut stream) == format!("DELETE /a {put}")
