@@ -12,7 +12,6 @@ use super::log_replay::{ForkArgs, ImportArgs, ReplayArgs};
 use super::log_search::{BisectArgs, DiffArgs, HistoryArgs, ShowArgs, SpanArgs, TailArgs};
 use super::output::is_closed_pipe;
 use crate::tools::log::{self, OutputStyle, ToolError};
-use crate::util::point_in_time::PointInTime;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum LogCommand {
@@ -81,9 +80,6 @@ pub(super) enum LogCommand {
         log: LogArg,
         #[command(flatten)]
         span: SpanArgs,
-        /// The same as --to
-        #[arg(long, value_name = "WHEN", allow_hyphen_values = true, conflicts_with = "to")]
-        at: Option<PointInTime>,
         /// Omit the hashes of passwords and tokens: none
         /// works on a machine made from this log
         #[arg(long, verbatim_doc_comment)]
@@ -145,8 +141,8 @@ impl LogCommand {
             Self::Stats { log, json } => log::stats(&log.path(), (json, style), out)?,
             Self::Replay(replay) => replay.run(style, out)?,
             Self::Verify { log, live, json } => log::verify(&log.path(), (live, json), out)?,
-            Self::Export { log, span, at, without_secrets } => {
-                log::export(&log.path(), (span.from, span.to.or(at)), !without_secrets, out)?;
+            Self::Export { log, span, without_secrets } => {
+                log::export(&log.path(), (span.from, span.to), !without_secrets, out)?;
             }
             Self::Import(import) => import.run(out)?,
             Self::Fork(fork) => log::fork(&fork.fork(), out)?,

@@ -38,7 +38,10 @@ pub(super) struct LogArg {
 /// A log that is named by a flag.
 #[derive(Debug, Args)]
 pub(super) struct LogFlag {
-    /// The same as LOG
+    /// The same as LOG: a directory, an exported log
+    /// (also in gzip), or - for standard
+    /// input
+    #[arg(verbatim_doc_comment)]
     #[arg(short = 'd', long = DATA_DIR, value_name = "DIR|FILE", default_value = "default.etcd")]
     path: PathBuf,
     /// Accept an exported log that has no end marker
@@ -49,18 +52,18 @@ pub(super) struct LogFlag {
 impl LogArg {
     /// Returns the location of the log.
     pub(super) fn path(self) -> LogPath {
-        self.flag.unless_named(self.log)
+        self.flag.path_of(self.log)
     }
 }
 
 impl LogFlag {
     /// Returns the location of the log.
     pub(super) fn path(&self) -> LogPath {
-        self.unless_named(None)
+        self.path_of(None)
     }
 
     /// Returns the location that an argument names, or else that of the flag.
-    pub(super) fn unless_named(&self, argument: Option<PathBuf>) -> LogPath {
+    pub(super) fn path_of(&self, argument: Option<PathBuf>) -> LogPath {
         let path = argument.unwrap_or_else(|| self.path.clone());
         LogPath::new(path).without_end(self.without_end)
     }
@@ -85,7 +88,7 @@ pub(super) fn as_flag(
     let found = match names[..] {
         ["log", "history"] => in_history(&words, has_default_log(command, variables)),
         ["log", "diff"] => in_diff(&words),
-        ["snapshot"] if words.len() == 2 && is_log(words[0]) => Some(0),
+        ["snapshot"] if words.len() == 2 && may_be_log(words[0]) => Some(0),
         _ => None,
     };
     if let Some(found) = found {
@@ -99,11 +102,8 @@ pub(super) fn as_flag(
 /// Returns which argument of `log history` is the log. The other one is the key.
 fn in_history(words: &[&OsStr], has_default_log: bool) -> Option<usize> {
     match *words {
-        [word] => {
-            // The key `/data` stays a key on a computer whose data directory has that path.
-            let may_be_key = has_default_log && Path::new(word).is_dir() && !has_dot(word);
-            (is_log(word) && !may_be_key).then_some(0)
-        }
+        [word] if !has_default_log => may_be_log(word).then_some(0),
+        [word] => (is_log(word) && !is_directory_named_like_a_key(word)).then_some(0),
         [first, second] if is_log(second) && !is_log(first) => Some(1),
         [_, _] => Some(0),
         _ => None,
@@ -112,19 +112,27 @@ fn in_history(words: &[&OsStr], has_default_log: bool) -> Option<usize> {
 
 /// Returns which argument of `log diff` is the log. The others are points in time, or mistyped ones.
 fn in_diff(words: &[&OsStr]) -> Option<usize> {
-    words.iter().position(|word| {
-        let extension = Path::new(word).extension().and_then(OsStr::to_str);
-        let is_path = is_log(word) || matches!(extension, Some("jsonl" | "gz" | "etcd"));
-        is_path && !word.to_str().is_some_and(reads_as_point)
-    })
+    words.iter().position(|word| may_be_log(word) && !word.to_str().is_some_and(reads_as_point))
 }
 
 fn is_log(word: &OsStr) -> bool {
     LogPath::new(word).seems_to_exist()
 }
 
-fn has_dot(word: &OsStr) -> bool {
-    word.as_encoded_bytes().contains(&b'.')
+/// Also holds for a log that is missing or damaged, so that the error is about that.
+fn may_be_log(word: &OsStr) -> bool {
+    let path = Path::new(word);
+    let extension = path.extension().and_then(OsStr::to_str);
+    is_log(word) || path.is_file() || matches!(extension, Some("jsonl" | "gz" | "etcd"))
+}
+
+/// The key `/data` must stay a key on a computer whose data directory has that path.
+fn is_directory_named_like_a_key(word: &OsStr) -> bool {
+    let path = Path::new(word);
+    let is_named_like_a_path = path.starts_with(".")
+        || path.starts_with("..")
+        || path.extension().is_some_and(|extension| extension == "etcd");
+    path.is_dir() && !is_named_like_a_path
 }
 
 /// Returns whether a command has something to read if its line names nothing.
@@ -136,7 +144,7 @@ fn has_default_log(command: &Command, variables: &[Variable]) -> bool {
 }
 
 /// Returns the places of the words that are neither flags nor their values; `None` if a flag tells where
-/// the command reads, or is unknown.
+/// the command reads.
 fn places_of_arguments(command: &Command, line: &[OsString], start: usize) -> Option<Vec<usize>> {
     let mut places = Vec::new();
     let mut words = line.iter().enumerate().skip(start);
@@ -153,10 +161,12 @@ fn places_of_arguments(command: &Command, line: &[OsString], start: usize) -> Op
             continue;
         }
 
-        let flag = command.get_arguments().find(|flag| is_named(flag, &word))?;
-        if flag.get_long().is_some_and(|name| SOURCES.contains(&name)) {
+        let flags: Vec<_> = command.get_arguments().filter(|flag| is_named(flag, &word)).collect();
+        if flags.iter().filter_map(|flag| flag.get_long()).any(|name| SOURCES.contains(&name)) {
             return None;
         }
+        // For any other flag, clap prints the help or an error.
+        let Some(flag) = flags.first() else { break };
         if flag.get_action().takes_values() && !word.contains('=') {
             words.next();
         }
@@ -164,10 +174,10 @@ fn places_of_arguments(command: &Command, line: &[OsString], start: usize) -> Op
     Some(places)
 }
 
-/// Returns whether a word is this flag: `--limit`, `--limit=2` or `-r`.
+/// Returns whether a word has this flag: `--limit`, `--limit=2`, `-r` or `-rdnode1`.
 fn is_named(flag: &Arg, word: &str) -> bool {
     let Some(long) = word.strip_prefix("--") else {
-        return flag.get_short().is_some_and(|short| word == format!("-{short}"));
+        return flag.get_short().is_some_and(|short| word.contains(short));
     };
     let name = long.split_once('=').map_or(long, |(name, _)| name);
     flag.get_long() == Some(name) || flag.get_all_aliases().is_some_and(|all| all.contains(&name))

@@ -2,7 +2,7 @@
 
 use std::error::Error;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::builder::{StringValueParser, TypedValueParser as _};
 use clap::error::ErrorKind;
@@ -35,8 +35,8 @@ pub(super) struct SpanArgs {
     #[arg(long, alias = "since", value_name = "WHEN", allow_hyphen_values = true)]
     #[arg(verbatim_doc_comment)]
     pub(super) from: Option<PointInTime>,
-    /// End at this point in time
-    #[arg(long, alias = "until", value_name = "WHEN", allow_hyphen_values = true)]
+    /// End at this point in time; --at means the same
+    #[arg(long, aliases = ["until", "at"], value_name = "WHEN", allow_hyphen_values = true)]
     pub(super) to: Option<PointInTime>,
 }
 
@@ -140,7 +140,7 @@ impl ShowArgs {
         if !place.url.is_empty() {
             return Ok(wait(ask(place.remote()?, out))?);
         }
-        let log = place.log.unless_named(log);
+        let log = place.log.path_of(log);
         // A machine reports events, not commands.
         let is_of_events = selection.machine.is_none()
             && selection.leader.is_none()
@@ -227,6 +227,17 @@ impl HistoryArgs {
         out: &mut dyn io::Write,
     ) -> Result<(), Box<dyn Error>> {
         let Self { key, exact, place, recursive, span, by, reverse, limit, json, secrets } = self;
+        let warn = |unknown: &KeyPath| {
+            warn_of_unknown_key(unknown);
+            if let Some(path) = key
+                .as_ref()
+                .filter(|key| LogPath::new(key).seems_to_exist() || Path::new(key).is_file())
+            {
+                tracing::warn!(
+                    "{path:?} was taken for a key; to read it as a log, put -d before it"
+                );
+            }
+        };
         let (name, SpanArgs { from, to }) = (exact.name(key.as_deref())?, span);
         let (scope, recursive) = (name.scope().clone(), recursive || key.is_none());
         let style = secrets.apply(style);
@@ -237,7 +248,7 @@ impl HistoryArgs {
             if !remote::history(&mut client, &query, out).await?
                 && keys::never_existed(&mut client, query.scope.key()).await?
             {
-                warn_of_unknown_key(query.scope.key());
+                warn(query.scope.key());
             }
             Ok(())
         };
@@ -250,7 +261,7 @@ impl HistoryArgs {
         }
         let query = HistoryQuery { scope: Scope::Subtree(log::key_to_read(&log, &name)?), ..query };
         if !log::history(&log, &query, out)? && log::never_existed(&log, query.scope.key())? {
-            warn_of_unknown_key(query.scope.key());
+            warn(query.scope.key());
         }
         Ok(())
     }
@@ -364,9 +375,9 @@ impl BisectArgs {
         out: &mut dyn io::Write,
     ) -> Result<(), Box<dyn Error>> {
         let Self { named, other, log: flag, key, value, exists, count, over, exact, json } = self;
-        let log = flag.unless_named(named);
+        let log = flag.path_of(named);
         if other.is_some() {
-            let other = flag.unless_named(other);
+            let other = flag.path_of(other);
             return Ok(log::first_difference([&log, &other], (json, style), out)?);
         }
         let found = |key: String| -> Result<_, Box<dyn Error>> {

@@ -52,6 +52,9 @@ pub(super) struct SnapshotArgs {
     /// client can then read and write
     #[arg(long, conflicts_with = "accounts_from", verbatim_doc_comment)]
     without_accounts: bool,
+    /// Accept an exported log without an end
+    #[arg(long)]
+    without_end: bool,
     #[command(flatten)]
     identity: IdentityArg,
     #[command(flatten)]
@@ -60,21 +63,30 @@ pub(super) struct SnapshotArgs {
 
 impl SnapshotArgs {
     pub(super) fn run(self) -> Result<(), Box<dyn Error>> {
-        let Self { file, surplus, at, backup, accounts_from, without_accounts, identity, cluster } =
-            self;
+        let Self {
+            file,
+            surplus,
+            at,
+            backup,
+            accounts_from,
+            without_accounts,
+            without_end,
+            identity,
+            cluster,
+        } = self;
         if let Some((verb, advice)) = OF_ETCDCTL.iter().find(|(verb, _)| file.as_os_str() == *verb)
         {
             return Err(usage(&format!("snapshot {verb} is a command of etcdctl; {advice}")).into());
         }
         if surplus.is_some() {
             return Err(
-                usage("expected one FILE; name what to read with -u, -d or --backup").into()
+                usage("expected one FILE, which may follow a log; or name what to read with -u, -d or --backup").into()
             );
         }
         let from = if let Some(url) = backup {
             SnapshotSource::Backups(url, identity.read()?)
         } else if let Some(dir) = cluster.stopped() {
-            SnapshotSource::Log(LogPath::new(dir))
+            SnapshotSource::Log(LogPath::new(dir).without_end(without_end))
         } else {
             SnapshotSource::Machine(Box::new(cluster.machines()?))
         };

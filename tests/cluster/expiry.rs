@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
-use etcd::tools::log::{self, Import};
+use etcd::tools::log::{self, Import, LogPath};
 use etcd_log::{Batch, Command, Index, KeyPath, LogTime, RecordedBatch, Ttl};
 use tempfile::TempDir;
 
@@ -56,7 +56,8 @@ fn with_keys(dir: &Path) {
     }
     let file = dir.join("recorded.jsonl");
     std::fs::write(&file, lines).unwrap();
-    let import = Import { file, name: Some("one".to_owned()), without_end: true, to: None };
+    let from = LogPath::new(file).without_end(true);
+    let import = Import { from, name: Some("one".to_owned()), at: None };
     log::import(&import, &dir.join("one"), &mut Vec::new()).unwrap();
 }
 

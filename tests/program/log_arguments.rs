@@ -147,7 +147,18 @@ fn key_and_point_keep_their_meaning_beside_a_log_of_the_same_name() {
     assert_eq!(home.run("log history message"), home.run("log history /message"));
     assert_eq!(home.run("log history foo"), home.run("log history /foo"));
     assert_eq!(home.run("log history ./message"), home.run("log history -d message"));
+    assert_eq!(home.run("log history /dev/null"), "");
+    let warning = String::from_utf8(home.pipe("log history node", b"").stderr).unwrap();
+    assert!(warning.contains("to read it as a log, put -d before it"), "{warning}");
     assert_eq!(home.run("log diff 3 5"), home.run("log diff 3 5 -d log.jsonl"));
+}
+
+#[test]
+fn help_and_unknown_flags_do_not_blame_the_log() {
+    let home = Home::new();
+    assert!(home.run("log diff log.jsonl 3 5 --help").contains("[LOG] <A> [B]"));
+    let error = home.pipe("log history log.jsonl /foo --revers", b"").stderr;
+    assert!(String::from_utf8(error).unwrap().contains("unexpected argument '--revers'"));
 }
 
 #[test]
@@ -179,7 +190,13 @@ fn log_that_cannot_be_read_is_refused_with_the_cause() {
             assert!(error.contains(cause), "{line}: {error}");
         }
     }
-    for line in ["log replay no.jsonl", "log history no.jsonl /a", "log diff no.jsonl 3"] {
+    for line in [
+        "log replay no.jsonl",
+        "log history no.jsonl /a",
+        "log diff no.jsonl 3",
+        "log history no.jsonl",
+        "snapshot no.jsonl new.db",
+    ] {
         assert_eq!(home.error(line), "etcd: no.jsonl does not exist\n");
     }
 }

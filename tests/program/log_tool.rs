@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use etcd::storage::data_dir::Identity;
-use etcd::tools::log::{self, Import};
+use etcd::tools::log::{self, Import, LogPath};
 use etcd::util::error_chain::ErrorChain;
 use etcd_log::{
     Batch, Check, Digest, Entry, Index, LogId, LogStorage as _, Payload, RaftIndex, Recording, Wal,
@@ -272,7 +272,8 @@ fn truncated_recording_is_refused() {
     let (empty, file) = (TempDir::new().unwrap(), dir.path().join("recorded.jsonl"));
     let import = |text: &[u8], without_end| {
         fs::write(&file, text).unwrap();
-        let import = Import { file: file.clone(), name: None, without_end, to: None };
+        let from = LogPath::new(&file).without_end(without_end);
+        let import = Import { from, name: None, at: None };
         log::import(&import, empty.path(), &mut Vec::new())
     };
     let without_end = exported.trim_end().len();

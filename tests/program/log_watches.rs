@@ -89,7 +89,8 @@ fn watch_before_the_kept_history_is_refused() {
     let server = Server::start_with(dir.path(), &flags.split(' ').collect::<Vec<_>>());
     eventually("history is deleted", || {
         server.post("/v1/keys/k", &[("value", &"x".repeat(1000))]);
-        watch(&server.url, "/k", "index=3").status == 410
+        // The oldest checkpoint has two events from before it.
+        watch(&server.url, "/k", "index=10&timeout=0.1").status == 410
     });
     assert!(server.stop("-TERM").0.success());
 

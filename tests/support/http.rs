@@ -26,7 +26,7 @@ impl Reply {
         Self::read(result).unwrap_or_else(|error| panic!("{}: {error}", request()))
     }
 
-    pub(super) fn read(result: HttpResult) -> Result<Self, ureq::Error> {
+    pub fn read(result: HttpResult) -> Result<Self, ureq::Error> {
         let (parts, mut body) = result?.into_parts();
         let body = body.with_config().limit(1 << 30).read_to_string()?;
         Ok(Self { status: parts.status.as_u16(), headers: parts.headers, body })

@@ -26,6 +26,7 @@ const FOREIGN_FLAGS: &[&str] = &[
     "--features",
     "--keys-only",
     "--peer-urls",
+    "--release",
     "-F",
     "-H",
     "-L",
@@ -52,8 +53,9 @@ fn commands_and_flags_in_messages_are_accepted() {
         if path.ends_with("tests.rs") || path.to_string_lossy().contains("scripts") {
             continue;
         }
-        // A single word is no message.
-        for text in strings(source).iter().filter(|text| text.contains(' ')) {
+        // A single word is no message, nor is the synopsis of a command.
+        let is_message = |text: &&String| text.contains(' ') && !text.contains("[OPTIONS] [LOG]");
+        for text in strings(source).iter().filter(is_message) {
             named += commands(text).count();
             let found = errors_in(&cli, text, OF_A_MACHINE.iter().any(is_in));
             errors.extend(found.iter().map(|error| format!("{}: {error}", path.display())));

@@ -58,7 +58,10 @@ impl LogPath {
     /// Returns whether there seems to be a log, by the names in a directory or the first line of a file.
     pub fn seems_to_exist(&self) -> bool {
         if self.is_pipe() {
-            return true;
+            // A look would consume it. These are the names that shells give to pipes.
+            return [STDIN, "/dev/stdin", "/dev/fd", "/proc/self/fd"]
+                .iter()
+                .any(|name| self.path.starts_with(name));
         }
         if self.path.is_dir() {
             let has_log = ["wal", "archive"].iter().any(|name| self.path.join(name).is_dir());
