@@ -1,4 +1,4 @@
-//! The dependencies of the program: their licences, and those present in several versions.
+//! The dependencies of the program: their licences, their features, and those present in several versions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
@@ -52,13 +52,14 @@ struct Package {
     license: Option<String>,
 }
 
+fn output(program: &str, args: &[&str]) -> String {
+    let output = Command::new(program).args(args).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).unwrap()
+}
+
 /// All packages of the build, including those of this project.
 fn packages() -> Vec<Package> {
-    let output = |program: &str, args: &[&str]| {
-        let output = Command::new(program).args(args).output().unwrap();
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        String::from_utf8(output.stdout).unwrap()
-    };
     let version = output("rustc", &["-vV"]);
     let host = version.lines().find_map(|line| line.strip_prefix("host: ")).unwrap();
     let args = ["metadata", "--format-version=1", "--locked", "--offline", "--filter-platform"];
@@ -143,6 +144,21 @@ fn dependencies_in_several_versions_have_a_reason() {
     assert!(unexplained.is_empty(), "in several versions without a reason: {unexplained:?}");
     let needless: Vec<_> = explained.difference(&several).collect();
     assert!(needless.is_empty(), "with a reason, but in one version: {needless:?}");
+}
+
+/// A crate with other features is built again, and so is the whole program above it.
+#[test]
+fn tests_reuse_the_build_of_the_program() {
+    let crates_with_features = |selection: &[&str]| -> BTreeSet<String> {
+        let args = ["tree", "--locked", "--offline", "--prefix=none", "--format={p} {f}"];
+        let tree = output(env!("CARGO"), &[&args, selection].concat());
+        tree.lines().map(|line| line.replace(" (*)", "")).collect()
+    };
+    let of_program = crates_with_features(&["--edges=no-dev"]);
+    let of_tests = crates_with_features(&["--workspace"]);
+    assert!(of_program.len() > 100, "{of_program:?}");
+    let rebuilt: Vec<_> = of_program.difference(&of_tests).collect();
+    assert!(rebuilt.is_empty(), "enable the features that the tests add to {rebuilt:#?}");
 }
 
 #[test]

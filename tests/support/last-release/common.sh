@@ -22,5 +22,5 @@ share_dependencies() {
   # Only its simulation needs turmoil, which would enable other features of tokio.
   sed -i "s/^turmoil.workspace.*/$(grep '^tokio.*test-util' Cargo.toml)/" "$1"
   sed -n -e '/^etcd-.*opt-level/d' -e '/^\[profile/,$p' Cargo.toml >>"$1"
-  export CARGO_BUILD_BUILD_DIR="$target" CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false
+  export CARGO_BUILD_BUILD_DIR="$target" CARGO_INCREMENTAL=0
 }
