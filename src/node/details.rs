@@ -26,7 +26,7 @@ impl Node {
             return Some(self.details());
         }
         match self.inner.peers.ask(node, &Request::Details, &[], RESPONSE_TIMEOUT).await {
-            Ok(Response::Details(details)) => Some(details),
+            Ok(Response::Details(details)) => Some(*details),
             Ok(_) | Err(_) => None,
         }
     }

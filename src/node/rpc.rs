@@ -83,7 +83,7 @@ impl Handler for Node {
             }
             Request::LogClock => Ok(Response::LogTime(self.time(&self.current()))),
             Request::Status => Ok(Response::Status(members.own_status())),
-            Request::Details => Ok(Response::Details(self.details())),
+            Request::Details => Ok(Response::Details(Box::new(self.details()))),
             Request::DataLimit => Ok(self.inner.data_limits.response()),
             Request::StateAfter { entry } => {
                 Ok(Response::StateAfter { check: self.state_after(entry).await })

@@ -329,7 +329,7 @@ pub enum Response {
     #[serde(rename = "standing")]
     Status(Status),
     /// The responder's details.
-    Details(Details),
+    Details(Box<Details>),
     /// The responder's data limit.
     DataLimit {
         /// The largest footprint that it accepts.

@@ -221,7 +221,6 @@ impl Server {
         listeners.warn()?;
         security.log_hint(&listeners.addresses.clients);
         let network = Arc::new(security.sockets());
-        let machine = describe(&identity, &listeners.addresses);
         settle(data_dir, (&identity, is_known), &options.join, Arc::clone(&network) as _)?;
         let checkpoints = CheckpointStore::new(data_dir.checkpoints(), options.ring_capacity)
             .with_required_format(RequiredFormat::of(data_dir.path()));
@@ -246,7 +245,7 @@ impl Server {
         let (node, consensus) = assemble::start(NodeParts {
             identity: NodeIdentity {
                 cluster: identity.cluster,
-                machine,
+                machine: describe(&identity, &listeners.addresses),
                 reads: options.log_format,
                 compatible_with: options.compatible_with,
                 creates_cluster: !identity.joined,

@@ -24,7 +24,7 @@ const LEASE_NOT_FOUND: Failure = Failure(NotFound, "etcdserver: requested lease 
 const UNKNOWN_METHOD: Failure = Failure(Unimplemented, "unknown service or method");
 const NO_DOWNGRADE: Failure = Failure(
     Unimplemented,
-    "this store cannot be downgraded by a request; a member that was upgraded with --compatible-with goes back when you restart it with that release",
+    "this store cannot be downgraded by a request; if the members have --compatible-with, restart each with the release that it names",
 );
 pub(super) const SORT_OPTION: Failure = Failure(InvalidArgument, "etcdserver: invalid sort option");
 pub(super) const STREAM_SORTS: Failure =
