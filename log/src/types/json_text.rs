@@ -22,9 +22,11 @@ pub(super) fn written_for_html(text: &str) -> usize {
 /// Returns whether JSON needs no escapes for a text. Reads all of it, so that the compiler can
 /// vectorize the loop.
 pub(super) fn needs_no_escape(text: &str) -> bool {
+    // Without full optimisation, `Ord::min` is a call for each byte.
+    let lower = |one: u8, other: u8| if one < other { one } else { other };
     // Zero for the bytes to escape. Flipping one bit puts `"` directly after the control characters.
-    let distance = |byte: u8| (byte ^ 2).saturating_sub(b' ').min(byte ^ b'\\');
-    text.bytes().fold(u8::MAX, |min, byte| min.min(distance(byte))) != 0
+    let distance = |byte: u8| lower((byte ^ 2).saturating_sub(b' '), byte ^ b'\\');
+    text.bytes().fold(u8::MAX, |min, byte| lower(min, distance(byte))) != 0
 }
 
 /// The largest portion for which [`more`] cannot overflow.
