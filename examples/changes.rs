@@ -1,10 +1,10 @@
 //! Example: a read model of your own. Counts the changes of each key, and the refused commands.
 //!
 //! ```sh
-//! cargo run --example changes -- tests/recorded/locks.jsonl
+//! cargo run --example changes -- examples/logs/first-etcd.jsonl
 //! ```
 //!
-//! The argument is an exported log (`etcd log export -d DIR > FILE`), or the data directory of a stopped
+//! The argument is an exported log (`etcd log export DIR > FILE`), or the data directory of a stopped
 //! machine.
 
 use std::collections::BTreeMap;

@@ -1,7 +1,7 @@
 //! Example: a custom statistic from the history of a log. Counts the keys in each directory.
 //!
 //! ```sh
-//! cargo run --example directories -- tests/recorded/workload.jsonl
+//! cargo run --example directories -- examples/logs/first-etcd.jsonl
 //! ```
 //!
 //! The argument is an exported log, the data directory of a stopped machine, or a copy of one.

@@ -2,7 +2,7 @@
 //! its digest with the one in the export.
 //!
 //! ```sh
-//! etcd log export -d DIR | cargo run --example replay
+//! etcd log export DIR | cargo run --example replay
 //! ```
 
 use std::error::Error;

@@ -8,6 +8,9 @@ mod changes;
 #[path = "../../examples/directories.rs"]
 mod directories;
 #[expect(dead_code, reason = "its main is for the command line")]
+#[path = "../../examples/holders.rs"]
+pub(super) mod holders;
+#[expect(dead_code, reason = "its main is for the command line")]
 #[path = "../../examples/lock.rs"]
 mod lock;
 #[expect(dead_code, reason = "its main is for the command line")]

@@ -23,6 +23,7 @@ pub const PAGES: &[&str] = &[
     "docs/guides/mirror.md",
     "docs/guides/patroni.md",
     "docs/guides/production.md",
+    "docs/guides/replay.md",
     "docs/guides/undelete.md",
     "docs/history.md",
     "docs/log-tools.md",
