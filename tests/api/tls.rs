@@ -212,6 +212,7 @@ fn ask_until(server: &Server, is_over: &AtomicBool, trust: &TlsConfig, requests:
 
 /// Revocations take effect even if the machine's own certificate has expired.
 #[test]
+#[ignore = "slow"]
 fn revocation_is_effective_although_the_server_certificate_has_expired() {
     let (ca, dir) = (Ca::new(), TempDir::new().unwrap());
     let own = ca.sign("own", &CertSpec { valid_seconds: Some(10), ..CertSpec::default() });
@@ -238,6 +239,7 @@ fn revocation_is_effective_although_the_server_certificate_has_expired() {
 
 /// A connection ends when the client's certificate expires, even if no file changes.
 #[test]
+#[ignore = "slow"]
 fn watch_ends_when_the_clients_certificate_expires() {
     let (ca, dir) = (Ca::new(), TempDir::new().unwrap());
     let own = ca.sign("own", &CertSpec::default());

@@ -72,21 +72,23 @@ fn single_member_is_adopted(folder: &Path, tool: &str, flags: &str, bump: u64) {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn single_member_of_etcd_3_4_is_adopted_once() {
-    let Some(folder) = require(&ETCD_3_4) else { return };
+    let folder = require(&ETCD_3_4);
     single_member_is_adopted(folder, "etcdctl", "", 0);
 }
 
 #[test]
 #[ignore = "builds etcd 3.7 first"]
 fn single_member_of_etcd_3_7_is_adopted_once() {
-    let Some(folder) = require(&ETCD_3_7) else { return };
+    let folder = require(&ETCD_3_7);
     single_member_is_adopted(folder, "etcdutl", "--bump-revision 1000 --mark-compacted", 1000);
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn three_members_are_adopted_once_the_earlier_cluster_has_stopped() {
-    let Some(tool) = require(&ETCD_3_4).map(|it| it.join("etcdctl")) else { return };
+    let tool = require(&ETCD_3_4).join("etcdctl");
     let (names, site) = (["a", "b", "c"], Site::new(&["a", "b", "c"]));
     let [a, b, c] = start_all(names.map(|name| site.member(name, "")));
     save_and_change(&site, &a);
@@ -118,8 +120,9 @@ fn three_members_are_adopted_once_the_earlier_cluster_has_stopped() {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn member_is_not_adopted_while_etcd_runs_as_another() {
-    let Some(folder) = require(&ETCD_3_4) else { return };
+    let folder = require(&ETCD_3_4);
     let ca = Ca::new();
     let tls = peer_tls(&ca);
     for (scheme, flags) in [("http", ""), ("https", &*tls)] {
@@ -135,8 +138,9 @@ fn member_is_not_adopted_while_etcd_runs_as_another() {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn member_on_which_etcd_has_run_is_not_adopted() {
-    let Some(folder) = require(&ETCD_3_4) else { return };
+    let folder = require(&ETCD_3_4);
     let site = Site::new(&["a"]);
     save_and_change(&site, &Server::start(&site.path("first")));
     restore_member(&site, &folder.join("etcdctl"), "a");
@@ -157,8 +161,9 @@ fn member_on_which_etcd_has_run_is_not_adopted() {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn restored_member_stays_alone_only_if_that_is_forced() {
-    let Some(tool) = require(&ETCD_3_4).map(|it| it.join("etcdctl")) else { return };
+    let tool = require(&ETCD_3_4).join("etcdctl");
     let site = Site::new(&["a", "b"]);
     save_and_change(&site, &Server::start(&site.path("first")));
     restore(&site, &tool, "--data-dir a");
@@ -181,8 +186,10 @@ fn interrupted(dir: &Path, file: &str, fault: &str) -> Command {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4 and strace"]
 fn interrupted_adoption_loses_nothing() {
-    let (Some(folder), Some(())) = (require(&ETCD_3_4), require(&STRACE)) else { return };
+    let folder = require(&ETCD_3_4);
+    require(&STRACE);
     let site = Site::new(&["a"]);
     let dir = site.path("a");
     save_and_change(&site, &Server::start(&dir));

@@ -114,8 +114,9 @@ fn fill(caller: &Caller) {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn process_command_line_and_files_give_one_result_and_change_nothing() {
-    let Some(folder) = require(&ETCD_3_4) else { return };
+    let folder = require(&ETCD_3_4);
     let member = Member::start(folder);
     let (caller, dir) = (Caller::of(&member.url), member.dir.path());
     fill(&caller);
@@ -157,8 +158,9 @@ fn process_command_line_and_files_give_one_result_and_change_nothing() {
 
 /// There are enough keys to narrow the ranges, also to prefixes that end with the highest byte.
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn each_of_many_keys_is_read_once() {
-    let Some(folder) = require(&ETCD_3_4) else { return };
+    let folder = require(&ETCD_3_4);
     let member = Member::start(folder);
     let (caller, path) = (Caller::of(&member.url), |name| member.dir.path().join(name));
     let numbered = |prefix: &'static [u8]| {
@@ -180,8 +182,9 @@ fn each_of_many_keys_is_read_once() {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn all_obstacles_are_reported_at_once() {
-    let Some(folder) = require(&ETCD_3_4) else { return };
+    let folder = require(&ETCD_3_4);
     let member = Member::start(folder);
     let caller = Caller::of(&member.url);
     fill(&caller);
@@ -264,15 +267,16 @@ fn each_contradiction_among_the_flags_of_one_port_is_reported() {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn check_agrees_with_the_restore_and_the_start() {
-    require(&ETCD_3_4).inspect(|folder| follow_remedies_with(folder));
+    follow_remedies_with(require(&ETCD_3_4).as_path());
 }
 
 /// It keeps a deletion at the revision of a compaction.
 #[test]
 #[ignore = "builds etcd 3.7 first"]
 fn check_agrees_with_the_restore_from_etcd_3_7() {
-    require(&ETCD_3_7).inspect(|folder| follow_remedies_with(folder));
+    follow_remedies_with(require(&ETCD_3_7).as_path());
 }
 
 fn follow_remedies_with(folder: &Path) {
@@ -310,8 +314,10 @@ fn follow_remedies_with(folder: &Path) {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn certificates_and_members_are_checked_over_tls_with_a_user() {
-    let (ca, Some(folder)) = (Ca::new(), require(&ETCD_3_4)) else { return };
+    let ca = Ca::new();
+    let folder = require(&ETCD_3_4);
     let client = |name, valid_days| {
         ca.sign(name, &CertSpec { name, usages: &[ClientAuth], valid_days, ..CertSpec::default() })
     };
@@ -360,8 +366,10 @@ fn certificates_and_members_are_checked_over_tls_with_a_user() {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn unix_socket_with_tls_has_the_name_of_its_file() {
-    let (ca, Some(folder)) = (Ca::new(), require(&ETCD_3_4)) else { return };
+    let ca = Ca::new();
+    let folder = require(&ETCD_3_4);
     let own = ca.sign("own", &CertSpec::default());
     let [authority, cert, key] = [ca.file(), own.cert, own.key].map(|it| it.display().to_string());
     let tls = format!("--trusted-ca-file {authority} --cert-file {cert} --key-file {key}");
@@ -447,14 +455,15 @@ fn compare_after_a_move_from(folder: &Path) {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn comparison_names_each_difference() {
-    require(&ETCD_3_4).inspect(|folder| compare_after_a_move_from(folder));
+    compare_after_a_move_from(require(&ETCD_3_4).as_path());
 }
 
 #[test]
 #[ignore = "builds etcd 3.7 first"]
 fn comparison_names_each_difference_from_etcd_3_7() {
-    require(&ETCD_3_7).inspect(|folder| compare_after_a_move_from(folder));
+    compare_after_a_move_from(require(&ETCD_3_7).as_path());
 }
 
 #[test]

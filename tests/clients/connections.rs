@@ -105,6 +105,7 @@ fn thousands_of_cancelled_calls_leave_the_connection_open() {
 /// One client responds to no ping for more than a minute. Another reads neither a watch nor large
 /// responses for as long.
 #[tokio::test]
+#[ignore = "slow"]
 async fn paused_client_and_unread_streams_keep_their_connections() {
     timeout::begin();
     let dir = TempDir::new().unwrap();

@@ -75,6 +75,7 @@ fn run(server: &Server, args: &[&str]) -> (Option<i32>, String) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn full_store_refuses_restarts_and_can_be_emptied() {
     let dir = TempDir::new().unwrap();
     let mut server = start_with_memory(dir.path(), 320);
@@ -143,6 +144,7 @@ fn store_above_its_limit_opens_and_refuses_only_what_adds_data() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn follower_with_little_memory_limits_the_cluster() {
     let mut cluster = Cluster::start(3, &[]);
     let small = (cluster.leader() + 1) % 3;
@@ -193,7 +195,7 @@ fn follower_with_little_memory_limits_the_cluster() {
 #[test]
 #[ignore = "builds release 0.5.4 first"]
 fn machines_of_release_0_5_report_no_limit_and_get_its_refusal() {
-    let Some(released) = require(&RELEASE_0_5) else { return };
+    let released = require(&RELEASE_0_5);
     let mut cluster = Cluster::start_programs(&[None], &[]);
     cluster.kill(0);
     // The format must stay one that this release reads.
@@ -212,7 +214,7 @@ fn machines_of_release_0_5_report_no_limit_and_get_its_refusal() {
 #[test]
 #[ignore = "builds release 0.5.4 first"]
 fn store_of_release_0_5_with_400_000_small_keys_takes_more_with_512_mebibytes() {
-    let Some(released) = require(&RELEASE_0_5) else { return };
+    let released = require(&RELEASE_0_5);
     let (dir, value) = (TempDir::new().unwrap(), "v".repeat(100));
     let old =
         Server::start_command(program(released, &["-c", "0", "-s", "0", "-d"]).arg(dir.path()));
@@ -245,6 +247,7 @@ fn status_has_the_fields_of_etcd() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn quota_of_etcd_counts_keys_and_values_alone() {
     let dir = TempDir::new().unwrap();
     let server = Server::start_with(

@@ -51,7 +51,7 @@ fn remove_leases(response: &mut Value) {
 /// Runs a test with a client of etcd and one of this program, and the number of requests.
 fn with_both(test: impl FnOnce([Caller; 2], Choices, u64)) {
     let dir = TempDir::new().unwrap();
-    let Some(etcd) = Etcd::start_reference(&dir.path().join("theirs")) else { return };
+    let etcd = Etcd::start_reference(&dir.path().join("theirs"));
     let server = Server::start(&dir.path().join("ours"));
     let count = std::env::var(REQUESTS_VARIABLE).map_or(REQUESTS, |count| count.parse().unwrap());
     assert!(count > 0, "{REQUESTS_VARIABLE} is 0");
@@ -131,7 +131,7 @@ fn keys_leases_and_watches_are_those_of_etcd() {
 #[ignore = "builds etcd 3.7 first"]
 fn restored_snapshot_continues_as_etcd_does() {
     let dir = TempDir::new().unwrap();
-    let Some(etcd) = Etcd::start_reference(&dir.path().join("theirs")) else { return };
+    let etcd = Etcd::start_reference(&dir.path().join("theirs"));
     let (theirs, mut choices) = (Caller::of(&etcd.url), Choices(0x9e37_79b9_7f4a_7c15));
     let mut current = 1;
     // The first snapshot has no compaction.

@@ -62,7 +62,7 @@ const FLAGS_OF_ETCD: &str = "--listen-client-urls http://127.0.0.1:0";
 #[ignore = "builds etcd 3.7 first"]
 fn names_types_and_labels_are_those_of_etcd() {
     let dir = TempDir::new().unwrap();
-    let Some(etcd) = Etcd::start_reference(&dir.path().join("theirs")) else { return };
+    let etcd = Etcd::start_reference(&dir.path().join("theirs"));
     let server = Server::start(&dir.path().join("ours"));
     let [theirs, ours] = [&etcd.url, &server.url].map(|url| {
         let caller = Caller::of(url);
@@ -256,6 +256,6 @@ fn metrics_stay_closed_in_a_cluster_that_was_created_with_own_flags() {
 #[test]
 #[ignore = "builds release 0.6.0 first"]
 fn metrics_stay_closed_in_a_cluster_of_release_0_6() {
-    let Some(released) = require(&RELEASE_0_6) else { return };
+    let released = require(&RELEASE_0_6);
     assert_only_the_flag_opens(Some(released), FLAGS_OF_ETCD);
 }

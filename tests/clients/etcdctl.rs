@@ -19,7 +19,7 @@ pub(crate) struct Etcdctl(pub(crate) String);
 
 impl Etcdctl {
     pub(crate) fn command(&self, args: &[&str]) -> Command {
-        let mut command = program(&require(&ETCD_3_4).unwrap().join("etcdctl"), args);
+        let mut command = program(&require(&ETCD_3_4).join("etcdctl"), args);
         command.env("ETCDCTL_API", "3").env("ETCDCTL_ENDPOINTS", &self.0);
         command.env("ETCDCTL_DIAL_TIMEOUT", "1m").env("ETCDCTL_COMMAND_TIMEOUT", "1m");
         command
@@ -35,8 +35,9 @@ impl Etcdctl {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn commands_have_the_output_of_etcd() {
-    let Some(_) = require(&ETCD_3_4) else { return };
+    require(&ETCD_3_4);
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
     let etcdctl = Etcdctl(server.url.clone());
@@ -69,8 +70,9 @@ fn commands_have_the_output_of_etcd() {
 
 /// HTTP/2 and HTTP/1.1 share a port with TLS, too.
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn connections_can_have_tls() {
-    let Some(_) = require(&ETCD_3_4) else { return };
+    require(&ETCD_3_4);
     let dir = TempDir::new().unwrap();
     let mut server = Server::start_with(dir.path(), &["-c", "0", "-s", "0", "--auto-tls"]);
     let authority = dir.path().join("tls/ca.crt");
@@ -83,8 +85,9 @@ fn connections_can_have_tls() {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn client_certificate_has_the_permissions_of_its_user() {
-    let Some(_) = require(&ETCD_3_4) else { return };
+    require(&ETCD_3_4);
     let (ca, dir) = (Ca::new(), TempDir::new().unwrap());
     let own = ca.sign("own", &CertSpec::default());
     let alice = CertSpec { name: "alice", usages: &[ClientAuth], ..CertSpec::default() };
@@ -104,9 +107,10 @@ fn client_certificate_has_the_permissions_of_its_user() {
 
 /// A mirror copies the existing keys, also binary ones, and then every change.
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn keys_are_mirrored_from_etcd_and_back() {
     let dir = TempDir::new().unwrap();
-    let Some(etcd) = Etcd::start(&dir.path().join("theirs")) else { return };
+    let etcd = Etcd::start(&dir.path().join("theirs"));
     let server = Server::start(&dir.path().join("ours"));
     let [theirs, ours] = [&etcd.url, &server.url].map(|url| Etcdctl(url.clone()));
     for (from, to, prefix) in [(&theirs, &ours, "in/"), (&ours, &theirs, "/out/")] {
@@ -127,8 +131,9 @@ fn keys_are_mirrored_from_etcd_and_back() {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn users_and_roles_are_those_of_the_v1_api() {
-    let Some(_) = require(&ETCD_3_4) else { return };
+    require(&ETCD_3_4);
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
     let etcdctl = Etcdctl(server.url.clone());

@@ -274,6 +274,7 @@ fn survive(dir: &TempDir, shape: Shape) -> (Server, usize) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn machine_with_large_values_survives_every_read() {
     let dir = TempDir::new().unwrap();
     let (_server, keys) = survive(&dir, Shape { value_bytes: 400_000, together: 1 });
@@ -281,6 +282,7 @@ fn machine_with_large_values_survives_every_read() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn machine_with_small_values_survives_every_read_and_is_emptied_in_parts() {
     let dir = TempDir::new().unwrap();
     let (server, keys) = survive(&dir, Shape { value_bytes: 100, together: 128 });

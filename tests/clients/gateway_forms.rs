@@ -78,7 +78,7 @@ fn gateway_has_the_forms_of_etcd() {
 #[ignore = "builds etcd 3.7 first"]
 fn etcd_has_these_forms() {
     let dir = TempDir::new().unwrap();
-    let Some(etcd) = Etcd::start_reference(dir.path()) else { return };
+    let etcd = Etcd::start_reference(dir.path());
     has_the_forms_of_etcd(&etcd.url);
 }
 
@@ -106,6 +106,7 @@ fn all_errors_are_json() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn large_puts_share_a_slow_link() {
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());

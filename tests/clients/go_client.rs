@@ -14,8 +14,8 @@ use crate::support::require::{ETCD_3_7, require};
 use crate::support::{KillOnDrop, Server};
 
 /// Returns a command of `reference/client`.
-fn go_client() -> Option<Command> {
-    Some(Command::new(require(&ETCD_3_7)?.join("client")))
+fn go_client() -> Command {
+    Command::new(require(&ETCD_3_7).join("client"))
 }
 
 /// Runs the client, which must succeed.
@@ -46,7 +46,7 @@ fn any_authority_is_served() {
     let server = Server::start(dir.path());
     let url = &server.url;
     for authority in [&format!("#initially=[{url}]"), "a:2379,b:2379", url, "upstream", ":2379"] {
-        let Some(client) = go_client() else { return };
+        let client = go_client();
         run(client, &["-authority", authority, url, "put", "400", "1"]);
     }
     assert_eq!(count(&server), 400);
@@ -55,7 +55,8 @@ fn any_authority_is_served() {
 #[test]
 #[ignore = "builds the Go client first"]
 fn requests_may_be_compressed() {
-    let (Some(putter), Some(watcher)) = (go_client(), go_client()) else { return };
+    let putter = go_client();
+    let watcher = go_client();
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
     run(putter, &["-gzip", &server.url, "put", "1", "1000000"]);
@@ -66,7 +67,7 @@ fn requests_may_be_compressed() {
 #[test]
 #[ignore = "builds the Go client first"]
 fn large_puts_share_a_slow_link() {
-    let Some(client) = go_client() else { return };
+    let client = go_client();
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
     run(client, &[&slow_link(&server.url), "put", "40", "300000"]);
@@ -76,7 +77,7 @@ fn large_puts_share_a_slow_link() {
 #[test]
 #[ignore = "builds the Go client first"]
 fn watch_continues_after_its_password_is_set_again() {
-    let Some(client) = go_client() else { return };
+    let client = go_client();
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
     let [root, _] = Caller::of(&server.url).enable_auth();
@@ -94,7 +95,7 @@ fn watches_wait_for_the_rate_limit() {
     let dir = TempDir::new().unwrap();
     let server = Server::start_with(dir.path(), &["-c", "0", "-s", "0", "--rate-limit", "2"]);
     Caller::of(&server.url).put("/a", "1");
-    let clients = (0..8).filter_map(|_| go_client());
+    let clients = (0..8).map(|_| go_client());
     let watches: Vec<_> = clients.map(|it| watch(it, &[&server.url, "watch", "/a"])).collect();
     for mut values in watches {
         assert_eq!(values.next().as_deref(), Some("1"));
@@ -105,7 +106,7 @@ fn watches_wait_for_the_rate_limit() {
 #[ignore = "builds etcd 3.7 first"]
 fn streamed_range_is_that_of_etcd() {
     let dir = TempDir::new().unwrap();
-    let Some(etcd) = Etcd::start_reference(&dir.path().join("theirs")) else { return };
+    let etcd = Etcd::start_reference(&dir.path().join("theirs"));
     let server = Server::start(&dir.path().join("ours"));
     let [theirs, ours] = [&etcd.url, &server.url].map(|url| {
         for key in 0..12 {
@@ -114,7 +115,7 @@ fn streamed_range_is_that_of_etcd() {
         // Limits and revisions. Three keys fill a message.
         [(0, 0), (3, 0), (4, 0), (10, 0), (0, 6), (2, 11), (0, 1), (0, 99)].map(
             |(limit, revision)| {
-                let mut client = go_client().unwrap();
+                let mut client = go_client();
                 let done = client.args([url, "list", &limit.to_string(), &revision.to_string()]);
                 let done = done.output().unwrap();
                 (done.status.success(), String::from_utf8(done.stdout).unwrap())

@@ -46,8 +46,9 @@ fn openssl(dir: &TempDir, line: &str) {
 
 /// Bitnami's chart gives only the private key, and etcd's own tests a certificate as the public one.
 #[test]
+#[ignore = "needs OpenSSL"]
 fn keys_are_read_as_openssl_writes_them() {
-    let Some(()) = require(&OPENSSL) else { return };
+    require(&OPENSSL);
     let dir = TempDir::new().unwrap();
     for line in [
         "genrsa -out rsa8 2048",

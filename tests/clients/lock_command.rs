@@ -53,8 +53,9 @@ fn check_exclusion(name: &str, first: Locker<'_>, second: Locker<'_>) {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn lock_and_etcdctl_exclude_each_other() {
-    let Some(_) = require(&ETCD_3_4) else { return };
+    require(&ETCD_3_4);
     for name in ["/x", "/x/", "jobs/report"] {
         check_exclusion(name, &this_version, &etcdctl);
         check_exclusion(name, &etcdctl, &this_version);

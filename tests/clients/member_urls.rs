@@ -40,6 +40,7 @@ fn at_peer_port(url: &str) -> (u16, String) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn all_urls_are_listed_and_follow_the_flags() {
     let dir = TempDir::new().unwrap();
     let ([a1, a2, b1, b2, b3], [a, b]) = (urls(), urls());
@@ -119,7 +120,8 @@ fn earlier_format_lists_the_first_urls_until_it_is_raised() {
 #[test]
 #[ignore = "builds etcd 3.7 first"]
 fn peer_port_lists_the_members_as_etcd_does() {
-    let (dir, Some(folder)) = (TempDir::new().unwrap(), require(&ETCD_3_7)) else { return };
+    let dir = TempDir::new().unwrap();
+    let folder = require(&ETCD_3_7);
     let etcd = Etcd::start_with(folder, &dir.path().join("theirs"), &[]);
     let server = Server::start(&dir.path().join("ours"));
     let added = json!({"peerURLs": urls::<2>(), "isLearner": true});

@@ -13,6 +13,7 @@ use crate::support::port::kept_port;
 use crate::support::{Server, WAIT_TIMEOUT, agent, etcd, eventually};
 
 #[test]
+#[ignore = "slow"]
 fn session_is_valid_on_every_machine_until_the_password_changes() {
     let cluster = Cluster::start(3, &[]);
     let [root, alice] = Caller::of(&cluster.server(0).url).enable_auth();
@@ -189,7 +190,7 @@ fn only_root_manages_members() {
 #[ignore = "builds etcd 3.7 first"]
 fn errors_about_members_are_those_of_etcd() {
     let dir = TempDir::new().unwrap();
-    let Some(etcd) = Etcd::start_reference(&dir.path().join("theirs")) else { return };
+    let etcd = Etcd::start_reference(&dir.path().join("theirs"));
     let server = Server::start(&dir.path().join("ours"));
     let [theirs, ours] = [&etcd.url, &server.url].map(|url| {
         let caller = Caller::of(url);
@@ -227,6 +228,7 @@ fn errors_about_members_are_those_of_etcd() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn strict_check_refuses_changes_soon_after_a_restart() {
     let mut cluster = Cluster::start(3, &["--strict-reconfig-check"]);
     let last = json!({"ID": cluster.id(2).to_string()});

@@ -57,6 +57,7 @@ fn run(args: &[&str]) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn similar_names_keep_their_own_permissions_after_a_restart_and_a_restore() {
     let dir = TempDir::new().unwrap();
     let [data, file, restored] = ["data", "keys.db", "restored"].map(|it| dir.path().join(it));
@@ -80,10 +81,11 @@ fn similar_names_keep_their_own_permissions_after_a_restart_and_a_restore() {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn names_come_from_etcd_and_go_back() {
     let dir = TempDir::new().unwrap();
     let path = |name: &str| dir.path().join(name);
-    let Some(first) = Etcd::start(&path("first")) else { return };
+    let first = Etcd::start(&path("first"));
     let root = add_accounts(&Caller::of(&first.url));
     root.save_snapshot(&path("theirs.db"));
     restore(&path("theirs.db"), &path("ours"), "").unwrap();
@@ -93,7 +95,7 @@ fn names_come_from_etcd_and_go_back() {
     Caller::of(&server.url).log_in("root", "secret").save_snapshot(&path("ours.db"));
     let [file, back] = ["ours.db", "back"].map(|name| path(name).display().to_string());
     Etcdctl(server.url.clone()).run(&format!("snapshot restore {file} --data-dir {back}"));
-    assert_has_accounts(&Etcd::start(&path("back")).unwrap().url);
+    assert_has_accounts(&Etcd::start(&path("back")).url);
 
     root.succeed("auth/role/add", &json!({"name": "a\nb"}));
     root.save_snapshot(&path("refused.db"));
@@ -221,6 +223,7 @@ fn earlier_format_is_not_capable_of_other_names() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn web_token_has_the_name_of_its_user() {
     let dir = TempDir::new().unwrap();
     let key = dir.path().join("key");

@@ -21,13 +21,15 @@ fn address(test: u8) -> Ipv4Addr {
 }
 
 /// Returns a loopback address that no other test uses, so that the default ports are free on it.
-fn own_address(test: u8) -> Option<String> {
-    require(&DEFAULT_PORTS).map(|()| address(test).to_string())
+fn own_address(test: u8) -> String {
+    require(&DEFAULT_PORTS);
+    address(test).to_string()
 }
 
 #[test]
+#[ignore = "needs the ports 2379 and 4001"]
 fn default_port_has_the_same_keys_and_the_version_of_etcd() {
-    let Some(address) = own_address(1) else { return };
+    let address = own_address(1);
     let dir = TempDir::new().unwrap();
     let server = Server::start_with(dir.path(), &["-a", &address, "-s", "0"]);
     let url = |path| format!("http://{address}:2379{path}");
@@ -42,8 +44,9 @@ fn default_port_has_the_same_keys_and_the_version_of_etcd() {
 }
 
 #[test]
+#[ignore = "needs the ports 2379 and 4001"]
 fn machine_starts_with_a_warning_if_the_default_port_is_taken() {
-    let Some(address) = own_address(2) else { return };
+    let address = own_address(2);
     let dir = TempDir::new().unwrap();
     let _taken = TcpListener::bind((&*address, 2379)).unwrap();
     let server = Server::start_with(dir.path(), &["-a", &address, "-s", "0"]);
@@ -53,8 +56,9 @@ fn machine_starts_with_a_warning_if_the_default_port_is_taken() {
 }
 
 #[test]
+#[ignore = "needs the ports 2379 and 4001"]
 fn client_port_2379_has_the_version_of_etcd() {
-    let Some(address) = own_address(3) else { return };
+    let address = own_address(3);
     let dir = TempDir::new().unwrap();
     let server = Server::start_with(dir.path(), &["-a", &address, "-c", "2379", "-s", "0"]);
     assert!(server.get("/version").body.contains(r#""etcdcluster":"3.6.0""#));

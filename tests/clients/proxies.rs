@@ -20,7 +20,7 @@ use tokio_rustls::TlsConnector;
 use crate::clients::etcdctl::Etcdctl;
 use crate::clients::http2::{KEY, RANGE, connect, framed, request, status};
 use crate::support::port::kept_port;
-use crate::support::require::{ETCD_3_4, Tool, provide, require};
+use crate::support::require::{CURL, ETCD_3_4, Tool, provide, require};
 use crate::support::{KillOnDrop, Server, timeout};
 
 fn http(method: Method, url: &str, body: &str) -> Request<Full<Bytes>> {
@@ -32,8 +32,10 @@ static NGINX: Tool =
     Tool::new("nginx from Debian's packages", || provide("tests/clients/nginx.sh"));
 
 #[test]
+#[ignore = "needs etcd 3.4 and nginx"]
 fn etcdctl_works_through_nginx_and_without_a_host() {
-    let (Some(nginx), Some(_)) = (require(&NGINX), require(&ETCD_3_4)) else { return };
+    let nginx = require(&NGINX);
+    require(&ETCD_3_4);
     let (dir, port) = (TempDir::new().unwrap(), kept_port());
     let server = Server::start(&dir.path().join("data"));
     let address = server.url.trim_start_matches("http://");
@@ -58,10 +60,12 @@ fn etcdctl_works_through_nginx_and_without_a_host() {
 
 /// Traefik offers both versions, as curl does, and can forward gRPC only over HTTP/2.
 #[test]
+#[ignore = "needs curl"]
 fn client_that_offers_both_versions_gets_http2() {
     let dir = TempDir::new().unwrap();
     let server = Server::start_with(dir.path(), &["-c", "0", "-s", "0", "--auto-tls"]);
     for (flag, version) in [("--http2", "2"), ("--http1.1", "1.1")] {
+        require(&CURL);
         let mut curl = Command::new("curl");
         curl.args(["--silent", "--noproxy", "*", "--write-out", "%{http_version}", flag]);
         curl.arg("--cacert").arg(dir.path().join("tls/ca.crt"));

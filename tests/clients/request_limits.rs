@@ -124,11 +124,13 @@ impl Data {
 }
 
 #[test]
+#[ignore = "slow"]
 fn members_with_other_flags_take_large_requests() {
     replicate(&Data::of(FORMAT_9_BYTES + 1, 6000));
 }
 
 #[test]
+#[ignore = "slow"]
 fn tools_take_large_requests() {
     copy(&Data::of(FORMAT_9_BYTES + 1, 200));
 }
@@ -206,8 +208,10 @@ fn copy(data: &Data) {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn large_values_of_etcd_are_restored_whole() {
-    let (dir, Some(folder)) = (TempDir::new().unwrap(), require(&ETCD_3_4)) else { return };
+    let dir = TempDir::new().unwrap();
+    let folder = require(&ETCD_3_4);
     let [data, file, into] = ["first", "keys.db", "ours"].map(|name| dir.path().join(name));
     let first = Etcd::start_with(folder, &data, &["--max-request-bytes", "20000000"]);
     // No page of the database has a multiple of these 13 bytes, so a misplaced one shows.
@@ -240,6 +244,7 @@ fn what_needs_format_10_waits_for_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_exceeds_raised_limits_is_refused() {
     let dir = TempDir::new().unwrap();
     let args = ["-c", "0", "-s", "0", "--max-request-bytes", "20000000", "--max-txn-ops", "5000"];
@@ -337,6 +342,7 @@ fn lower_limits_only_warn() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn small_member_lowers_its_limits_and_those_of_the_others() {
     let mut cluster = Cluster::start(1, &FLAGS);
     cluster.memory.insert(1, 320);

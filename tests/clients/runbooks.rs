@@ -160,19 +160,21 @@ fn directory_is_restored_only_if_complete(folder: &Path) {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn directory_of_etcd_3_4_is_restored_only_if_complete() {
-    let Some(folder) = require(&ETCD_3_4) else { return };
+    let folder = require(&ETCD_3_4);
     directory_is_restored_only_if_complete(folder);
 }
 
 #[test]
 #[ignore = "builds etcd 3.7 first"]
 fn directory_of_etcd_3_7_is_restored_only_if_complete() {
-    let Some(folder) = require(&ETCD_3_7) else { return };
+    let folder = require(&ETCD_3_7);
     directory_is_restored_only_if_complete(folder);
 }
 
 #[test]
+#[ignore = "slow"]
 fn new_cluster_is_forced_once_each_time_the_flag_is_set() {
     const FORCE: &str = "--force-new-cluster --strict-reconfig-check=false";
     let site = Site::new(&["a", "b"]);
@@ -263,8 +265,9 @@ fn member_with_automatic_tls_of_etcd_joins_after_a_recovery() {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn maintenance_and_authentication_work_as_written() {
-    let Some(_) = require(&ETCD_3_4) else { return };
+    require(&ETCD_3_4);
     let site = Site::new(&["a"]);
     let flags = "--quota-backend-bytes 16777216 --auto-compaction-retention 1h --snapshot-count 5 \
                  --experimental-initial-corrupt-check --experimental-corrupt-check-time 1h";
@@ -316,7 +319,7 @@ fn proxies_name_their_equivalent() {
 #[test]
 #[ignore = "builds etcd 3.7 first"]
 fn proxies_of_etcd_work_and_downgrade_names_its_equivalent() {
-    let Some(folder) = require(&ETCD_3_7) else { return };
+    let folder = require(&ETCD_3_7);
     let site = Site::new(&["a"]);
     let [server] = start_all([site.member("a", "")]);
     let etcdctl = |endpoint: &str, line: &str| {

@@ -123,6 +123,7 @@ fn put_member(dir: &Path, removed: &[&str]) {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn etcd_exits_on_every_directory_of_this_store() {
     let home = Home::new();
     home.run("restore backups -d copy");
@@ -132,7 +133,7 @@ fn etcd_exits_on_every_directory_of_this_store() {
     }
     for dir in ["first", "copy", "forked", "a", "b"].map(|name| home.path(name)) {
         assert!(dir.join("member").is_file(), "{}", dir.display());
-        let Some(folder) = require(&ETCD_3_4) else { continue };
+        let folder = require(&ETCD_3_4);
         let [url, peers] = [(); 2].map(|()| format!("http://127.0.0.1:{}", kept_port()));
         let mut command = Command::new(folder.join("etcd"));
         command.env_clear().args(["--listen-client-urls", &url, "--advertise-client-urls", &url]);

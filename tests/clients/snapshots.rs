@@ -28,8 +28,9 @@ fn fill(caller: &Caller) {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn etcd_restores_a_snapshot_and_its_own_is_imported() {
-    let Some(_) = require(&ETCD_3_4) else { return };
+    require(&ETCD_3_4);
     let dir = TempDir::new().unwrap();
     let path = |name: &str| dir.path().join(name).display().to_string();
     let server = Server::start(path("first").as_ref());
@@ -46,7 +47,7 @@ fn etcd_restores_a_snapshot_and_its_own_is_imported() {
         assert!(output.contains(expected), "{line}: {output}");
     }
 
-    let restored = Etcd::start(path("theirs").as_ref()).unwrap();
+    let restored = Etcd::start(path("theirs").as_ref());
     let theirs = Caller::of(&restored.url);
     let (found, expected) = (keys(&theirs), keys(&ours));
     assert_eq!((&found["kvs"], revision(&found)), (&expected["kvs"], revision(&expected)));

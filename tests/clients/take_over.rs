@@ -53,6 +53,7 @@ fn own_snapshot(dir: &TempDir) -> (PathBuf, (Value, u64)) {
 
 /// As with kubeadm, each member's own settings list only those that were there before it.
 #[test]
+#[ignore = "slow"]
 fn members_that_are_restored_with_one_list_form_one_cluster() {
     let dir = TempDir::new().unwrap();
     let (file, expected) = own_snapshot(&dir);
@@ -102,6 +103,7 @@ fn restore_member(file: &Path, dir: &TempDir, name: &str, [a, b]: [u16; 2]) -> C
 }
 
 #[test]
+#[ignore = "slow"]
 fn leases_do_not_end_while_the_first_member_waits_for_the_others() {
     let dir = TempDir::new().unwrap();
     let (first, file) = (Server::start(&dir.path().join("first")), dir.path().join("keys.db"));
@@ -166,10 +168,11 @@ fn doubtful_snapshots_are_refused_and_leave_nothing() {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn history_and_accounts_come_from_etcd_and_accounts_go_back() {
     let dir = TempDir::new().unwrap();
     let path = |name: &str| dir.path().join(name);
-    let Some(first) = Etcd::start(&path("first")) else { return };
+    let first = Etcd::start(&path("first"));
     let theirs = Caller::of(&first.url);
     fill(&theirs);
     theirs.succeed("kv/compaction", &json!({"revision": 8, "physical": true}));
@@ -209,13 +212,15 @@ fn history_and_accounts_come_from_etcd_and_accounts_go_back() {
     ours.save_snapshot(&path("ours.db"));
     let [file, back] = ["ours.db", "back"].map(|name| path(name).display().to_string());
     Etcdctl(server.url.clone()).run(&format!("snapshot restore {file} --data-dir {back}"));
-    let second = Etcd::start(&path("back")).unwrap();
+    let second = Etcd::start(&path("back"));
     assert_eq!(keys_at(&assert_has_accounts(&second.url), 0), keys_at(&ours, 0));
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn key_that_is_too_long_is_not_left_out() {
-    let (dir, Some(folder)) = (TempDir::new().unwrap(), require(&ETCD_3_4)) else { return };
+    let dir = TempDir::new().unwrap();
+    let folder = require(&ETCD_3_4);
     let [data, file, into] = ["first", "keys.db", "ours"].map(|name| dir.path().join(name));
     let first = Etcd::start_with(folder, &data, &["--max-request-bytes", "10000000"]);
     Caller::of(&first.url).put(&"k".repeat(9 << 20), "value");

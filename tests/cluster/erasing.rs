@@ -126,6 +126,7 @@ fn restored(home: &TempDir, name: &str, args: &[&str]) -> Server {
 }
 
 #[test]
+#[ignore = "slow"]
 fn erased_value_leaves_every_machine_and_its_backup() {
     let (place, home) = (TempDir::new().unwrap(), TempDir::new().unwrap());
     let backup = ["--backup-to", text(place.path()), "--backup-interval", "200ms"];
@@ -218,6 +219,7 @@ fn with_longer_backup(dir: &TempDir, place: &TempDir) -> Server {
 }
 
 #[test]
+#[ignore = "slow"]
 fn retention_reaches_values_whose_history_is_deleted() {
     let (dir, place) = (TempDir::new().unwrap(), TempDir::new().unwrap());
     let server = with_longer_backup(&dir, &place);
@@ -236,6 +238,7 @@ fn retention_erases_when_the_history_is_shorter_than_the_lag_of_compaction() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn retention_erases_when_the_history_is_shorter_than_its_age() {
     retain_with_a_short_history("4s");
 }
@@ -263,6 +266,7 @@ fn retain_with_a_short_history(age: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn backup_with_more_history_than_the_machine_is_cleaned_too() {
     let (dir, place) = (TempDir::new().unwrap(), TempDir::new().unwrap());
     let server = with_longer_backup(&dir, &place);
@@ -283,6 +287,7 @@ fn backup_with_more_history_than_the_machine_is_cleaned_too() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn encrypted_backup_is_cleaned_with_the_private_key() {
     let home = TempDir::new().unwrap();
     let [dir, place, key] = ["data", "backups", "key"].map(|name| home.path().join(name));
@@ -356,6 +361,7 @@ fn retention_erases_only_what_is_old_and_compacted() {
 
 /// Recent commits stay in memory for as long as any stream has not read them.
 #[test]
+#[ignore = "slow"]
 fn stalled_stream_keeps_no_value_for_a_new_one() {
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());

@@ -8,8 +8,10 @@ use crate::support::writers::Writers;
 const LONG_ELECTION: [&str; 2] = ["--election", "5000-9000"];
 
 #[test]
+#[ignore = "slow"]
 fn rolling_restart_fails_no_write() {
-    // No step of a handover times out before the 1.5 s that a stopping machine waits for it.
+    // The promise has a condition (docs/cluster.md): no step of a handover exceeds the election timeout. Other
+    // tests share this disk, so the timeout is the 1.5 s that a stopping machine waits at most.
     let mut cluster = Cluster::start(3, &["--election", "1500-3000"]);
     let written = Writers::during(&mut cluster, 3, |cluster, writers| {
         for at in 0..3 {
@@ -26,7 +28,22 @@ fn rolling_restart_fails_no_write() {
     written.check_kept(&cluster);
 }
 
+/// This part of the promise has no condition.
 #[test]
+#[ignore = "slow"]
+fn rolling_restart_with_default_timeouts_loses_no_write() {
+    let mut cluster = Cluster::start(3, &[]);
+    let written = Writers::during(&mut cluster, 3, |cluster, writers| {
+        for _ in 0..3 {
+            cluster.restart(cluster.leader());
+            writers.go_on();
+        }
+    });
+    written.check_kept(&cluster);
+}
+
+#[test]
+#[ignore = "slow"]
 fn chosen_machine_leads_at_once() {
     let mut cluster = Cluster::start(3, &LONG_ELECTION);
     let written = Writers::during(&mut cluster, 3, |cluster, _| {

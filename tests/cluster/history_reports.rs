@@ -71,6 +71,7 @@ fn removal_of_the_last_machine_with_old_history_warns() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn recovery_names_the_commands_that_were_not_fetched() {
     let mut cluster = Cluster::start(3, &SMALL);
     let leader = cluster.leader();
@@ -101,6 +102,7 @@ fn recovery_names_the_commands_that_were_not_fetched() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn status_says_when_a_large_store_cleans_its_files() {
     let cluster = Cluster::start(1, &[]);
     let server = cluster.server(0);

@@ -112,7 +112,7 @@ fn upgrade_under_load(released: &Path) {
 #[test]
 #[ignore = "builds release 0.5.4 first"]
 fn unfinished_upgrade_from_0_5_hands_over_where_it_can_and_is_undone() {
-    let Some(released) = require(&RELEASE_0_5).map(Path::new) else { return };
+    let released = require(&RELEASE_0_5).as_path();
     let mut cluster = Cluster::start_programs(&[Some(released); 3], &[]);
     let old = cluster.leader();
     let [one, other] = [1, 2].map(|after| (old + after) % 3);

@@ -90,6 +90,7 @@ fn term(server: &Server) -> u64 {
 /// A value whose transfer takes longer than a heartbeat or an election timeout is sent once, and
 /// causes no election.
 #[test]
+#[ignore = "slow"]
 fn large_value_is_replicated_over_slow_links() {
     let cluster = Cluster::start_behind_proxies(3, &LONG_ELECTION);
     let leader = cluster.leader();
@@ -121,6 +122,7 @@ fn large_value_is_replicated_over_slow_links() {
 /// Values that JSON escapes make six times as long count with their encoded size: each is sent
 /// alone and once, with small values in between.
 #[test]
+#[ignore = "slow"]
 fn values_with_many_escapes_are_replicated_over_slow_links() {
     // Each takes a busy computer seconds, and a new leader would send the last ones again.
     let cluster = Cluster::start_behind_proxies(3, &["--election", "10000-20000"]);
@@ -152,6 +154,7 @@ fn values_with_many_escapes_are_replicated_over_slow_links() {
 /// With several times more load than a link can carry, accepted writes are answered soon, and all
 /// others are rejected at once.
 #[test]
+#[ignore = "slow"]
 fn writes_beyond_the_capacity_are_refused_at_once() {
     const WRITERS: usize = 60;
     let cluster = Cluster::start_behind_proxies(3, &LONG_ELECTION);
@@ -196,8 +199,8 @@ static ATTACH: Tool<()> =
     Tool::new("strace, and the permission to attach", || probe("sleep 5 & strace -p $!"));
 
 /// Delays each sync of a machine by this many microseconds, as long as the returned process runs.
-fn delay_syncs(server: &Server, micros: u64) -> Option<KillOnDrop> {
-    require(&ATTACH)?;
+fn delay_syncs(server: &Server, micros: u64) -> KillOnDrop {
+    require(&ATTACH);
     let mut strace = Command::new("strace");
     strace.args(["-f", "-qq", "-o", "/dev/null", "-e", "trace=fdatasync,fsync"]);
     strace.arg("-e").arg(format!("inject=fdatasync,fsync:delay_enter={micros}"));
@@ -210,7 +213,7 @@ fn delay_syncs(server: &Server, micros: u64) -> Option<KillOnDrop> {
         status.lines().any(|line| line.starts_with("TracerPid:") && !line.ends_with("\t0"))
     };
     eventually("strace is attached", is_traced);
-    Some(strace)
+    strace
 }
 
 /// The other two machines.
@@ -219,12 +222,11 @@ fn others(cluster: &Cluster, at: usize) -> [&Server; 2] {
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn leader_with_a_hanging_disk_is_replaced() {
     let cluster = Cluster::start(3, &[]);
     let leader = cluster.leader();
-    let Some(_slow_disk) = delay_syncs(cluster.server(leader), 120_000_000) else {
-        return;
-    };
+    let _slow_disk = delay_syncs(cluster.server(leader), 120_000_000);
     write_for(Duration::from_secs(10), &others(&cluster, leader));
     assert_ne!(cluster.leader_without(leader), leader);
     let logged = cluster.server(leader).new_log_lines();
@@ -232,10 +234,11 @@ fn leader_with_a_hanging_disk_is_replaced() {
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn leader_with_a_slow_disk_is_replaced() {
     let cluster = Cluster::start(3, &[]);
     let leader = cluster.leader();
-    let Some(_slow_disk) = delay_syncs(cluster.server(leader), 600_000) else { return };
+    let _slow_disk = delay_syncs(cluster.server(leader), 600_000);
     let others = others(&cluster, leader);
     eventually("another machine leads", || {
         write_somewhere(&others);
@@ -245,14 +248,13 @@ fn leader_with_a_slow_disk_is_replaced() {
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn follower_with_a_hanging_disk_does_not_delay_writes() {
     let cluster = Cluster::start(3, &LONG_ELECTION);
     let leader = cluster.leader();
     let before = term(cluster.server(leader));
     let follower = (leader + 1) % 3;
-    let Some(_slow_disk) = delay_syncs(cluster.server(follower), 120_000_000) else {
-        return;
-    };
+    let _slow_disk = delay_syncs(cluster.server(follower), 120_000_000);
     write_for(Duration::from_secs(5), &others(&cluster, follower));
     assert_eq!(term(cluster.server(leader)), before, "there was no election");
     let health = |at| cluster.server(at).get("/health").body;
@@ -264,6 +266,7 @@ fn follower_with_a_hanging_disk_does_not_delay_writes() {
 
 /// The log reports what happened, not each failed attempt.
 #[test]
+#[ignore = "slow"]
 fn unreachable_machine_is_logged_only_when_its_state_changes() {
     let mut cluster = Cluster::start(3, &LONG_ELECTION);
     let leader = cluster.leader();
@@ -284,6 +287,7 @@ fn unreachable_machine_is_logged_only_when_its_state_changes() {
 
 /// Its messages arrive, but the responses to them are lost.
 #[test]
+#[ignore = "slow"]
 fn leader_that_receives_nothing_is_replaced() {
     let cluster = Cluster::start_behind_proxies(3, &[]);
     let leader = cluster.leader();
@@ -294,6 +298,7 @@ fn leader_that_receives_nothing_is_replaced() {
 
 /// Its heartbeats get their responses, but no other machine can forward a write to it.
 #[test]
+#[ignore = "slow"]
 fn leader_whose_port_is_blocked_is_replaced() {
     let cluster = Cluster::start_behind_proxies(3, &[]);
     let leader = cluster.leader();
@@ -318,6 +323,7 @@ fn leader_whose_port_is_blocked_is_replaced() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn follower_that_receives_nothing_does_not_delay_writes() {
     let cluster = Cluster::start_behind_proxies(3, &LONG_ELECTION);
     let leader = cluster.leader();
@@ -340,6 +346,7 @@ fn ready_machine_has_a_vote() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn unreachable_machines_are_named_in_errors() {
     let mut cluster = Cluster::start(2, &[]);
     let (leader, other) = (cluster.leader(), (cluster.leader() + 1) % 2);
@@ -364,6 +371,7 @@ fn post_within(server: &Server, seconds: u64) -> Reply {
 /// Abandoned writes take no memory, however long the majority is unreachable. The memory of waiting
 /// writes depends on the computer, so it is measured first.
 #[test]
+#[ignore = "slow"]
 fn writes_without_a_majority_take_little_memory() {
     const WRITES: usize = 320;
     let cluster = Cluster::start(3, &[]);

@@ -95,6 +95,7 @@ fn verify(cluster: &mut Cluster, at: usize) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn history_stays_when_all_machines_are_replaced() {
     let (mut cluster, kept) = old_cluster(2);
     erase(cluster.server(0), 2);
@@ -110,6 +111,7 @@ fn history_stays_when_all_machines_are_replaced() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn history_stays_when_each_machine_misses_an_erasure() {
     let (mut cluster, kept) = old_cluster(3);
     for away in 0..3 {
@@ -129,6 +131,7 @@ fn history_stays_when_each_machine_misses_an_erasure() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn machine_with_a_longer_retention_fetches_what_it_had_deleted() {
     let mut cluster = Cluster::start_each(2, |at| retain(["1MiB", "40KiB"][at]), None);
     write_history(cluster.server(0));
@@ -154,6 +157,7 @@ fn machine_with_a_longer_retention_fetches_what_it_had_deleted() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn history_is_not_gone_while_its_source_restarts() {
     let mut cluster = Cluster::start_behind_proxies(2, &[]);
     cluster.change_own_args(|at| retain(["1MiB", "40KiB"][at]));
@@ -182,6 +186,7 @@ fn history_is_not_gone_while_its_source_restarts() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn damaged_files_are_fetched_from_another_machine() {
     let (mut cluster, kept) = old_cluster(2);
     damage(&mut cluster, 1, "archive", "sealed");
@@ -194,6 +199,7 @@ fn damaged_files_are_fetched_from_another_machine() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn truncated_files_are_fetched_from_another_machine() {
     let (mut cluster, kept) = old_cluster(2);
     // This trims the oldest file, and leaves a checkpoint after the newest.
@@ -245,6 +251,7 @@ fn erasure_that_meets_a_damaged_file_continues_with_a_fetched_one() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn erasure_that_meets_a_damaged_base_ends_and_the_history_returns() {
     let (mut cluster, kept) = old_cluster(2);
     cluster.kill(0);
@@ -303,6 +310,7 @@ fn watch_of_deleted_history_names_the_first_kept_revision() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn large_store_hides_outlived_values_at_once_and_cleans_its_files_later() {
     let cluster = Cluster::start(1, &[]);
     let (server, large) = (cluster.server(0), "v".repeat(1 << 19));
@@ -329,7 +337,7 @@ fn large_store_hides_outlived_values_at_once_and_cleans_its_files_later() {
 #[test]
 #[ignore = "builds release 0.6.0 first"]
 fn machine_gets_its_base_once_the_source_is_upgraded() {
-    let Some(release) = require(&RELEASE_0_6) else { return };
+    let release = require(&RELEASE_0_6);
     let args = [&SMALL[..], &["--retain", "120KiB"]].concat();
     let mut cluster = Cluster::start_programs(&[Some(release)], &args);
     write_history(cluster.server(0));

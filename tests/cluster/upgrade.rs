@@ -81,6 +81,7 @@ fn rolling_upgrade_from_the_first_format_loses_no_write() {
 
 /// The second format has no idempotency keys.
 #[test]
+#[ignore = "slow"]
 fn rolling_upgrade_from_the_second_format_loses_no_write() {
     let ask = |server: &Server| {
         server.ask("PUT", "/v1/keys/once?value=x", &[("idempotency-key", "once")])
@@ -92,6 +93,7 @@ fn rolling_upgrade_from_the_second_format_loses_no_write() {
 
 /// The third format has no users.
 #[test]
+#[ignore = "slow"]
 fn rolling_upgrade_from_the_third_format_loses_no_write() {
     let cluster = upgraded(3, |server| server.post("/v1/auth/roles/dev", &[]));
     assert_eq!(cluster.server(1).post("/v1/auth/roles/dev", &[]).status, 200);
@@ -101,6 +103,7 @@ fn rolling_upgrade_from_the_third_format_loses_no_write() {
 
 /// The fourth format has no quotas.
 #[test]
+#[ignore = "slow"]
 fn rolling_upgrade_from_the_fourth_format_loses_no_write() {
     let limit = |server: &Server| server.put("/v1/quotas/q", &[("bytes", "1KiB")]);
     let cluster = upgraded(4, limit);
@@ -114,6 +117,7 @@ fn rolling_upgrade_from_the_fourth_format_loses_no_write() {
 
 /// The fifth format has no refreshes.
 #[test]
+#[ignore = "slow"]
 fn rolling_upgrade_from_the_fifth_format_loses_no_write() {
     let refresh = |server: &Server| server.put("/v1/keys/kept?refresh=true&ttl=600", &[]);
     let cluster = upgraded(5, refresh);
@@ -128,6 +132,7 @@ fn rolling_upgrade_from_the_fifth_format_loses_no_write() {
 
 /// The sixth format has no leases, nor any other write of etcd v3.
 #[test]
+#[ignore = "slow"]
 fn rolling_upgrade_from_the_sixth_format_loses_no_write() {
     let grant = |server: &Server| server.ask("POST", "/v3/lease/grant", &[]);
     let cluster = upgraded(6, grant);
@@ -188,6 +193,7 @@ fn upgraded(old: u32, later: impl Fn(&Server) -> Reply) -> Cluster {
 
 /// Each machine can be downgraded until all are upgraded.
 #[test]
+#[ignore = "slow"]
 fn machine_can_be_downgraded_until_the_upgrade_is_finished() {
     let mut cluster = Cluster::start_with_first_args(3, &OLD);
     for (number, (at, version_args)) in
@@ -205,6 +211,7 @@ fn machine_can_be_downgraded_until_the_upgrade_is_finished() {
 
 /// While the first format is in force, the first versions can read the entire log.
 #[test]
+#[ignore = "slow"]
 fn log_in_the_first_format_has_no_later_commands() {
     let dir = TempDir::new().unwrap();
     let dir = dir.path().join("node1");

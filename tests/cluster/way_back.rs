@@ -104,13 +104,13 @@ fn promise_that_cannot_be_kept_stops_the_start() {
 #[test]
 #[ignore = "builds the last release first"]
 fn cluster_goes_back_to_the_last_release_under_load() {
-    go_up_and_back_and_up(require(&LAST_RELEASE), "0.7.0");
+    go_up_and_back_and_up(require(&LAST_RELEASE).as_path(), "0.7.0");
 }
 
 #[test]
 #[ignore = "builds release 0.6.0 first"]
 fn cluster_goes_back_to_release_0_6_under_load() {
-    go_up_and_back_and_up(require(&RELEASE_0_6), "0.6.0");
+    go_up_and_back_and_up(require(&RELEASE_0_6).as_path(), "0.6.0");
 }
 
 #[test]
@@ -121,7 +121,7 @@ fn authentication_stays_enabled_on_the_way_back() {
         set(cluster.server(0), "/secret", "kept");
         enable_auth(cluster.server(0));
 
-        cluster.set_program(0, Some(require(released)));
+        cluster.set_program(0, Some(require(released).as_path()));
         cluster.restart(0);
         assert_eq!(cluster.server(0).get("/v1/keys/secret").status, 401);
         assert_eq!(cluster.server(0).client_as("root", ROOT).get("/v1/keys/secret").status, 200);

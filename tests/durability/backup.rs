@@ -15,7 +15,7 @@ use tempfile::TempDir;
 use crate::support::require::{STRACE, Tool, probe, require};
 use crate::support::{Server, etcd, eventually};
 
-static ROOT: Tool<()> = Tool::new("root, for its last part", || probe("test $(id -u) = 0"));
+static ROOT: Tool<()> = Tool::new("root", || probe("test $(id -u) = 0"));
 
 const ANY_PORTS: [&str; 4] = ["-c", "0", "-s", "0"];
 
@@ -118,16 +118,6 @@ fn lost_machine_is_restored_with_its_history() {
         let (is_restored, printed) = run(&["restore", text(of), "-d", text(&into)]);
         assert!(!is_restored && printed.contains(named), "{printed}");
     }
-    // Restored files belong to the owner of the directory.
-    let owned = dir.path().join("owned");
-    fs::create_dir(&owned).unwrap();
-    if require(&ROOT).is_some() {
-        chown(&owned, Some(12345), Some(12345)).unwrap();
-        assert!(run(&["restore", text(&machine), "-d", text(&owned)]).0);
-        let files = entries(&owned.join("archive"));
-        assert!(!files.is_empty(), "no file was restored");
-        assert!(files.iter().all(|file| file.metadata().unwrap().uid() == 12345));
-    }
     let (is_good, printed) = run(&["backup", "verify", &format!("{}/", text(&machine))]);
     assert!(is_good && printed.starts_with(&format!("{}:\ngood: ", text(&machine))), "{printed}");
     let (_, table) = run(&["backup", "list", text(&machine)]);
@@ -135,8 +125,29 @@ fn lost_machine_is_restored_with_its_history() {
     assert!(table.contains(cluster) && table.contains(machine), "{table}");
 }
 
+#[test]
+#[ignore = "needs root"]
+fn restored_files_belong_to_the_owner_of_the_directory() {
+    require(&ROOT);
+    let home = TempDir::new().unwrap();
+    let target = TempDir::new().unwrap();
+    let server = start(&home.path().join("data"), target.path());
+    let last = set(&server, "k", "v");
+    eventually("the backup has the write", || last_in_backup(target.path()) >= last);
+    server.kill();
+
+    let owned = home.path().join("owned");
+    fs::create_dir(&owned).unwrap();
+    chown(&owned, Some(12345), Some(12345)).unwrap();
+    assert!(run(&["restore", text(target.path()), "-d", text(&owned)]).0);
+    let files = entries(&owned.join("archive"));
+    assert!(!files.is_empty(), "no file was restored");
+    assert!(files.iter().all(|file| file.metadata().unwrap().uid() == 12345));
+}
+
 /// Files are replaced by longer ones while they are read.
 #[test]
+#[ignore = "slow"]
 fn backup_can_be_read_while_it_is_written() {
     let (dir, target) = (TempDir::new().unwrap(), TempDir::new().unwrap());
     let (data, restored) = (dir.path().join("node"), dir.path().join("found"));
@@ -176,6 +187,7 @@ fn backup_can_be_read_while_it_is_written() {
 
 /// The backup keeps history that the machine has deleted, and continues after it.
 #[test]
+#[ignore = "slow"]
 fn backup_keeps_history_that_the_log_has_deleted() {
     let (dir, target) = (TempDir::new().unwrap(), TempDir::new().unwrap());
     let small = ["--retain", "100kB", "--checkpoint-bytes", "200kB", "--segment-bytes", "128KiB"];
@@ -233,6 +245,7 @@ fn backup_keeps_history_that_the_log_has_deleted() {
 
 /// Only the history that a machine deletes while it has no backup is missing.
 #[test]
+#[ignore = "slow"]
 fn backup_has_a_gap_only_where_history_was_deleted_without_backup() {
     let (dir, target) = (TempDir::new().unwrap(), TempDir::new().unwrap());
     let (data, target, restored) =
@@ -334,6 +347,7 @@ fn backup_on_demand_of_a_running_or_stopped_machine() {
 
 /// Wherever the process is killed, the backup can be restored, and the next process continues it.
 #[test]
+#[ignore = "slow"]
 fn killed_process_leaves_a_valid_backup() {
     let (dir, target) = (TempDir::new().unwrap(), TempDir::new().unwrap());
     let mut last = 0;
@@ -359,8 +373,9 @@ fn killed_process_leaves_a_valid_backup() {
 /// Whichever system call is the last one, the backup is valid, with or without the new commands,
 /// and the next run completes it.
 #[test]
+#[ignore = "needs strace"]
 fn backup_killed_at_any_system_call_is_valid() {
-    let Some(()) = require(&STRACE) else { return };
+    require(&STRACE);
     let dir = TempDir::new().unwrap();
     let path = |name: &str| dir.path().join(name);
     let (data, before, target) = (path("node"), path("before"), path("place"));

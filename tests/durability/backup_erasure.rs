@@ -163,7 +163,7 @@ fn restore_to_a_redacted_command_keeps_the_log_format() {
 #[test]
 #[ignore = "builds release 0.6.0 first"]
 fn cluster_that_release_0_6_restored_from_a_mixture_keeps_working() {
-    let Some(released) = require(&RELEASE_0_6) else { return };
+    let released = require(&RELEASE_0_6);
     let backup = Backup::with(&["--plays-format", "9"]);
     backup.put_mixture();
     let home = backup.home.path();

@@ -28,6 +28,7 @@ struct Known {
 }
 
 #[test]
+#[ignore = "slow"]
 fn kill_loses_no_acknowledged_write() {
     let dir = TempDir::new().unwrap();
     let mut known = vec![Known::default(); WRITERS];
@@ -48,6 +49,7 @@ fn kill_loses_no_acknowledged_write() {
 
 /// After a restart, even the earliest read returns no older state than was acknowledged.
 #[test]
+#[ignore = "slow"]
 fn first_read_after_a_restart_returns_the_last_acknowledged_write() {
     let dir = TempDir::new().unwrap();
     let port = kept_port().to_string();

@@ -42,11 +42,12 @@ struct SmallDisk {
 }
 
 impl SmallDisk {
-    fn mount() -> Option<Self> {
+    fn mount() -> Self {
         static MOUNT: Tool<()> = Tool::new("mkfs.ext4, and the permission to mount", || {
             SmallDisk::try_mount().map(drop)
         });
-        require(&MOUNT).map(|()| Self::try_mount().unwrap())
+        require(&MOUNT);
+        Self::try_mount().unwrap()
     }
 
     fn try_mount() -> Option<Self> {
@@ -137,8 +138,9 @@ fn verify(data: &Path) {
 }
 
 #[test]
+#[ignore = "needs root, to mount a small disk"]
 fn machine_refuses_writes_while_other_files_fill_the_disk() {
-    let Some(disk) = SmallDisk::mount() else { return };
+    let disk = SmallDisk::mount();
     let server = Server::start_with(&disk.data(), &ARGS);
     server.post("/v1/keys/k", &[("value", &value(0))]);
     assert!(disk.ballast());
@@ -166,8 +168,9 @@ fn machine_refuses_writes_while_other_files_fill_the_disk() {
 }
 
 #[test]
+#[ignore = "needs root, to mount a small disk"]
 fn machine_with_a_disk_full_of_history_recovers_with_less_retention() {
-    let Some(disk) = SmallDisk::mount() else { return };
+    let disk = SmallDisk::mount();
     let server = Server::start_with(&disk.data(), &ARGS);
     let acknowledged = write_until_refused(&server);
     assert!(acknowledged > 50, "{acknowledged}");
@@ -190,7 +193,8 @@ fn machine_with_a_disk_full_of_history_recovers_with_less_retention() {
 #[test]
 #[ignore = "builds release 0.6.0 first"]
 fn directory_that_release_0_6_has_filled_recovers_by_itself() {
-    let (Some(disk), Some(release)) = (SmallDisk::mount(), require(&RELEASE_0_6)) else { return };
+    let disk = SmallDisk::mount();
+    let release = require(&RELEASE_0_6);
     let without_retention = &ARGS[..14];
     let server =
         Server::start_command(program(release, without_retention).arg("-d").arg(disk.data()));
@@ -211,8 +215,9 @@ fn directory_that_release_0_6_has_filled_recovers_by_itself() {
 }
 
 #[test]
+#[ignore = "needs root, to mount a small disk"]
 fn upgrade_on_a_disk_without_a_free_block_keeps_etcd_out() {
-    let Some(disk) = SmallDisk::mount() else { return };
+    let disk = SmallDisk::mount();
     assert!(Server::start_with(&disk.data(), &ARGS).stop("-TERM").0.success());
     let guards = ["member", "guarded"].map(|name| disk.data().join(name));
     for path in &guards {
@@ -224,8 +229,9 @@ fn upgrade_on_a_disk_without_a_free_block_keeps_etcd_out() {
 }
 
 #[test]
+#[ignore = "needs root, to mount a small disk"]
 fn log_that_needs_space_to_open_gets_that_of_the_ballast() {
-    let Some(disk) = SmallDisk::mount() else { return };
+    let disk = SmallDisk::mount();
     assert!(Server::start_with(&disk.data(), &ARGS).stop("-TERM").0.success());
     // Opening allocates the rest of the segment again.
     File::options()

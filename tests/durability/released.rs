@@ -71,6 +71,7 @@ fn data_directories_open_with_their_caches_and_without() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn backups_are_restored() {
     let plain = RELEASES.map(|name| (name, "backup"));
     let encrypted = RELEASES[1..].iter().map(|name| (*name, "encrypted --identity identity.txt"));

@@ -28,8 +28,9 @@ fn with_keys(dir: &TempDir) -> Server {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn page_without_a_key_follows_compares_and_restores_all_keys() {
-    let Some(browser) = Browser::take() else { return };
+    let browser = Browser::take();
     let dir = TempDir::new().unwrap();
     let server = with_keys(&dir);
     let window = browser.open(&server.url, WIDE);
@@ -58,8 +59,9 @@ fn page_without_a_key_follows_compares_and_restores_all_keys() {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn any_key_is_edited_deleted_and_restored() {
-    let Some(browser) = Browser::take() else { return };
+    let browser = Browser::take();
     let dir = TempDir::new().unwrap();
     let server = with_keys(&dir);
     let window = browser.open(&server.url, WIDE);
@@ -94,8 +96,9 @@ fn any_key_is_edited_deleted_and_restored() {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn user_who_may_read_only_the_root_sees_its_keys() {
-    let Some(browser) = Browser::take() else { return };
+    let browser = Browser::take();
     let dir = TempDir::new().unwrap();
     let server = with_keys(&dir);
     enable_auth(&server);

@@ -46,8 +46,8 @@ pub(crate) struct Window<'b> {
 
 impl Browser {
     /// Requires the browser, and waits until no other test uses it.
-    pub(crate) fn take() -> Option<MutexGuard<'static, Self>> {
-        Some(require(&BROWSER)?.lock().unwrap_or_else(PoisonError::into_inner))
+    pub(crate) fn take() -> MutexGuard<'static, Self> {
+        require(&BROWSER).lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn start() -> Self {

@@ -20,8 +20,9 @@ fn press(window: &Window<'_>, button: &str, message: &str) {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn format_changes_only_whitespace() {
-    let Some(browser) = Browser::take() else { return };
+    let browser = Browser::take();
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
     let dense = r#"{"id":1234567890123456789,"2":[1.0,-0,1E400,{ }],"2":"\u00e4 \"{,:\\"}"#;
@@ -49,8 +50,9 @@ const DELAYED: &str = "const real = fetch; window.puts = 0; \
     return real(url, options) }";
 
 #[test]
+#[ignore = "needs Chromium"]
 fn slow_save_loses_no_input() {
-    let Some(browser) = Browser::take() else { return };
+    let browser = Browser::take();
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
     server.put("/v1/keys/a", &[("value", "1")]);
@@ -76,8 +78,9 @@ fn slow_save_loses_no_input() {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn carriage_returns_and_the_deadline_stay() {
-    let Some(browser) = Browser::take() else { return };
+    let browser = Browser::take();
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
     let window = browser.open(&server.url, WIDE);
@@ -95,8 +98,9 @@ fn carriage_returns_and_the_deadline_stay() {
 
 /// A user other than root cannot revert, so the page undoes changes in another way.
 #[test]
+#[ignore = "needs Chromium"]
 fn lease_stays_until_a_ttl_is_entered() {
-    let Some(browser) = Browser::take() else { return };
+    let browser = Browser::take();
     for has_users in [false, true] {
         let dir = TempDir::new().unwrap();
         let server = Server::start(dir.path());
@@ -142,8 +146,9 @@ fn lease_stays_until_a_ttl_is_entered() {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn editor_grows_with_its_text_and_keeps_its_buttons_visible() {
-    let Some(browser) = Browser::take() else { return };
+    let browser = Browser::take();
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
     server.put("/v1/keys/a", &[("value", &"setting: value\n".repeat(33))]);
@@ -158,8 +163,9 @@ fn editor_grows_with_its_text_and_keeps_its_buttons_visible() {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn broken_json_is_saved_only_after_a_warning() {
-    let Some(browser) = Browser::take() else { return };
+    let browser = Browser::take();
     let dir = TempDir::new().unwrap();
     let server = server(&dir);
     let before = value(&server, "app/config");
@@ -182,8 +188,9 @@ fn broken_json_is_saved_only_after_a_warning() {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn unsaved_changes_are_lost_only_after_a_warning() {
-    let Some(browser) = Browser::take() else { return };
+    let browser = Browser::take();
     let dir = TempDir::new().unwrap();
     let server = server(&dir);
     let window = browser.open(&format!("{}/?key=/app/port", server.url), WIDE);
@@ -223,8 +230,9 @@ fn unsaved_changes_are_lost_only_after_a_warning() {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn text_of_a_new_key_survives_cancelling_and_a_refusal() {
-    let Some(browser) = Browser::take() else { return };
+    let browser = Browser::take();
     let dir = TempDir::new().unwrap();
     let server = server(&dir);
     let window = browser.open(&format!("{}/?key=/app", server.url), WIDE);

@@ -27,8 +27,9 @@ fn has_rows(window: &Window<'_>, table: &str, count: usize) {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn key_shows_its_revisions_and_leads_to_its_lease() {
-    let Some(browser) = Browser::take() else { return };
+    let browser = Browser::take();
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
     grant(&server, -2);
@@ -51,8 +52,9 @@ fn key_shows_its_revisions_and_leads_to_its_lease() {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn leases_and_their_keys_have_pages() {
-    let Some(browser) = Browser::take() else { return };
+    let browser = Browser::take();
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
     for id in 1..=52 {
@@ -83,8 +85,9 @@ fn leases_and_their_keys_have_pages() {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn without_the_gateway_keys_are_saved_but_no_lease_is_dropped() {
-    let Some(browser) = Browser::take() else { return };
+    let browser = Browser::take();
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
     grant(&server, 1);

@@ -41,9 +41,10 @@ fn run_command(window: &Window<'_>) -> String {
 }
 
 #[test]
+#[ignore = "needs Chromium and etcd 3.4"]
 fn mirror_shows_its_state_and_edits_nothing() {
-    let Some(browser) = Browser::take() else { return };
-    let Some(mut pair) = Pair::start() else { return };
+    let browser = Browser::take();
+    let mut pair = Pair::start();
     pair.etcd().succeed("lease/grant", &json!({"ID": 7, "TTL": 7200}));
     let (key, value) = (STANDARD.encode("/app/port"), STANDARD.encode("80"));
     pair.etcd().succeed("kv/put", &json!({"key": key, "value": value, "lease": 7}));
@@ -75,9 +76,10 @@ fn mirror_shows_its_state_and_edits_nothing() {
 }
 
 #[test]
+#[ignore = "needs Chromium and etcd 3.4"]
 fn open_page_shows_a_gap_and_steps_over_it() {
-    let Some(browser) = Browser::take() else { return };
-    let Some(mut pair) = Pair::start() else { return };
+    let browser = Browser::take();
+    let mut pair = Pair::start();
     pair.etcd().put("/app/port", "80");
     pair.etcd().put("/app/gone", "last");
     pair.catch_up();
@@ -119,9 +121,10 @@ fn open_page_shows_a_gap_and_steps_over_it() {
 }
 
 #[test]
+#[ignore = "needs Chromium and etcd 3.4"]
 fn previews_end_with_a_command_that_reverts_any_key_in_etcd() {
-    let Some(browser) = Browser::take() else { return };
-    let Some(pair) = Pair::start() else { return };
+    let browser = Browser::take();
+    let pair = Pair::start();
     let (etcd, url) = (pair.etcd(), &pair.server().url);
     let odd = STANDARD.encode(b"-it's $(exit) `a` \\*\"\r\x1b\xe2\x80\xae\xff\n");
     let put_odd = |value: &str| {
@@ -169,9 +172,10 @@ fn previews_end_with_a_command_that_reverts_any_key_in_etcd() {
 }
 
 #[test]
+#[ignore = "needs Chromium and etcd 3.4"]
 fn command_names_the_user_of_the_mirror() {
-    let Some(browser) = Browser::take() else { return };
-    let Some(pair) = Pair::start() else { return };
+    let browser = Browser::take();
+    let pair = Pair::start();
     pair.etcd().put("/a", "1");
     pair.catch_up();
     enable_auth(pair.server());
@@ -187,9 +191,10 @@ fn command_names_the_user_of_the_mirror() {
 }
 
 #[test]
+#[ignore = "needs Chromium and etcd 3.4"]
 fn neighbouring_gaps_are_one_line() {
-    let Some(browser) = Browser::take() else { return };
-    let Some(pair) = Pair::start() else { return };
+    let browser = Browser::take();
+    let pair = Pair::start();
     let window = browser.open(&pair.server().url, WIDE);
     shows(&window, "#events", "No changes.");
     let gap = |cause: &str, since: u32| json!({"action": "GAP", "cause": cause, "since": since});
@@ -204,9 +209,10 @@ fn neighbouring_gaps_are_one_line() {
 }
 
 #[test]
+#[ignore = "needs Chromium and etcd 3.4"]
 fn step_into_a_listing_that_has_not_ended_leads_to_the_present() {
-    let Some(browser) = Browser::take() else { return };
-    let Some(mut pair) = Pair::start() else { return };
+    let browser = Browser::take();
+    let mut pair = Pair::start();
     pair.etcd().put("/a", "before");
     pair.catch_up();
     let at = pair.server().get("/v1/keys/a").header("x-etcd-index").to_owned();

@@ -54,8 +54,9 @@ fn shows(window: &Window<'_>, selector: &str, text: &str) {
 const DETAIL: &str = "document.querySelector('#detail').textContent";
 
 #[test]
+#[ignore = "needs Chromium"]
 fn key_can_be_changed_and_restored_and_other_windows_follow() {
-    let Some(browser) = Browser::take() else { return };
+    let browser = Browser::take();
     let dir = TempDir::new().unwrap();
     let server = server(&dir);
     let (one, other) = (browser.open(&server.url, WIDE), browser.open(&server.url, WIDE));
@@ -92,8 +93,9 @@ fn key_can_be_changed_and_restored_and_other_windows_follow() {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn states_can_be_compared_and_a_directory_restored() {
-    let Some(browser) = Browser::take() else { return };
+    let browser = Browser::take();
     let dir = TempDir::new().unwrap();
     let server = server(&dir);
     let window = browser.open(&format!("{}/?key=/app&at=4&from=6", server.url), WIDE);
@@ -116,8 +118,9 @@ fn states_can_be_compared_and_a_directory_restored() {
 
 /// Saving does not overwrite a value that changed since it was shown.
 #[test]
+#[ignore = "needs Chromium"]
 fn concurrent_change_is_shown_before_overwriting() {
-    let Some(browser) = Browser::take() else { return };
+    let browser = Browser::take();
     let dir = TempDir::new().unwrap();
     let server = server(&dir);
     let window = browser.open(&format!("{}/?key=/app/name", server.url), WIDE);
@@ -139,8 +142,9 @@ fn concurrent_change_is_shown_before_overwriting() {
 
 /// Markup, bidirectional controls and invisible characters are shown as plain text.
 #[test]
+#[ignore = "needs Chromium"]
 fn markup_in_keys_and_values_is_shown_as_text() {
-    let Some(browser) = Browser::take() else { return };
+    let browser = Browser::take();
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
     let evil = "<img src=x onerror=document.title='owned'><script>document.title='owned'</script>";
@@ -162,8 +166,9 @@ fn markup_in_keys_and_values_is_shown_as_text() {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn page_works_after_the_leader_is_killed() {
-    let Some(browser) = Browser::take() else { return };
+    let browser = Browser::take();
     let mut cluster = Cluster::start(3, &[]);
     let leader = cluster.leader();
     let other = (leader + 1) % 3;
@@ -178,8 +183,9 @@ fn page_works_after_the_leader_is_killed() {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn user_can_log_in() {
-    let Some(browser) = Browser::take() else { return };
+    let browser = Browser::take();
     let dir = TempDir::new().unwrap();
     let server = server(&dir);
     let password = dir.path().join("password");
@@ -213,7 +219,7 @@ static AXE: Tool =
 
 /// Checks the WCAG rules of axe-core.
 fn assert_accessible(window: &Window<'_>, view: &str) {
-    let Some(axe) = require(&AXE) else { return };
+    let axe = require(&AXE);
     window.run(&std::fs::read_to_string(axe).unwrap());
     for colours in ["dark", "light"] {
         window.prefer(colours);
@@ -236,8 +242,9 @@ fn assert_usable(window: &Window<'_>, view: &str) {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn page_is_accessible() {
-    let Some(browser) = Browser::take() else { return };
+    let browser = Browser::take();
     let dir = TempDir::new().unwrap();
     let server = server(&dir);
     let window = browser.open(&server.url, WIDE);
@@ -264,8 +271,9 @@ fn page_is_accessible() {
 
 /// `UPDATE_GOLDENFILES=1` takes the screenshots of docs/history.md again.
 #[test]
+#[ignore = "needs Chromium"]
 fn page_fits_windows_of_all_sizes() {
-    let Some(browser) = Browser::take() else { return };
+    let browser = Browser::take();
     let dir = TempDir::new().unwrap();
     let server = server(&dir);
     let sizes = [(1280, 800), (1440, 900), (768, 1024), (390, 844)];

@@ -18,8 +18,9 @@ fn parse(window: &Window<'_>, text: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn typed_time_is_shown_and_selects_the_state() {
-    let Some(browser) = Browser::take() else { return };
+    let browser = Browser::take();
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
     let first = server.anonymous_client().set("/port", "80");
@@ -58,8 +59,9 @@ fn typed_time_is_shown_and_selects_the_state() {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn page_takes_the_forms_of_the_command_line() {
-    let Some(browser) = Browser::take() else { return };
+    let browser = Browser::take();
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
     let window = browser.open(&server.url, WIDE);

@@ -12,8 +12,9 @@ use crate::support::users::{ALICE, ROOT, enable_auth};
 use crate::support::{Server, etcd};
 
 #[test]
+#[ignore = "needs Chromium"]
 fn changes_of_a_user_and_deleted_keys_are_previewed_and_reverted() {
-    let Some(browser) = Browser::take() else { return };
+    let browser = Browser::take();
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
     enable_auth(&server);
@@ -90,8 +91,9 @@ fn span_of_time_brings_back_no_key_that_was_deleted_before_the_takeover() {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn default_span_leaves_the_takeover_alone_and_the_button_counts_deletions() {
-    let Some(browser) = Browser::take() else { return };
+    let browser = Browser::take();
     let dir = TempDir::new().unwrap();
     let server = taken_over(&dir);
     for key in ["/v1/keys/a", "/v1/keys/new"] {

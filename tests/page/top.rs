@@ -14,8 +14,9 @@ const INEXACT: &str = "const real = fetch; window.fetch = async (url, options) =
     top.writes.exact = top.data.exact = false; return Response.json(top) }";
 
 #[test]
+#[ignore = "needs Chromium"]
 fn writers_are_ranked_for_a_span_an_order_and_a_prefix() {
-    let Some(browser) = Browser::take() else { return };
+    let browser = Browser::take();
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
     let set = |key: &str, value: &str| {

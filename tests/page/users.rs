@@ -47,8 +47,9 @@ pub(crate) fn errors(window: &Window<'_>) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn page_opens_at_the_directory_that_the_user_may_read() {
-    let Some(browser) = Browser::take() else { return };
+    let browser = Browser::take();
     let dir = TempDir::new().unwrap();
     let server = shop(&dir);
     let window = browser.open(&server.url, WIDE);
@@ -90,8 +91,9 @@ fn page_opens_at_the_directory_that_the_user_may_read() {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn user_with_two_directories_sees_both() {
-    let Some(browser) = Browser::take() else { return };
+    let browser = Browser::take();
     let dir = TempDir::new().unwrap();
     let server = shop(&dir);
     let window = browser.open(&server.url, WIDE);
@@ -110,8 +112,9 @@ fn user_with_two_directories_sees_both() {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn logging_out_revokes_the_token_and_removes_the_keys() {
-    let Some(browser) = Browser::take() else { return };
+    let browser = Browser::take();
     let dir = TempDir::new().unwrap();
     let server = shop(&dir);
     let window = browser.open(&server.url, WIDE);
@@ -137,8 +140,9 @@ fn logging_out_revokes_the_token_and_removes_the_keys() {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn page_follows_the_permissions_of_a_user_and_of_guests() {
-    let Some(browser) = Browser::take() else { return };
+    let browser = Browser::take();
     let dir = TempDir::new().unwrap();
     let server = shop(&dir);
     let root = server.client_as("root", ROOT);
@@ -162,8 +166,9 @@ fn page_follows_the_permissions_of_a_user_and_of_guests() {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn name_with_a_colon_and_markup_logs_in_and_is_shown_as_text() {
-    let Some(browser) = Browser::take() else { return };
+    let browser = Browser::take();
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
     let (name, escaped) = ("a:<img src=x>%41", "a%3A%3Cimg%20src=x%3E%2541");
@@ -179,8 +184,9 @@ fn name_with_a_colon_and_markup_logs_in_and_is_shown_as_text() {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn users_and_roles_are_listed_with_their_permissions() {
-    let Some(browser) = Browser::take() else { return };
+    let browser = Browser::take();
     let dir = TempDir::new().unwrap();
     let server = shop(&dir);
     let root = server.client_as("root", ROOT);
@@ -208,8 +214,9 @@ fn users_and_roles_are_listed_with_their_permissions() {
 
 /// `etcdctl role grant-permission ROLE readwrite /app/ --prefix` does not include the key `/app`.
 #[test]
+#[ignore = "needs Chromium"]
 fn user_with_a_prefix_browses_it_and_learns_what_is_not_permitted() {
-    let Some(browser) = Browser::take() else { return };
+    let browser = Browser::take();
     let dir = TempDir::new().unwrap();
     let server = shop(&dir);
     let root = server.client_as("root", ROOT);

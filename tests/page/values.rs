@@ -9,8 +9,9 @@ use crate::support::Server;
 use crate::support::kubernetes_values::stored;
 
 #[test]
+#[ignore = "needs Chromium"]
 fn objects_are_decoded_and_secrets_masked_until_asked_for() {
-    let Some(browser) = Browser::take() else { return };
+    let browser = Browser::take();
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
     let set = |key: &str, value: &str| {

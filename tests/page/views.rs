@@ -13,8 +13,9 @@ const EVENTS: &str = "document.querySelector('#events').textContent";
 
 /// A new machine shows how to set a key. After that, it lists the key, but not those of the system.
 #[test]
+#[ignore = "needs Chromium"]
 fn new_machine_shows_how_to_set_first_key() {
-    let Some(browser) = Browser::take() else { return };
+    let browser = Browser::take();
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
     let window = browser.open(&server.url, WIDE);
@@ -36,8 +37,9 @@ fn new_machine_shows_how_to_set_first_key() {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn cluster_is_shown_with_roles_sizes_and_latest_changes() {
-    let Some(browser) = Browser::take() else { return };
+    let browser = Browser::take();
     let cluster = Cluster::start(3, &[]);
     assert_eq!(cluster.server(1).put("/v1/keys/app/port", &[("value", "80")]).status, 200);
     let window = browser.open(&cluster.server(0).url, WIDE);
@@ -57,8 +59,9 @@ fn cluster_is_shown_with_roles_sizes_and_latest_changes() {
 
 /// Children are listed in parts, so that a directory may have any number of them.
 #[test]
+#[ignore = "needs Chromium"]
 fn large_directory_is_listed_in_parts() {
-    let Some(browser) = Browser::take() else { return };
+    let browser = Browser::take();
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
     for number in 0..450 {
@@ -76,8 +79,9 @@ fn large_directory_is_listed_in_parts() {
 
 /// At #3, everything shows #3: the value, its history, the difference, the activity, the timeline.
 #[test]
+#[ignore = "needs Chromium"]
 fn past_is_shown_consistently() {
-    let Some(browser) = Browser::take() else { return };
+    let browser = Browser::take();
     let dir = TempDir::new().unwrap();
     let server = server(&dir);
     assert_eq!(server.put("/v1/keys/app/port", &[("value", "8443")]).status, 200);
@@ -103,8 +107,9 @@ fn past_is_shown_consistently() {
 
 /// The message that confirms a deletion brings the key back, with its time to live.
 #[test]
+#[ignore = "needs Chromium"]
 fn deletion_can_be_undone() {
-    let Some(browser) = Browser::take() else { return };
+    let browser = Browser::take();
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
     let form = [("value", "alice"), ("ttl", "600")];
@@ -125,8 +130,9 @@ fn deletion_can_be_undone() {
 
 /// Data from other stores has empty and binary values, which a form cannot contain.
 #[test]
+#[ignore = "needs Chromium"]
 fn empty_and_binary_values_can_be_changed_and_deleted() {
-    let Some(browser) = Browser::take() else { return };
+    let browser = Browser::take();
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
     let binary = "data:;base64,AP8=";
@@ -169,8 +175,9 @@ fn empty_and_binary_values_can_be_changed_and_deleted() {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn search_ignores_case() {
-    let Some(browser) = Browser::take() else { return };
+    let browser = Browser::take();
     let dir = TempDir::new().unwrap();
     let server = server(&dir);
     server.put("/v1/keys/WorkShop", &[("value", "1")]);

@@ -69,6 +69,7 @@ fn has_all(workload: &str, measures: &[&str], results: &Value) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_workload_measures_latencies_and_removes_its_keys() {
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
@@ -153,6 +154,7 @@ fn credentials_and_the_socket_of_a_machine_are_used() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn session_token_authenticates_with_the_v3_api() {
     let mut cluster = Cluster::start(3, &[]);
     cluster.enable_auth();
@@ -207,6 +209,7 @@ fn refused_requests_are_counted_by_their_status() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn stopped_machine_ends_with_status_6() {
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
@@ -294,8 +297,9 @@ fn other_api_is_named() {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn etcd_2_and_3_are_measured() {
-    let Some(folder) = require(&ETCD_3_4) else { return };
+    let folder = require(&ETCD_3_4);
     let dir = TempDir::new().unwrap();
     let etcd = Etcd::start_with(folder, dir.path(), &["--enable-v2"]);
     for api in ["v2", "v3"] {

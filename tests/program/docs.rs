@@ -25,12 +25,42 @@ mod shell;
 use std::path::Path;
 use std::{env, fs};
 
+use etcd_log::History;
+
+use super::examples::holders::holders;
 use crate::support::pages::{Block, PAGES, blocks};
+use crate::support::require::{CURL, require};
 use crate::support::timeout;
 use shell::{Shell, each_word};
 
+/// Its Rust code is that of an example, which gets the log that its commands have just recorded.
 #[test]
+fn guide_to_replay_works_in_a_shell_and_in_rust() {
+    timeout::begin();
+    let page = include_str!("../../docs/guides/replay.md");
+    let mut shell = None;
+    let reports: Vec<_> = run(page, &mut shell).iter().map(Difference::report).collect();
+    assert!(reports.is_empty(), "{}", reports.join("\n"));
+
+    let code_in = |language: &str| -> Vec<String> {
+        let found = blocks(page).into_iter().filter(|block| block.language == language);
+        found.map(|block| block.lines.join("\n") + "\n").collect()
+    };
+    assert_eq!(code_in("rust").len(), 2);
+    for code in code_in("rust") {
+        assert!(include_str!("../../examples/holders.rs").contains(&code), "{code}");
+    }
+
+    let recording = shell.as_ref().unwrap().path().join("work/lock.jsonl");
+    let mut printed = Vec::new();
+    holders(History::open(recording).unwrap(), &mut printed).unwrap();
+    assert_eq!(code_in("text"), [String::from_utf8(printed).unwrap()]);
+}
+
+#[test]
+#[ignore = "needs curl"]
 fn documented_commands_print_the_documented_output() {
+    require(&CURL);
     let one = env::var("PAGE").ok();
     let mut differing = Vec::new();
     let pages: Vec<_> =
@@ -42,7 +72,7 @@ fn documented_commands_print_the_documented_output() {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(page);
         let text = fs::read_to_string(&path).unwrap();
         blocks_run += blocks_to_run(&text).len();
-        let differences = run(&text);
+        let differences = run(&text, &mut None);
         if env::var_os("UPDATE_GOLDENFILES").is_some() {
             fs::write(&path, with(&text, &differences)).unwrap();
         }
@@ -73,13 +103,13 @@ impl Difference<'_> {
     }
 }
 
-/// Runs the commands of a page. Returns those whose output differs.
-fn run(page: &str) -> Vec<Difference<'_>> {
-    let (mut shell, mut differences) = (None, Vec::new());
+/// Runs the commands of a page, and leaves its last shell open. Returns those whose output differs.
+fn run<'a>(page: &'a str, shell: &mut Option<Shell>) -> Vec<Difference<'a>> {
+    let mut differences = Vec::new();
     for block in blocks_to_run(page) {
         match block.mark {
             "" => {}
-            "fresh node" | "no node" => shell = None,
+            "fresh node" | "no node" => *shell = None,
             "node stopped" => shell.as_mut().map(Shell::stop_all).unwrap(),
             mark => panic!("line {}: unknown mark {mark:?}", block.first),
         }
@@ -117,8 +147,7 @@ fn steps<'a>(block: &Block<'a>) -> Vec<Step<'a>> {
     for (at, line) in block.lines.iter().enumerate() {
         let first = block.first + at + 1;
         if let Some(command) = line.strip_prefix("$ ") {
-            let command = command.replace("./target/release/etcd", "etcd");
-            steps.push(Step { command, first, output: Vec::new() });
+            steps.push(Step { command: command.to_owned(), first, output: Vec::new() });
             continue;
         }
         let step = steps.last_mut().expect("a block begins with a command");

@@ -118,8 +118,8 @@ impl Host {
 }
 
 /// Returns etcd and this program.
-fn programs() -> Option<[PathBuf; 2]> {
-    Some([require(&ETCD_3_7)?.join("etcd"), env!("CARGO_BIN_EXE_etcd").into()])
+fn programs() -> [PathBuf; 2] {
+    [require(&ETCD_3_7).join("etcd"), env!("CARGO_BIN_EXE_etcd").into()]
 }
 
 /// Returns each flag of the help with a value.
@@ -192,7 +192,8 @@ fn yaml(flags: &[(String, String)]) -> String {
 #[test]
 #[ignore = "builds etcd 3.7"]
 fn both_start_with_all_flags_in_each_spelling() {
-    let (Some(programs), host) = (programs(), Host::new()) else { return };
+    let programs = programs();
+    let host = Host::new();
     let flags = flags(&programs[0], &host);
     let is_switch = |value: &str| value.parse::<bool>().is_ok();
     let mut failures = Vec::new();
@@ -229,7 +230,8 @@ fn both_start_with_all_flags_in_each_spelling() {
 #[test]
 #[ignore = "builds etcd 3.7"]
 fn both_start_with_odd_values() {
-    let (Some(programs), host) = (programs(), Host::new()) else { return };
+    let programs = programs();
+    let host = Host::new();
     let cases = programs.iter().flat_map(|path| ODD.map(|flags| (path, flags)));
     // etcd accepts this too, but then compacts without a pause, and sometimes panics.
     let cases = cases.chain([(&programs[1], "--auto-compaction-retention -1s")]);
@@ -243,7 +245,8 @@ fn both_start_with_odd_values() {
 #[test]
 #[ignore = "builds etcd 3.7"]
 fn manual_lists_the_settings_with_which_only_etcd_starts() {
-    let (Some([etcd, own]), host) = (programs(), Host::new()) else { return };
+    let [etcd, own] = programs();
+    let host = Host::new();
     let (_, manual) =
         include_str!("../../docs/replace-etcd.md").split_once("### Refused settings").unwrap();
     let file = "listen-client-urls: http://$HEALTH\nadvertise-client-urls: http://$HEALTH\nname: default\n\
@@ -273,7 +276,7 @@ fn what_starts_the_last_release_starts_this_version() {
 }
 
 fn compare_starts_with(released: &Path) {
-    let Some([etcd, own]) = programs() else { return };
+    let [etcd, own] = programs();
     let with_value = |odd: Option<&str>| {
         let host = Host::new();
         // Otherwise no difference could show.

@@ -108,8 +108,7 @@ fn assert_first_example(prefix: &Path, readme: &str) {
     let example = blocks(&readme).into_iter().find(|block| block.language == "console").unwrap();
     let commands: Vec<_> =
         example.lines.iter().filter_map(|line| line.strip_prefix("$ ")).collect();
-    let (url, commands) = (&server.url, commands.join("\n"));
-    let printed = shell(prefix, &format!("export PATH=$PWD/bin ETCD_CLI_URL={url}\n{commands}"));
+    let printed = shell(prefix, &commands.join("\n").replace("127.0.0.1:4001", &server.url));
     assert_eq!(printed.lines().last(), example.lines.last().copied());
 }
 

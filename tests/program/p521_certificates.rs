@@ -11,7 +11,7 @@ use tempfile::TempDir;
 use super::etcd_settings::command;
 use super::unusual_certificates::{FOR_PEERS, OF_ETCD, OWN, Party, Shown, VALID, start};
 use crate::support::Server;
-use crate::support::require::{Tool, probe, require};
+use crate::support::require::{CURL, Tool, probe, require};
 
 static OPENSSL: Tool<()> = Tool::new("openssl", || probe("openssl version"));
 
@@ -68,6 +68,7 @@ impl Authority {
     fn serves_curl(&self, server: &Server, name: &str) -> bool {
         let line =
             format!("-sfk --noproxy * --cert {name}.crt --key {name}.key {}/version", server.url);
+        require(&CURL);
         let output = Command::new("curl").args(line.split(' ')).current_dir(&self.dir).output();
         output.unwrap().status.success()
     }
@@ -88,8 +89,9 @@ mod with_the_feature {
     use crate::support::port::kept_port;
 
     #[test]
+    #[ignore = "needs OpenSSL and curl"]
     fn client_needs_a_valid_issuer_key_and_date() {
-        let Some(()) = require(&OPENSSL) else { return };
+        require(&OPENSSL);
         let of_port = Party::authority(VALID);
         for kind in [ALL_P521, ISSUER_P521, LONG_HASH] {
             let [ca, unknown] = [kind; 2].map(|kind| Authority::new(kind, &of_port));
@@ -111,8 +113,9 @@ mod with_the_feature {
     }
 
     #[test]
+    #[ignore = "needs OpenSSL"]
     fn members_form_a_cluster() {
-        let Some(()) = require(&OPENSSL) else { return };
+        require(&OPENSSL);
         let ca = Authority::new(ALL_P521, &Party::authority(VALID));
         ca.issue("port", VERSION_3);
         let ports = [(); 2].map(|()| kept_port());
@@ -133,8 +136,9 @@ mod without_the_feature {
     const REMEDY: &str = "a build with --features aws-lc-rs";
 
     #[test]
+    #[ignore = "needs OpenSSL and curl"]
     fn refusal_of_a_client_names_it() {
-        let Some(()) = require(&OPENSSL) else { return };
+        require(&OPENSSL);
         let of_port = Party::authority(VALID);
         for (kind, flags, version) in [
             (ALL_P521, OWN, VERSION_3),
@@ -153,8 +157,9 @@ mod without_the_feature {
     }
 
     #[test]
+    #[ignore = "needs OpenSSL"]
     fn start_with_such_a_certificate_names_it() {
-        let Some(()) = require(&OPENSSL) else { return };
+        require(&OPENSSL);
         for (kind, cause) in [(ALL_P521, "unsupported key"), (LONG_HASH, "would refuse")] {
             let ca = Authority::new(kind, &Party::authority(VALID));
             ca.issue("port", VERSION_3);

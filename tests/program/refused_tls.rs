@@ -11,6 +11,7 @@ use tempfile::TempDir;
 
 use crate::program::etcd_settings::command;
 use crate::support::certs::{Ca, CertSpec, Signed};
+use crate::support::require::{CURL, require};
 use crate::support::{Server, etcd};
 
 fn text(path: &Path) -> &str {
@@ -32,6 +33,7 @@ fn start(dir: &Path, ca: &Ca) -> Server {
 
 /// Sends a request with curl. Returns whether it succeeds.
 fn curl(url: &str, args: &[&str]) -> bool {
+    require(&CURL);
     let mut curl = Command::new("curl");
     curl.args(["-sf", "--noproxy", "*"]).args(args).arg(format!("{url}/version"));
     curl.output().unwrap().status.success()
@@ -60,6 +62,7 @@ fn invalid_certificates(ca: &Ca, other: &Ca) -> [(Signed, &'static str); 5] {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn client_port_logs_each_cause() {
     let (dir, ca, other) = (TempDir::new().unwrap(), Ca::new(), Ca::new());
     let server = &mut start(dir.path(), &ca);
@@ -101,6 +104,7 @@ fn offer_protocol(url: &str, protocol: &[u8]) {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn peer_port_logs_each_cause() {
     let (dir, ca, other) = (TempDir::new().unwrap(), Ca::new(), Ca::new());
     let server = &mut start(dir.path(), &ca);
@@ -123,6 +127,7 @@ fn peer_port_logs_each_cause() {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn ports_without_tls_log_handshakes() {
     let dir = TempDir::new().unwrap();
     let args = ["-c", "0", "-s", "0", "--metrics-address", "127.0.0.1:0"];
@@ -140,6 +145,7 @@ fn ports_without_tls_log_handshakes() {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn advice_without_tls_names_the_flags_of_etcd_beside_its_urls() {
     let (dir, ca) = (TempDir::new().unwrap(), Ca::new());
     let member = |name: &str, peers: &str, more: &str| {
@@ -164,6 +170,7 @@ fn advice_without_tls_names_the_flags_of_etcd_beside_its_urls() {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn probes_and_repetitions_are_not_logged() {
     let (dir, ca) = (TempDir::new().unwrap(), Ca::new());
     let server = start(dir.path(), &ca);

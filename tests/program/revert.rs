@@ -7,7 +7,7 @@ use tempfile::TempDir;
 
 use crate::program::exact_keys::{call, noted, put, quiet, run, run_with};
 use crate::support::users::{ALICE, ROOT, enable_auth};
-use crate::support::{Server, eventually};
+use crate::support::{Server, etcd, eventually};
 
 #[test]
 fn changes_of_a_user_are_undone_and_conflicts_are_listed() {
@@ -98,5 +98,7 @@ fn revision_is_the_same_point_for_a_machine_and_for_its_files() {
         noted(run_with(line, &[&path(from), "-d", &path(into)]), 0, "");
         assert!(run_with("log replay -d", &[&path(into)]).1.contains("five"), "{line}");
     }
-    noted(run_with("log import - --to rev:5 -d", &[&path("c")]), 1, "save the log to a file");
+    let mut piped = etcd(&["log", "import", "-", "--to", "rev:5", "-d", &path("c")]);
+    assert!(piped.stdin(fs::File::open(path("log")).unwrap()).output().unwrap().status.success());
+    assert!(run_with("log replay", &[&path("c")]).1.contains("five"));
 }

@@ -134,9 +134,10 @@ fn image_and_package_have_ca_certificates() {
 
 /// Checked by systemd itself. Older versions do not know the newest settings.
 #[test]
+#[ignore = "needs systemd-analyze"]
 fn systemd_accepts_the_unit() {
     static SYSTEMD: Tool<()> = Tool::new("systemd-analyze", || probe("systemd-analyze --version"));
-    let Some(()) = require(&SYSTEMD) else { return };
+    require(&SYSTEMD);
     let dir = TempDir::new().unwrap();
     let path = dir.path().join("etcd.service");
     fs::write(&path, UNIT.replace("/usr/bin/etcd", env!("CARGO_BIN_EXE_etcd"))).unwrap();

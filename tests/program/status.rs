@@ -125,7 +125,7 @@ fn expiring_certificate_and_full_disk_are_problems() {
 #[test]
 #[ignore = "builds release 0.5.4 first"]
 fn machine_of_release_0_5_is_listed() {
-    let Some(released) = require(&RELEASE_0_5) else { return };
+    let released = require(&RELEASE_0_5);
     let cluster = Cluster::start_programs(&[Some(released), None], &[]);
     for (at, authentication) in [(0, Value::Null), (1, json!(false))] {
         let status = json(&["-u", &cluster.server(at).url], 0);

@@ -57,7 +57,10 @@ pub(crate) fn in_own_process(run: impl FnOnce()) {
 /// Runs a test in a child process, and returns its standard error.
 pub(crate) fn run_in_child(test: &str, seed: u64) -> Result<String, String> {
     let mut child = Command::new(env::current_exe().unwrap());
-    child.args([test, "--exact", "--nocapture"]).env(ALONE, "1").env("SIM_SEED", seed.to_string());
+    child
+        .args([test, "--exact", "--include-ignored", "--nocapture"])
+        .env(ALONE, "1")
+        .env("SIM_SEED", seed.to_string());
     let output = child.output().unwrap();
     let log = String::from_utf8_lossy(&output.stderr).into_owned();
     // A name that matches no test succeeds, too.
@@ -151,6 +154,7 @@ impl Totals {
 }
 
 #[test]
+#[ignore = "slow"]
 fn many_seeds() {
     let marks = marks::all();
     let minutes = number("SIM_MINUTES");

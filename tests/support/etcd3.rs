@@ -15,17 +15,17 @@ pub struct Etcd {
 
 impl Etcd {
     /// Requires etcd 3.4, and starts it on a data directory.
-    pub fn start(dir: &Path) -> Option<Self> {
-        Some(Self::start_with(require(&ETCD_3_4)?, dir, &[]))
+    pub fn start(dir: &Path) -> Self {
+        Self::start_with(require(&ETCD_3_4).as_path(), dir, &[])
     }
 
     /// Requires etcd 3.7, and starts it on a data directory.
-    pub fn start_reference(dir: &Path) -> Option<Self> {
-        Some(Self::start_with(
-            require(&ETCD_3_7)?,
+    pub fn start_reference(dir: &Path) -> Self {
+        Self::start_with(
+            require(&ETCD_3_7).as_path(),
             dir,
             &["--bcrypt-cost", "4", "--unsafe-no-fsync"],
-        ))
+        )
     }
 
     /// Starts the program in a folder with further flags.

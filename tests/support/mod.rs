@@ -92,6 +92,8 @@ pub fn program(program: &Path, args: &[&str]) -> Command {
 /// depends on them, so ring and everything above it would be built again, now and for the next run.
 pub fn build_command(program: &str) -> Command {
     let mut command = Command::new(program);
+    // `.ci/timed` sets this one, on which other build scripts depend.
+    command.env_remove("RUSTC_BOOTSTRAP");
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy();
         if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {

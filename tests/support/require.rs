@@ -1,10 +1,9 @@
-//! What some tests need besides Rust. Without it, such a test fails in CI, and is visibly skipped elsewhere.
+//! What some tests need besides Rust. Such a test is ignored by default, and fails if it is run without its tool.
 
-use std::io::{self, Write as _};
+use std::env;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::LazyLock;
-use std::{env, thread};
 
 use super::build_command;
 
@@ -25,7 +24,7 @@ impl<T> Tool<T> {
 
 /// The folder with `etcd` and `etcdctl`.
 pub static ETCD_3_4: Tool =
-    Tool::new("etcd 3.4 from Debian's packages", || provide("tests/clients/etcd.sh"));
+    Tool::new("etcd 3.4.23 from Debian 12", || provide("tests/clients/etcd.sh"));
 
 /// The folder with `etcd`, `etcdctl`, `etcdutl`, and with `client`, which uses its Go client.
 pub static ETCD_3_7: Tool =
@@ -45,33 +44,29 @@ pub static RELEASE_0_5: Tool = Tool::new("the Git history, or ETCD_RELEASE_0_5",
     named_by("ETCD_RELEASE_0_5").or_else(|| provide("tests/support/last-release/build.sh 7094f630"))
 });
 
+pub static CURL: Tool<()> = Tool::new("curl", || probe("curl --version"));
+
 pub static OPENSSL: Tool<()> = Tool::new("OpenSSL 3", || probe("openssl version"));
 
 pub static STRACE: Tool<()> = Tool::new("strace, and the permission to trace", || {
     probe("strace -f -o /dev/null -e inject=fdatasync:error=EIO true")
 });
 
-/// Returns a tool. Without it, this reports the test as skipped.
+/// Returns a tool.
 ///
 /// # Panics
 ///
-/// If the tool is missing, and the variable `CI` is set.
-pub fn require<T>(tool: &'static Tool<T>) -> Option<&'static T> {
-    if tool.found.is_none() {
-        let text = format!("{} needs {}", thread::current().name().unwrap_or("a test"), tool.name);
-        assert!(env::var_os("CI").is_none(), "{text}");
-        // `eprintln!` would be captured, and only shown for tests that fail.
-        let _written = writeln!(io::stderr(), "skipped: {text}");
-    }
-    tool.found.as_ref()
+/// If the tool is missing, or the test runs by default.
+pub fn require<T>(tool: &'static Tool<T>) -> &'static T {
+    let name = tool.name;
+    let runs_ignored = env::args().any(|flag| flag == "--ignored" || flag == "--include-ignored");
+    assert!(runs_ignored, "this test needs {name}: mark it with #[ignore = \"why\"]");
+    tool.found.as_ref().unwrap_or_else(|| panic!("this test needs {name}"))
 }
 
 /// Requires the programs of the last three releases, newest first.
 pub fn releases() -> impl Iterator<Item = &'static Path> {
-    [&LAST_RELEASE, &RELEASE_0_6, &RELEASE_0_5]
-        .into_iter()
-        .filter_map(require)
-        .map(PathBuf::as_path)
+    [&LAST_RELEASE, &RELEASE_0_6, &RELEASE_0_5].into_iter().map(require).map(PathBuf::as_path)
 }
 
 /// Returns the path in an environment variable.

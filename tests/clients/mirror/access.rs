@@ -82,15 +82,16 @@ fn refused(status: i32, command: &mut Command) -> String {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn mirror_reads_with_a_password_or_a_certificate() {
-    let Some(folder) = require(&ETCD_3_4) else { return };
+    let folder = require(&ETCD_3_4);
     read_with_credentials(folder);
 }
 
 #[test]
 #[ignore = "builds etcd 3.7 first"]
 fn mirror_reads_the_reference_with_a_password_or_a_certificate() {
-    let Some(folder) = require(&ETCD_3_7) else { return };
+    let folder = require(&ETCD_3_7);
     read_with_credentials(folder);
 }
 
@@ -173,8 +174,9 @@ fn assert_closed(server: &Server) {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn mirror_with_credentials_is_closed_until_it_has_authentication() {
-    let Some(folder) = require(&ETCD_3_4) else { return };
+    let folder = require(&ETCD_3_4);
     let mut pair = with_files(folder);
     pair.etcd().put("/a", "first");
     restart_mirror(&mut pair, "");
@@ -222,8 +224,9 @@ fn mirror_with_credentials_is_closed_until_it_has_authentication() {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn peer_port_stays_closed_without_the_flags_of_its_certificates() {
-    let Some(folder) = require(&ETCD_3_4) else { return };
+    let folder = require(&ETCD_3_4);
     let (mut pair, ca) = (with_files(folder), Ca::new());
     let own = ca.sign("peer", &CertSpec::default());
     let [ca, cert, key] =
@@ -247,8 +250,9 @@ fn peer_port_stays_closed_without_the_flags_of_its_certificates() {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn mirror_ignores_the_variables_of_etcd() {
-    let Some(folder) = require(&ETCD_3_4) else { return };
+    let folder = require(&ETCD_3_4);
     let pair = Pair::without_mirror(folder);
     let (url, peer) = (&*pair.source.url, format!("http://{}", pair.source.peer));
     let members = format!("one={peer}");
@@ -308,8 +312,9 @@ fn invalid_settings_are_refused_with_their_cause() {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn directory_with_other_data_is_refused() {
-    let Some(folder) = require(&ETCD_3_4) else { return };
+    let folder = require(&ETCD_3_4);
     let pair = with_files(folder);
     for more in [&[][..], &["-i"]] {
         let mut command = etcd(&["-c", "0", "-s", "0", "--mirror", &pair.source.url, "-d"]);
@@ -333,8 +338,9 @@ fn directory_with_other_data_is_refused() {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn mirror_without_its_flag_still_refuses_writes() {
-    let Some(mut pair) = Pair::start() else { return };
+    let mut pair = Pair::start();
     pair.etcd().put("/a", "first");
     pair.catch_up();
     pair.kill_mirror();

@@ -55,8 +55,9 @@ fn assert_no_linearizable_read(pair: &Pair) {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn compaction_leaves_a_gap_that_no_read_or_watch_enters() {
-    let Some(mut pair) = Pair::start() else { return };
+    let mut pair = Pair::start();
     let etcd = pair.etcd();
     for key in ["/kept", "/twice", "/recreated", "/deleted"] {
         put(&etcd, key, "1");
@@ -108,8 +109,9 @@ fn compaction_leaves_a_gap_that_no_read_or_watch_enters() {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn backlog_is_caught_up_with_up_to_its_limit_and_is_a_gap_beyond() {
-    let Some(mut pair) = Pair::start() else { return };
+    let mut pair = Pair::start();
     let mut miss = |count: u32| {
         let before = pair.catch_up();
         pair.kill_mirror();
@@ -129,8 +131,9 @@ fn backlog_is_caught_up_with_up_to_its_limit_and_is_a_gap_beyond() {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn running_watch_that_falls_behind_is_dropped() {
-    let Some(mut pair) = Pair::start() else { return };
+    let mut pair = Pair::start();
     pair.start_mirror(&["--mirror-backlog", "5"]);
     let etcd = pair.etcd();
     // A pause makes a gap only if the revision of etcd arrives before the changes are recorded.
@@ -148,8 +151,9 @@ fn running_watch_that_falls_behind_is_dropped() {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn reserved_key_stops_the_mirror_until_it_is_deleted_and_open_watches_end() {
-    let Some(mut pair) = Pair::start() else { return };
+    let mut pair = Pair::start();
     let etcd = pair.etcd();
     let (of_v3, of_v1) =
         (watch(&pair.copy(), 2), pair.server().lines("/v1/watch/a?stream=true", &[]));
@@ -167,8 +171,9 @@ fn reserved_key_stops_the_mirror_until_it_is_deleted_and_open_watches_end() {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn data_limit_stops_the_mirror_until_it_is_raised() {
-    let Some(folder) = require(&ETCD_3_4) else { return };
+    let folder = require(&ETCD_3_4);
     let mut pair = Pair::without_mirror(folder);
     pair.start_mirror(&["--data-limit", "1MiB"]);
     pair.catch_up();
@@ -184,8 +189,9 @@ fn data_limit_stops_the_mirror_until_it_is_raised() {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn listing_continues_after_a_kill_and_its_partial_state_is_never_read() {
-    let Some(mut pair) = Pair::start() else { return };
+    let mut pair = Pair::start();
     let etcd = pair.etcd();
     put(&etcd, "/A/deleted", "1");
     let before = put(&etcd, "/z", "1");
@@ -217,8 +223,9 @@ fn listing_continues_after_a_kill_and_its_partial_state_is_never_read() {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn late_changes_have_revisions_but_no_times() {
-    let Some(mut pair) = Pair::start() else { return };
+    let mut pair = Pair::start();
     put(&pair.etcd(), "/a", "1");
     pair.catch_up();
     pair.kill_mirror();
@@ -238,8 +245,9 @@ fn late_changes_have_revisions_but_no_times() {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn time_of_an_outage_is_unknown_until_etcd_turns_out_to_be_unchanged() {
-    let Some(mut pair) = Pair::start() else { return };
+    let mut pair = Pair::start();
     put(&pair.etcd(), "/a", "1");
     pair.catch_up();
     pair.source.kill();
@@ -253,8 +261,9 @@ fn time_of_an_outage_is_unknown_until_etcd_turns_out_to_be_unchanged() {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn mirror_without_its_flag_warns_and_knows_no_later_time() {
-    let Some(mut pair) = Pair::start() else { return };
+    let mut pair = Pair::start();
     put(&pair.etcd(), "/a", "1");
     pair.catch_up();
     pair.start_without_flag();
@@ -273,8 +282,9 @@ fn mirror_without_its_flag_warns_and_knows_no_later_time() {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn large_listed_value_can_be_read_after_it_is_replaced() {
-    let Some(mut pair) = Pair::start() else { return };
+    let mut pair = Pair::start();
     // A restart puts the events into files, in which a large previous value is only a reference.
     let restart = |pair: &mut Pair| {
         pair.catch_up();
@@ -298,8 +308,9 @@ fn large_listed_value_can_be_read_after_it_is_replaced() {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn another_cluster_at_the_url_is_not_followed() {
-    let Some(mut pair) = Pair::start() else { return };
+    let mut pair = Pair::start();
     put(&pair.etcd(), "/a", "1");
     let keys = all_keys(&pair.etcd(), pair.catch_up());
     pair.kill_mirror();
@@ -354,7 +365,7 @@ fn assert_diverges(write: impl FnOnce(&Caller), evidence: &str) {
 
 /// Checks the same of a mirror that reaches the restored etcd at a URL.
 fn assert_diverges_at(url: fn(&Pair) -> String, write: impl FnOnce(&Caller), evidence: &str) {
-    let Some(mut pair) = Pair::start() else { return };
+    let mut pair = Pair::start();
     let keys = lose_writes(&mut pair, "etcdctl", &[]);
     write(&pair.etcd());
     let url = url(&pair);
@@ -384,11 +395,13 @@ fn write_other_keys(etcd: &Caller) {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn etcd_at_a_lower_revision_stops_the_mirror() {
     assert_diverges(|_| {}, "etcd is at revision 2, but has been at 4");
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn etcd_with_another_history_stops_the_mirror() {
     // A comparison could find it first, but needs a second connection.
     let one_connection = |pair: &Pair| relay(pair, ("never", 0), |_| true);
@@ -397,6 +410,7 @@ fn etcd_with_another_history_stops_the_mirror() {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn etcd_with_another_history_that_is_compacted_stops_the_mirror() {
     let write = |etcd: &Caller| {
         write_other_keys(etcd);
@@ -406,6 +420,7 @@ fn etcd_with_another_history_that_is_compacted_stops_the_mirror() {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn comparison_after_a_reconnection_finds_what_the_watch_cannot() {
     // The last revision is the same in both histories, and so are all versions.
     let write = |etcd: &Caller| {
@@ -416,6 +431,7 @@ fn comparison_after_a_reconnection_finds_what_the_watch_cannot() {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn comparison_is_not_misled_by_changes_that_hide_the_difference() {
     let write = |etcd: &Caller| {
         for (key, value) in [("/a", "other"), ("/last", "1"), ("/new", "1"), ("/a", "hidden")] {
@@ -428,7 +444,7 @@ fn comparison_is_not_misled_by_changes_that_hide_the_difference() {
 #[test]
 #[ignore = "builds etcd 3.7 first"]
 fn restore_with_a_higher_revision_is_a_gap() {
-    let Some(folder) = require(&ETCD_3_7) else { return };
+    let folder = require(&ETCD_3_7);
     let mut pair = Pair::without_mirror(folder);
     pair.start_mirror(&[]);
     pair.catch_up();

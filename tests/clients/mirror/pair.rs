@@ -55,11 +55,11 @@ pub(crate) struct Pair {
 
 impl Pair {
     /// Requires etcd 3.4, and starts it with a mirror that has its first copy.
-    pub(crate) fn start() -> Option<Self> {
-        let mut pair = Self::without_mirror(require(&ETCD_3_4)?);
+    pub(crate) fn start() -> Self {
+        let mut pair = Self::without_mirror(require(&ETCD_3_4).as_path());
         pair.start_mirror(&[]);
         pair.catch_up();
-        Some(pair)
+        pair
     }
 
     /// Starts the etcd in a folder.

@@ -61,9 +61,27 @@ fn lease(etcd: &Caller, seconds: u64, keys: &[&str]) {
     }
 }
 
+/// This store serves etcd v3 too, so this test needs no other program.
 #[test]
+fn mirror_of_this_store_copies_its_keys_and_records_its_changes() {
+    let dir = TempDir::new().unwrap();
+    let source = Server::start(&dir.path().join("source"));
+    let etcd = Caller::of(&source.url);
+    let copied = put(&etcd, "/a", "1");
+
+    let flags = ["-c", "0", "-s", "0", "--mirror", &source.url];
+    let mirror = Server::start_with(&dir.path().join("mirror"), &flags);
+    eventually("the first copy is complete", || mirror.get("/v1/keys/a").status == 200);
+    put(&etcd, "/b", "2");
+    delete(&etcd, "/a");
+    eventually("the deletion is recorded", || mirror.get("/v1/keys/a").status == 404);
+    assert_equal(&etcd, &Caller::of(&mirror.url), copied + 1);
+}
+
+#[test]
+#[ignore = "needs etcd 3.4"]
 fn first_copy_under_writes_has_the_bytes_revisions_and_leases_of_etcd() {
-    let Some(folder) = require(&ETCD_3_4) else { return };
+    let folder = require(&ETCD_3_4);
     let mut pair = Pair::without_mirror(folder);
     let (etcd, stop) = (pair.etcd(), AtomicBool::new(false));
     fill(&etcd, "/many", 2100, 1);
@@ -99,8 +117,9 @@ fn first_copy_under_writes_has_the_bytes_revisions_and_leases_of_etcd() {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn revision_is_atomic_and_keeps_the_order_of_its_changes() {
-    let Some(pair) = Pair::start() else { return };
+    let pair = Pair::start();
     let (etcd, copy) = (pair.etcd(), pair.copy());
     transact(&etcd, &[put_step("z", "1"), put_step("a", "2"), put_step("m", "3")]);
     // etcd refuses a key that occurs twice, except in these two forms.
@@ -123,8 +142,9 @@ fn revision_is_atomic_and_keeps_the_order_of_its_changes() {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn deletion_that_needs_several_commands_is_atomic() {
-    let Some(pair) = Pair::start() else { return };
+    let pair = Pair::start();
     let (etcd, copy) = (pair.etcd(), pair.copy());
     fill(&etcd, "/many", 2100, 1);
     pair.catch_up();
@@ -142,8 +162,9 @@ fn deletion_that_needs_several_commands_is_atomic() {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn lease_expires_only_in_etcd() {
-    let Some(mut pair) = Pair::start() else { return };
+    let mut pair = Pair::start();
     let etcd = pair.etcd();
     lease(&etcd, 2, &["/leased"]);
     let keep_alive_for_two_lifetimes = |copy: Caller| {
@@ -163,8 +184,9 @@ fn lease_expires_only_in_etcd() {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn writes_are_refused_with_the_url_of_etcd() {
-    let Some(pair) = Pair::start() else { return };
+    let pair = Pair::start();
     let (mirror, url, key) = (pair.server(), &pair.source.url, bytes("/a"));
     lease(&pair.etcd(), 1000, &["/a"]);
     put(&pair.etcd(), "/a", "1");
@@ -204,8 +226,9 @@ fn writes_are_refused_with_the_url_of_etcd() {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn linearizable_read_has_the_last_write_or_fails() {
-    let Some(mut pair) = Pair::start() else { return };
+    let mut pair = Pair::start();
     let copy = pair.copy();
     for round in 0..30 {
         let written = put(&pair.etcd(), "/a", &round.to_string());
@@ -223,8 +246,9 @@ fn linearizable_read_has_the_last_write_or_fails() {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn erasure_and_retention_remove_values_although_etcd_has_not_compacted() {
-    let Some(mut pair) = Pair::start() else { return };
+    let mut pair = Pair::start();
     let (etcd, dir) = (pair.etcd(), pair.mirror_dir());
     let read = |key: &str, at: u64| pair.server().get(&format!("/v1/keys{key}?at=rev:{at}"));
     let wait_until_erased = |key: &str, at: u64| {
@@ -255,8 +279,9 @@ fn erasure_and_retention_remove_values_although_etcd_has_not_compacted() {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn restored_backup_has_the_same_revisions_and_continues() {
-    let Some(mut pair) = Pair::start() else { return };
+    let mut pair = Pair::start();
     let etcd = pair.etcd();
     lease(&etcd, 1000, &["/a", "/leased"]);
     put(&etcd, "/a", "saved");
@@ -280,10 +305,11 @@ fn restored_backup_has_the_same_revisions_and_continues() {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn mirror_with_trimmed_history_resumes() {
     const SMALL: [&str; 4] =
         ["--segment-bytes=4096", "--checkpoint-bytes=8000", "--retain=1KiB", "--ring-size=10"];
-    let Some(folder) = require(&ETCD_3_4) else { return };
+    let folder = require(&ETCD_3_4);
     let mut pair = Pair::without_mirror(folder);
     pair.start_mirror(&SMALL);
     pair.catch_up();
@@ -303,8 +329,9 @@ fn mirror_with_trimmed_history_resumes() {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn next_leader_of_a_mirror_continues() {
-    let Some(folder) = require(&ETCD_3_4) else { return };
+    let folder = require(&ETCD_3_4);
     let pair = Pair::without_mirror(folder);
     let mut cluster = Cluster::start(3, &["--mirror", &pair.source.url]);
     read_current(&Caller::of(&cluster.server(0).url), "a");
@@ -340,8 +367,9 @@ fn start_members(folder: &Path, dir: &Path) -> Vec<(String, KillOnDrop)> {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn follower_of_etcd_is_watched_and_another_member_replaces_it() {
-    let Some(folder) = require(&ETCD_3_4) else { return };
+    let folder = require(&ETCD_3_4);
     let dir = TempDir::new().unwrap();
     let mut members = start_members(folder, dir.path());
     let urls: Vec<_> = members.iter().map(|(url, _)| url.clone()).collect();

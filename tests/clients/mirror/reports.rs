@@ -42,8 +42,8 @@ fn history(pair: &Pair, query: &str) -> String {
 }
 
 /// Returns a pair in which `/a` was set to 1 up to 4, at the revisions 2 to 5. The mirror has missed the value 2.
-fn pair_with_gap() -> Option<Pair> {
-    let mut pair = Pair::start()?;
+fn pair_with_gap() -> Pair {
+    let mut pair = Pair::start();
     pair.etcd().put("/a", "1");
     let around = pair.leave_gap(|etcd| {
         etcd.put("/a", "2");
@@ -53,7 +53,7 @@ fn pair_with_gap() -> Option<Pair> {
     pair.etcd().put("/a", "4");
     pair.catch_up();
     wait_for_state(pair.server(), "following");
-    Some(pair)
+    pair
 }
 
 /// Returns the gap of that pair.
@@ -64,8 +64,9 @@ fn compacted_gap(pair: &Pair) -> Value {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn status_and_metrics_show_gaps_comparisons_and_interruptions() {
-    let Some(mut pair) = pair_with_gap() else { return };
+    let mut pair = pair_with_gap();
     assert_has(&run(&pair, "mirror verify", 0), "equals its source at revision 5: 1 key\n");
     let equal = json!({"revision": 5, "keys": 1, "differing": 0, "differences": []});
     assert_eq!(parse(&run(&pair, "mirror verify --json", 0)), equal);
@@ -105,8 +106,9 @@ fn status_and_metrics_show_gaps_comparisons_and_interruptions() {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn divergence_is_reported_and_only_root_sees_its_key() {
-    let Some(mut pair) = Pair::start() else { return };
+    let mut pair = Pair::start();
     pair.etcd().put("/secret-name", "1");
     pair.catch_up();
     pair.kill_mirror();
@@ -135,8 +137,9 @@ fn divergence_is_reported_and_only_root_sees_its_key() {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn follower_reports_its_leader_and_a_leader_needs_the_flag() {
-    let Some(pair) = Pair::start() else { return };
+    let pair = Pair::start();
     let leader = pair.server().peer_url.trim_start_matches("http://");
     let flags = ["-c", "0", "-s", "0", "-n", "second", "-C", leader];
     let second = Server::start_with(&pair.dir.path().join("second"), &flags);
@@ -175,8 +178,9 @@ fn other_cluster_shows_no_mirror() {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn history_has_a_line_for_each_gap_in_its_span() {
-    let Some(pair) = pair_with_gap() else { return };
+    let pair = pair_with_gap();
     let gap = compacted_gap(&pair);
     let (from, to) = (gap["from"]["index"].as_u64().unwrap(), gap["to"]["index"].as_u64().unwrap());
     for (query, expected) in [
@@ -223,8 +227,9 @@ fn history_has_a_line_for_each_gap_in_its_span() {
 
 /// Clients take this status for lost history, and list the keys again.
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn stream_that_resumes_before_a_gap_is_gone() {
-    let Some(pair) = pair_with_gap() else { return };
+    let pair = pair_with_gap();
     let changes = pair.server().get("/v1/history/a").body;
     let event =
         changes.lines().map(parse).find(|line| line["value"] == "1").unwrap()["event"].take();
@@ -233,8 +238,9 @@ fn stream_that_resumes_before_a_gap_is_gone() {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn past_is_readable_during_a_listing_that_never_ends() {
-    let Some(mut pair) = Pair::start() else { return };
+    let mut pair = Pair::start();
     pair.etcd().put("/a", "1");
     pair.etcd().put("/a", "2");
     pair.catch_up();
@@ -255,8 +261,9 @@ fn past_is_readable_during_a_listing_that_never_ends() {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn leases_have_no_expiry_and_retention_needs_no_compaction() {
-    let Some(pair) = Pair::start() else { return };
+    let pair = Pair::start();
     let lease = pair.etcd().succeed("lease/grant", &json!({"TTL": 600}))["ID"].take();
     pair.etcd()
         .succeed("kv/put", &json!({"key": bytes("/a"), "value": bytes("1"), "lease": lease}));

@@ -173,10 +173,9 @@ fn run_seeds(folder: &Path) {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn streams_are_equal_outside_reported_gaps() {
-    if let Some(folder) = require(&ETCD_3_4) {
-        run_seeds(folder);
-    }
+    run_seeds(require(&ETCD_3_4).as_path());
     for folder in env::var_os("MIRROR_ETCD").iter().flat_map(env::split_paths) {
         run_seeds(&folder);
     }
@@ -185,7 +184,5 @@ fn streams_are_equal_outside_reported_gaps() {
 #[test]
 #[ignore = "builds etcd 3.7 first"]
 fn streams_of_etcd_3_7_are_equal_outside_reported_gaps() {
-    if let Some(folder) = require(&ETCD_3_7) {
-        run_seeds(folder);
-    }
+    run_seeds(require(&ETCD_3_7).as_path());
 }

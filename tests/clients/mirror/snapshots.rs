@@ -44,9 +44,9 @@ fn keys_in(dir: &TempDir, file: &str) -> (Value, u64) {
 
 /// Starts etcd 3.4 on a snapshot.
 fn restored_by_etcd(dir: &TempDir, file: &str) -> Etcd {
-    let (folder, into) = (require(&ETCD_3_4).unwrap(), format!("{file}.etcd"));
+    let (folder, into) = (require(&ETCD_3_4), format!("{file}.etcd"));
     run_tool(dir, &folder.join("etcdctl"), &["snapshot", "restore", file, "--data-dir", &into]);
-    Etcd::start(&dir.path().join(into)).unwrap()
+    Etcd::start(&dir.path().join(into))
 }
 
 fn run_tool(dir: &TempDir, tool: &Path, args: &[&str]) {
@@ -59,6 +59,7 @@ fn now() -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn machine_directory_and_backup_give_the_same_past() {
     let dir = TempDir::new().unwrap();
     let server = Server::start(&dir.path().join("node"));
@@ -139,8 +140,9 @@ fn damage_after_the_point_does_not_hide_that_keys_need_credentials() {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn mirror_that_does_not_follow_says_what_it_lacks() {
-    let Some(mut pair) = Pair::start() else { return };
+    let mut pair = Pair::start();
     pair.etcd().put("/a", "1");
     pair.catch_up();
     pair.kill_mirror();
@@ -173,6 +175,7 @@ fn erased_values_are_left_out_with_a_warning() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn trimmed_history_gives_what_is_kept() {
     let dir = TempDir::new().unwrap();
     let small = ["--segment-bytes", "4096", "--checkpoint-bytes", "8000", "--retain", "1KiB"];
@@ -196,8 +199,9 @@ fn trimmed_history_gives_what_is_kept() {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn etcd_gets_its_past_back_without_the_users_of_the_mirror() {
-    let Some(pair) = Pair::start() else { return };
+    let pair = Pair::start();
     let source = pair.etcd();
     source.succeed("lease/grant", &json!({"ID": 7, "TTL": 900}));
     source.succeed("kv/put", &json!({"key": "/wA=", "value": "/wD+", "lease": 7}));
@@ -229,8 +233,9 @@ fn etcd_gets_its_past_back_without_the_users_of_the_mirror() {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn protected_source_needs_a_choice_of_accounts() {
-    let Some(folder) = require(&ETCD_3_4) else { return };
+    let folder = require(&ETCD_3_4);
     let mut pair = Pair::without_mirror(folder);
     let [root, _] = pair.etcd().enable_auth();
     root.put("/a", "1");
@@ -275,8 +280,9 @@ fn protected_source_needs_a_choice_of_accounts() {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn no_tool_returns_a_state_from_a_gap() {
-    let Some(mut pair) = Pair::start() else { return };
+    let mut pair = Pair::start();
     pair.etcd().put("/a", "1");
     let mut time = String::new();
     let (before, after) = pair.leave_gap(|source| {
@@ -321,7 +327,7 @@ fn no_tool_returns_a_state_from_a_gap() {
 #[test]
 #[ignore = "builds etcd 3.7 first"]
 fn etcdutl_restores_with_the_printed_command() {
-    let Some(folder) = require(&ETCD_3_7) else { return };
+    let folder = require(&ETCD_3_7);
     let mut pair = Pair::without_mirror(folder);
     fill(&pair.etcd());
     pair.start_mirror(&[]);
@@ -332,7 +338,7 @@ fn etcdutl_restores_with_the_printed_command() {
     let report = run(&pair.dir, &format!("snapshot --at rev:{at} -d mirror before.db")).unwrap();
     let advice = report.lines().find_map(|line| line.strip_prefix("  etcdutl ")).unwrap();
     run_tool(&pair.dir, &folder.join("etcdutl"), &advice.split(' ').collect::<Vec<_>>());
-    let restored = Etcd::start_reference(&pair.dir.path().join("DIR")).unwrap();
+    let restored = Etcd::start_reference(&pair.dir.path().join("DIR"));
     // etcdutl counts from the last put.
     let (found, raised) = keys_at(&Caller::of(&restored.url), 0);
     assert!(found == keys && raised > 1_000_000_000, "{raised}: {found}");

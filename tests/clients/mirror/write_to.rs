@@ -131,27 +131,30 @@ fn leases_come_back_on_request(pair: &Pair) {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn revert_is_one_revision_with_exact_bytes() {
-    let Some(pair) = Pair::start() else { return };
+    let pair = Pair::start();
     any_bytes_come_back_in_one_revision(&pair);
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn large_revert_needs_parts_and_can_be_run_again() {
-    let Some(pair) = Pair::start() else { return };
+    let pair = Pair::start();
     parts_stop_at_a_conflict_and_continue(&pair);
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn keys_get_their_leases_only_on_request() {
-    let Some(pair) = Pair::start() else { return };
+    let pair = Pair::start();
     leases_come_back_on_request(&pair);
 }
 
 #[test]
 #[ignore = "builds etcd 3.7 first"]
 fn revert_writes_to_etcd_3_7() {
-    let Some(folder) = require(&ETCD_3_7) else { return };
+    let folder = require(&ETCD_3_7);
     let mut pair = Pair::without_mirror(folder);
     pair.start_mirror(&[]);
     pair.catch_up();
@@ -161,8 +164,9 @@ fn revert_writes_to_etcd_3_7() {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn conflict_writes_nothing_and_a_lost_connection_is_not_retried() {
-    let Some(pair) = Pair::start() else { return };
+    let pair = Pair::start();
     let source = pair.etcd();
     for count in [50, 200] {
         fill(&source, "/app", count, 1);
@@ -180,8 +184,9 @@ fn conflict_writes_nothing_and_a_lost_connection_is_not_retried() {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn conflict_after_the_check_of_a_nested_transaction_is_reported_with_what_is_written() {
-    let Some(pair) = Pair::start() else { return };
+    let pair = Pair::start();
     let source = pair.etcd();
     fill(&source, "/app", 150, 1);
     let words = format!("/app --at rev:{}", delete_below(&source, "/app"));
@@ -192,8 +197,9 @@ fn conflict_after_the_check_of_a_nested_transaction_is_reported_with_what_is_wri
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn only_the_source_of_a_mirror_is_written_to() {
-    let Some(folder) = require(&ETCD_3_4) else { return };
+    let folder = require(&ETCD_3_4);
     let mut pair = Pair::without_mirror(folder);
     let at = format!("rev:{}", revision(&pair.etcd().put("/a", "1")));
     pair.start_mirror(&[]);
@@ -219,8 +225,9 @@ fn only_the_source_of_a_mirror_is_written_to() {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn operator_needs_permission_to_write() {
-    let Some(folder) = require(&ETCD_3_4) else { return };
+    let folder = require(&ETCD_3_4);
     let mut pair = Pair::without_mirror(folder);
     pair.start_mirror(&[]);
     pair.catch_up();
@@ -259,8 +266,9 @@ fn operator_needs_permission_to_write() {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn values_are_compared_after_a_divergence() {
-    let Some(mut pair) = Pair::start() else { return };
+    let mut pair = Pair::start();
     pair.etcd().put("/a", "1");
     let at = revision(&pair.etcd().put("/b", "1"));
     pair.etcd().put("/a", "2");
@@ -293,8 +301,9 @@ fn values_are_compared_after_a_divergence() {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4"]
 fn revert_passes_a_gap_but_does_not_end_in_one() {
-    let Some(mut pair) = Pair::start() else { return };
+    let mut pair = Pair::start();
     pair.etcd().put("/app/a", "1");
     let before = contents(&pair.etcd());
     let (at, _) = pair.leave_gap(|source| {

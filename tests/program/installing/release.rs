@@ -12,17 +12,17 @@ use crate::support::{Server, program};
 static RELEASE: Tool = Tool::new("the step release of .ci/run", || named_by("ETCD_RELEASE"));
 
 /// Runs a script in a new directory, in which `release` leads to those files.
-fn unpack(script: &str) -> Option<TempDir> {
+fn unpack(script: &str) -> TempDir {
     let dir = TempDir::new().unwrap();
-    std::os::unix::fs::symlink(require(&RELEASE)?, dir.path().join("release")).unwrap();
+    std::os::unix::fs::symlink(require(&RELEASE), dir.path().join("release")).unwrap();
     shell(dir.path(), script);
-    Some(dir)
+    dir
 }
 
 #[test]
 #[ignore = "needs a release"]
 fn checksums_cover_all_files() {
-    let Some(release) = require(&RELEASE) else { return };
+    let release = require(&RELEASE);
     let checked = shell(release, "sha256sum --check SHA256SUMS | LC_ALL=C sort");
     let expected = "DEPENDENCIES.txt: OK\n\
         etcd-VERSION-linux-aarch64.tar.gz: OK\netcd-VERSION-linux-x86_64.tar.gz: OK\n\
@@ -33,7 +33,7 @@ fn checksums_cover_all_files() {
 #[test]
 #[ignore = "needs a release"]
 fn programs_need_nothing_but_glibc_2_17() {
-    let Some(dir) = unpack("for it in release/*.tar.gz; do tar -xf $it; done") else { return };
+    let dir = unpack("for it in release/*.tar.gz; do tar -xf $it; done");
     let needed = |pattern| format!("readelf -dV etcd-*/bin/etcd | grep -o '{pattern}' | sort -uV");
     assert_eq!(shell(dir.path(), &needed("GLIBC_[0-9.]*")).lines().last(), Some("GLIBC_2.17"));
     let of_glibc = ["libc.so", "libdl.so", "libm.so", "libpthread.so", "librt.so"];
@@ -45,7 +45,7 @@ fn programs_need_nothing_but_glibc_2_17() {
 #[test]
 #[ignore = "needs a release"]
 fn package_runs_the_first_example() {
-    let Some(root) = unpack("dpkg-deb --extract release/*_amd64.deb .") else { return };
+    let root = unpack("dpkg-deb --extract release/*_amd64.deb .");
     shell(root.path(), "ls etc/etcd.toml usr/share/doc/etcd-first/{CHANGELOG.md,DEPENDENCIES.txt}");
     assert_first_example(&root.path().join("usr"), "share/doc/etcd-first/README.md");
 }
@@ -53,7 +53,7 @@ fn package_runs_the_first_example() {
 #[test]
 #[ignore = "needs a release"]
 fn program_for_arm64_matches_the_transcript() {
-    let Some(dir) = unpack("tar -xf release/*-aarch64.tar.gz --strip-components 1") else { return };
+    let dir = unpack("tar -xf release/*-aarch64.tar.gz --strip-components 1");
     let line = ["-L", "/usr/aarch64-linux-gnu", "bin/etcd", "-c", "0", "-s", "0"];
     let mut emulator = program(Path::new("qemu-aarch64"), &line);
     // Otherwise the program executes itself again, outside the emulator.

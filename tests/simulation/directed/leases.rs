@@ -53,6 +53,7 @@ impl Simulation {
 }
 
 #[test]
+#[ignore = "slow"]
 fn abandoned_leases_end_although_leaders_change() {
     in_own_process(|| {
         Simulation::leases_end_despite(|simulation| {
@@ -63,6 +64,7 @@ fn abandoned_leases_end_although_leaders_change() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn abandoned_leases_end_although_the_leaders_clock_steps() {
     in_own_process(|| {
         Simulation::leases_end_despite(|simulation| {

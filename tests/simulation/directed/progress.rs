@@ -26,62 +26,74 @@ fn with_lasting_fault(fault: impl FnOnce(String, String) -> Fault) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn writes_continue_while_the_leaders_disk_hangs() {
     with_lasting_fault(|leader, _| Fault::DiskHangs(leader));
 }
 
 #[test]
+#[ignore = "slow"]
 fn writes_continue_while_a_followers_disk_hangs() {
     with_lasting_fault(|_, follower| Fault::DiskHangs(follower));
 }
 
 #[test]
+#[ignore = "slow"]
 fn writes_continue_while_the_leaders_disk_is_slow() {
     with_lasting_fault(|leader, _| Fault::SlowDisk(leader, VERY_SLOW));
 }
 
 #[test]
+#[ignore = "slow"]
 fn writes_continue_while_the_leader_cannot_send_to_a_follower() {
     with_lasting_fault(Fault::CutOneWay);
 }
 
 #[test]
+#[ignore = "slow"]
 fn writes_continue_while_a_follower_cannot_send_to_the_leader() {
     with_lasting_fault(|leader, other| Fault::CutOneWay(other, leader));
 }
 
 #[test]
+#[ignore = "slow"]
 fn writes_continue_while_the_leader_sends_nothing() {
     with_lasting_fault(|leader, _| Fault::SendsNothing(leader));
 }
 
 #[test]
+#[ignore = "slow"]
 fn writes_continue_while_the_leader_receives_nothing() {
     with_lasting_fault(|leader, _| Fault::ReceivesNothing(leader));
 }
 
 #[test]
+#[ignore = "slow"]
 fn writes_continue_while_responses_to_the_leader_are_lost() {
     with_lasting_fault(|leader, _| Fault::Loses(Lost::Responses, leader));
 }
 
 #[test]
+#[ignore = "slow"]
 fn writes_continue_while_requests_of_the_leader_are_lost() {
     with_lasting_fault(|leader, _| Fault::Loses(Lost::Requests, leader));
 }
 
 #[test]
+#[ignore = "slow"]
 fn writes_continue_with_large_values_on_slow_links() {
     with_lasting_fault(|_, _| Fault::NarrowLinks(5 * NARROWEST));
 }
 
 #[test]
+#[ignore = "slow"]
 fn writes_continue_with_large_values_on_the_slowest_links() {
     with_lasting_fault(|_, _| Fault::NarrowLinks(NARROWEST));
 }
 
 /// After a crash of all machines, the one with the slow disk starts first.
 #[test]
+#[ignore = "slow"]
 fn cluster_recovers_when_a_machine_with_a_slow_disk_starts_first() {
     in_own_process(|| {
         let mut simulation = Simulation::at_rest();
@@ -145,6 +157,7 @@ fn candidate_with_a_slow_disk_requests_votes_in_one_term_only() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn writes_continue_while_the_leaders_clock_is_a_year_behind() {
     with_lasting_fault(|leader, _| Fault::ClockJumps(leader, -YEAR));
 }

@@ -144,6 +144,7 @@ impl Year {
 
 /// Runs `YEAR_SEEDS` seeds from `YEAR_FIRST` on, each in a process of its own.
 #[test]
+#[ignore = "slow"]
 fn history_stays_and_the_disk_never_fills() {
     if env::var_os(ALONE).is_some() {
         timeout::begin();
@@ -160,7 +161,7 @@ fn history_stays_and_the_disk_never_fills() {
         Ok(_) => {}
         Err(log) => {
             eprintln!(
-                "{log}to repeat it: YEAR_FIRST={seed} YEAR_SEEDS=1 cargo test --test simulation year"
+                "{log}to repeat it: YEAR_FIRST={seed} YEAR_SEEDS=1 cargo test --test simulation year -- --ignored"
             );
             failed.lock().unwrap().push(seed);
         }
