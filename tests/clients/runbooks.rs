@@ -335,5 +335,5 @@ fn proxies_of_etcd_work_and_downgrade_names_its_equivalent() {
         assert_eq!(value(&server, "/through"), command);
     }
     let output = etcdctl(&server.url, "downgrade validate 3.5");
-    assert!(output.contains("save a snapshot, and restore it"), "{output}");
+    assert!(output.contains("have --compatible-with, restart each"), "{output}");
 }
