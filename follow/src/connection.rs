@@ -14,12 +14,13 @@ use hyper_util::rt::TokioIo;
 use rustls::pki_types::ServerName;
 use rustls::{AlertDescription, ClientConfig};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::UnixStream;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
 
 use crate::addresses::{SOCKET_SCHEME, TLS_SCHEME, authority};
+use crate::dial;
 use crate::error::Fault;
 
 /// The interval between attempts to connect to an admin socket that is missing.
@@ -44,7 +45,7 @@ pub(crate) struct Connection {
 }
 
 impl Connector {
-    /// Connects to a machine. The timeout does not apply to an admin socket.
+    /// Connects to a machine. The timeout applies neither to an admin socket, nor to the lookup of a name.
     pub(crate) async fn connect(&self, url: &str, timeout: Duration) -> Result<Connection, Fault> {
         if let Some(path) = url.strip_prefix(SOCKET_SCHEME) {
             return Connection::start(self.open_socket(Path::new(path)).await?, "localhost").await;
@@ -52,8 +53,9 @@ impl Connector {
         let needs_tls = url.starts_with(TLS_SCHEME);
         let tls = needs_tls.then(|| self.tls.clone().ok_or(Fault::NoTls)).transpose()?;
         let address = authority(url);
+        let addresses = dial::resolve(address, dial::RECENT).await?;
         let connecting = tokio::time::timeout(timeout, async {
-            let stream = TcpStream::connect(address).await?;
+            let stream = dial::connect(&addresses).await?;
             stream.set_nodelay(true)?;
             let Some(tls) = tls else { return Connection::start(stream, address).await };
             let (host, _port) = address.rsplit_once(':').unwrap_or((address, ""));

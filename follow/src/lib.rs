@@ -83,6 +83,9 @@ mod addresses;
 
 mod request;
 
+#[doc(hidden)]
+pub mod dial;
+
 mod connection;
 
 mod lines;
