@@ -57,6 +57,9 @@ pub struct Client {
     connection: Option<Connection>,
     /// When the list of machines is due; `None` before the first response.
     list_due: Option<Instant>,
+    is_stale: bool,
+    /// Whether the last response said that there is no leader, or no majority.
+    lacks_majority: bool,
 }
 
 impl Client {
@@ -66,7 +69,15 @@ impl Client {
     pub fn new<U: Into<String>>(urls: impl IntoIterator<Item = U>) -> Self {
         let addresses = Addresses::new(urls.into_iter().map(Into::into).collect());
         let connector = Connector::default();
-        Self { addresses, connector, authorization: None, connection: None, list_due: None }
+        Self {
+            addresses,
+            connector,
+            authorization: None,
+            connection: None,
+            list_due: None,
+            is_stale: false,
+            lacks_majority: false,
+        }
     }
 
     /// Uses TLS for machines whose addresses begin with `https://`.
@@ -110,6 +121,22 @@ impl Client {
         self
     }
 
+    /// Lets each read return what the machine has, even without a majority. That may be outdated.
+    pub fn stale(self, is_stale: bool) -> Self {
+        Self { is_stale, ..self }
+    }
+
+    /// Returns whether reads are [stale](Self::stale).
+    pub fn is_stale(&self) -> bool {
+        self.is_stale
+    }
+
+    /// Returns whether the last request has failed because the machine has no leader, or no majority. A
+    /// [stale](Self::stale) read would not.
+    pub fn lacks_majority(&self) -> bool {
+        self.lacks_majority
+    }
+
     /// Returns the URLs that the client was created with.
     pub fn urls(&self) -> &[String] {
         &self.addresses.given
@@ -151,6 +178,8 @@ impl Client {
                 tokio::time::sleep(pause.unwrap_or(PAUSE).min(max_pause)).await;
                 continue;
             }
+            let code = result.as_ref().map_or("", Response::code);
+            self.lacks_majority = matches!(code, "no-leader" | "no-majority");
             let source = match result {
                 Ok(response) if !is_unknown => return self.accept(response).await,
                 Ok(response) => response.message().into(),
@@ -293,7 +322,12 @@ impl Client {
     ) -> Result<Response, Fault> {
         let mut http = hyper::Request::new(Full::new(request.body.clone()));
         *http.method_mut() = request.method.clone();
-        *http.uri_mut() = Uri::try_from(&request.path).map_err(io::Error::other)?;
+        let uri = if self.is_stale && request.method == Method::GET {
+            Uri::try_from(request.clone().query("stale", true).path)
+        } else {
+            Uri::try_from(&request.path)
+        };
+        *http.uri_mut() = uri.map_err(io::Error::other)?;
         http.headers_mut().clone_from(&request.headers);
         http.headers_mut().extend(self.authorization.clone().map(|value| (AUTHORIZATION, value)));
         let connection = self.take_connection(request.timeout).await?;
@@ -368,6 +402,8 @@ impl Clone for Client {
             authorization: self.authorization.clone(),
             connection: None,
             list_due: None,
+            is_stale: self.is_stale,
+            lacks_majority: false,
         }
     }
 }
