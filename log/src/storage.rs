@@ -230,6 +230,12 @@ pub trait LogStorage: Clone + Send + Sync + 'static {
         false
     }
 
+    /// Returns a file or directory that was removed, moved or replaced under the open log, if one was found. No
+    /// write completes after that.
+    fn vanished_file(&self) -> Option<PathBuf> {
+        None
+    }
+
     /// Records which entries are in durable checkpoints. Entries up to `newest`, the end of the
     /// newest checkpoint, may be sealed. Entries up to `all`, which each of the latest checkpoints
     /// contains, may be deleted by retention.

@@ -24,6 +24,7 @@ use crate::notice::{Notice, OnFatal, OnNotice};
 use crate::reader::LogReader;
 use crate::segments::full_segments::{FullSegment, FullSegments};
 use crate::types::{LogId, RaftIndex};
+use crate::wal::presence::Presence;
 use crate::wal::pruner::Pruner;
 
 /// The maximum time between two checks for work.
@@ -38,6 +39,7 @@ pub(crate) struct Archiver {
     pub(crate) reader: LogReader,
     pub(crate) full_segments: FullSegments,
     pub(crate) pruner: Pruner,
+    pub(crate) presence: Presence,
     pub(crate) on_fatal: OnFatal,
     pub(crate) on_notice: OnNotice,
 }
@@ -74,6 +76,7 @@ impl Archiver {
                     }
                     waits_for_room = true;
                 }
+                Err(_) if self.presence.check_others() => return,
                 Err(error) => return (self.on_fatal)(error),
             }
             self.full_segments.wait_for_change(INTERVAL);

@@ -13,6 +13,7 @@ mod archiver;
 pub(crate) mod backfill;
 mod group;
 pub(crate) mod options;
+mod presence;
 mod pruner;
 mod rewriter;
 mod watchdog;
@@ -32,6 +33,7 @@ use std::thread::{self, JoinHandle};
 use self::archiver::Archiver;
 use self::backfill::Backfill;
 use self::options::WalOptions;
+use self::presence::Presence;
 use self::pruner::{EvenClock, Pruner};
 use self::writer::{Request, Submitter, Writer};
 use crate::archive::opening::LostFooter;
@@ -60,6 +62,7 @@ pub struct Wal {
     pruner: Pruner,
     threads: Arc<Threads>,
     is_hanging: Arc<AtomicBool>,
+    presence: Presence,
     ends: SegmentEnds,
     /// The last segment that was ended on request.
     ended: Arc<AtomicU64>,
@@ -149,15 +152,17 @@ impl Wal {
             clock: EvenClock::start(),
             on_notice: Arc::clone(&options.on_notice),
         };
+        let mut writer = Writer::new(options, disk, scanned, &reader, &full_segments, receiver)?;
+        let presence = writer.presence.clone();
         let archiver = Archiver {
             disk: Arc::clone(disk),
             reader: reader.clone(),
             full_segments: full_segments.clone(),
             pruner: pruner.clone(),
+            presence: presence.clone(),
             on_fatal: Arc::clone(&options.on_fatal),
             on_notice: Arc::clone(&options.on_notice),
         };
-        let mut writer = Writer::new(options, disk, scanned, &reader, &full_segments, receiver)?;
         writer.begin().inspect_err(|_| full_segments.close())?;
         let (is_hanging, ends, ended) = (writer.is_hanging(), writer.ends.clone(), Arc::default());
         let threads = Threads {
@@ -174,10 +179,18 @@ impl Wal {
             pruner,
             threads,
             is_hanging,
+            presence,
             ends,
             ended,
             segment_bytes: options.segment_size().allocated,
         })
+    }
+
+    /// From now on, acknowledges a write only while its segment is at its path, and checks once a second that the
+    /// other segments and these paths exist. Once one [has vanished](LogStorage::vanished_file), all writes wait
+    /// until the log is closed. Only the first call has an effect.
+    pub fn require_files(&self, paths: Vec<PathBuf>) {
+        self.presence.require(paths);
     }
 
     /// Returns a reader of this log.
@@ -302,6 +315,10 @@ impl LogStorage for Wal {
 
     fn is_hanging(&self) -> bool {
         self.is_hanging.load(Ordering::Relaxed)
+    }
+
+    fn vanished_file(&self) -> Option<PathBuf> {
+        self.presence.vanished().cloned()
     }
 
     fn sealed_bytes(&self) -> Option<u64> {

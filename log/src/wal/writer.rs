@@ -8,6 +8,7 @@
 //!   can lose data in a rollback.
 //! * After a failed write or fsync, the log stops: the content of the disk is unknown, and
 //!   okaywal's later commits would wait forever. No later write is acknowledged.
+//! * After a file has vanished, nothing is acknowledged either, but the log stays open (`presence`).
 //! * The first commit of a segment begins with a base frame and a new salt. okaywal starts a new
 //!   segment when a commit reaches the length of a full one. The writer predicts this, and verifies
 //!   the position afterwards.
@@ -35,11 +36,15 @@ use crate::storage::{Done, LogState, Write};
 use crate::types::NodeId;
 use crate::wal::group::{COMMIT_BYTES, Group, Item, Written};
 use crate::wal::options::WalOptions;
+use crate::wal::presence::{OpenSegment, Presence};
 use crate::wal::watchdog::Watchdog;
 use crate::wal::wiper::SegmentEnds;
 
 /// The maximum time that the commit index waits for another write to be stored with.
 const IDLE: Duration = Duration::from_secs(1);
+
+/// The interval at which the presence of all files is checked.
+const PRESENCE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The number of commits with which an empty segment is filled. Each delays other writes only briefly.
 const PADDINGS: usize = 32;
@@ -88,6 +93,11 @@ pub(crate) struct Writer {
     /// The state of the log on disk, for base frames.
     written: Written,
     buffer: Vec<u8>,
+    pub(super) presence: Presence,
+    /// The segment of the last commit.
+    last_segment: Option<OpenSegment>,
+    /// When the presence of all files was last checked.
+    checked: Instant,
     watchdog: Watchdog,
     on_fatal: OnFatal,
     on_commit: OnCommit,
@@ -153,6 +163,7 @@ impl Writer {
         let (active, ends) = (scanned.active(), SegmentEnds::default());
         ends.lock().extend(scanned.whole.iter().map(|it| (it.file.first_commit, it.length as u64)));
         let (on_fatal, on_notice) = (&options.on_fatal, &options.on_notice);
+        let presence = Presence::new(dir, full_segments);
         Ok(Self {
             segments: segments.map_err(IoError::at("open the segments of", dir))?,
             size,
@@ -171,6 +182,9 @@ impl Writer {
             segment: active.map(|active| (active.file.first_commit, active.length as u64)),
             full: None,
             buffer: Vec::new(),
+            last_segment: active.map(|active| presence.open_segment(active.file.first_commit)),
+            presence,
+            checked: Instant::now(),
             watchdog: Watchdog::start(dir.clone(), Arc::clone(on_fatal), Arc::clone(on_notice))?,
             on_fatal: Arc::clone(on_fatal),
             on_commit: Arc::clone(&options.on_commit),
@@ -212,14 +226,51 @@ impl Writer {
                 self.watchdog.begin();
                 let written = self.write(&mut group);
                 self.watchdog.end();
-                if let Err(error) = written {
+                // okaywal cannot begin a segment in a directory that has vanished.
+                if let Err(error) = written
+                    && !self.presence.check_others()
+                {
                     return (self.on_fatal)(error);
                 }
+            }
+            if self.has_lost_files() {
+                return self.withhold(group);
             }
             group.callbacks.into_iter().for_each(|done| done(Ok(())));
             if group.close.is_some() {
                 return self.close(group.close);
             }
+        }
+    }
+
+    /// Returns whether a start would no longer find what was written.
+    fn has_lost_files(&mut self) -> bool {
+        if self.checked.elapsed() >= PRESENCE_INTERVAL {
+            self.checked = Instant::now();
+            self.presence.check_others();
+        }
+        if let Some(segment) = &self.last_segment {
+            self.presence.check_segment(segment);
+        }
+        self.presence.vanished().is_some()
+    }
+
+    /// Lets a group and all later writes wait until the log is closed. Then they fail.
+    fn withhold(self, group: Group) {
+        let mut waiting = group.callbacks;
+        waiting.extend(group.close);
+        while !self.full_segments.is_stopped() {
+            match self.requests.recv_timeout(IDLE) {
+                Ok(Request::Write { done, .. } | Request::Pad(done) | Request::Close(done)) => {
+                    waiting.push(done);
+                }
+                Err(RecvTimeoutError::Timeout) => {}
+                Err(RecvTimeoutError::Disconnected) => break,
+            }
+        }
+        self.close(None);
+        for done in waiting {
+            done(Err(LogError::Closed));
         }
     }
 
@@ -279,6 +330,7 @@ impl Writer {
         (self.on_commit)(begun.elapsed());
         self.check_position(segment, offset);
         if opens_segment {
+            self.last_segment = Some(self.presence.open_segment(segment));
             *ends = ends.split_off(&self.full_segments.released());
             // okaywal syncs the directory after creating a file, but not after renaming one.
             self.disk.sync_dir(&self.dir).map_err(IoError::at("sync", &self.dir))?;
