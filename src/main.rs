@@ -3,8 +3,12 @@
 use std::process::ExitCode;
 
 use etcd::cli::Cli;
+use etcd::tools::keys::{is_guard, run_guard};
 
 fn main() -> ExitCode {
+    if is_guard(std::env::args_os()) {
+        return if run_guard().is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
+    }
     if etcd::cli::runs_machine(std::env::args_os()) {
         #[cfg(all(target_os = "linux", target_env = "gnu"))]
         etcd::server::configure_allocator();

@@ -2,8 +2,9 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
+use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Output};
+use std::process::{Child, Command, Output};
 
 use tempfile::TempDir;
 
@@ -148,9 +149,56 @@ fn child_processes_end_with_the_lock() {
     let process = process_of(&file);
     server.kill();
     assert_eq!(lock.wait_with_output().unwrap().status.code(), Some(7));
-    // A process that has ended has no command line, even if its parent has not noticed it yet.
+    until_ended(&process);
+}
+
+/// Waits until a process has ended, even if its parent has not noticed that.
+fn until_ended(process: &Path) {
     let line = process.join("cmdline");
-    eventually("the child process has ended", || fs::read(&line).unwrap_or_default().is_empty());
+    eventually("the process has ended", || fs::read(&line).unwrap_or_default().is_empty());
+}
+
+/// As `timeout -s KILL` does, this kills the whole process group of the holder.
+#[test]
+fn command_ends_before_the_next_one_begins_if_its_holder_is_killed() {
+    let dir = TempDir::new().unwrap();
+    let server = Server::start(&dir.path().join("data"));
+    let file = dir.path().join("id");
+    // A signal that is passed on shows that the holder has finished its start.
+    let script = format!(
+        "trap '{}' USR1; trap '' TERM; touch {}.begun; while :; do sleep 0.01; done",
+        endless(&file),
+        file.display()
+    );
+    let args = ["lock", "/lock", "--ttl", "4", "-u", &server.url, "--", "sh", "-c", &script];
+    let mut holder = etcd(&args).process_group(0).spawn().unwrap();
+    eventually("the command runs", || file.with_extension("begun").exists());
+    signal(holder.id(), "-USR1");
+    let process = process_of(&file);
+
+    let group = format!("-{}", holder.id());
+    assert!(Command::new("kill").args(["-KILL", "--", &group]).status().unwrap().success());
+    holder.wait().unwrap();
+    let next = run(&server, &[], &format!("cat {}/cmdline; true", process.display()));
+    assert!(next.status.success() && next.stdout.is_empty(), "{next:?}");
+}
+
+#[test]
+fn command_ends_if_its_holder_is_stopped_beyond_the_ttl() {
+    let dir = TempDir::new().unwrap();
+    let server = Server::start(&dir.path().join("data"));
+    let file = dir.path().join("id");
+    let lock = start(&server, &["--ttl", "4"], &endless(&file));
+    let process = process_of(&file);
+    let first = server.get("/v1/keys/lock").number("x-etcd-index");
+    eventually("the lock is renewed", || {
+        server.get("/v1/keys/lock").number("x-etcd-index") > first
+    });
+
+    signal(lock.id(), "-STOP");
+    until_ended(&process);
+    signal(lock.id(), "-CONT");
+    assert_eq!(lock.wait_with_output().unwrap().status.code(), Some(7));
 }
 
 #[test]

@@ -85,6 +85,22 @@ fn key_appears_only_once_the_service_is_ready() {
 }
 
 #[test]
+fn command_ends_if_its_holder_is_killed() {
+    let dir = TempDir::new().unwrap();
+    let server = Server::start(dir.path());
+    let mut holder = start(&server, "a", "3");
+    wait_for_renewal(&server);
+    // The command would also end with its input.
+    let _input = holder.stdin.take();
+    let mut output = holder.stdout.take().unwrap();
+    holder.kill().unwrap();
+    holder.wait().unwrap();
+
+    let reading = std::thread::spawn(move || std::io::copy(&mut output, &mut std::io::sink()));
+    eventually("no process has the output open", || reading.is_finished());
+}
+
+#[test]
 fn signals_reach_the_command() {
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());

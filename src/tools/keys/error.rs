@@ -97,6 +97,9 @@ pub enum KeyError {
         /// The error.
         source: io::Error,
     },
+    /// The second process cannot be started.
+    #[error("cannot start the process that ends the command if this one is killed")]
+    Guard(#[source] io::Error),
     /// Reading the history failed.
     #[error(transparent)]
     History(ToolError),

@@ -8,7 +8,8 @@
 //! ```
 //!
 //! The lock is held from the creation of the key until its TTL has passed since the last renewal was
-//! *sent*: it expires later, if at all. The command is ended before that, with its child processes.
+//! *sent*: it expires later, if at all. The command is ended before that, with its child processes. If this
+//! process is killed or stopped, its `guard` does that.
 //!
 //! While it holds the key, it is also the first in the `queue` in which clients of etcd v3 wait for a
 //! lock of the same name.
@@ -16,24 +17,26 @@
 //! # Limits
 //!
 //! * The lock is not fair: it is taken only while that queue is empty.
-//! * Time counts on the clock of this computer. While it is suspended, or this process is stopped, the
-//!   lock can expire unnoticed. So a resource that must not be used by two holders has to compare
-//!   their fencing tokens. The same applies if this process is killed: the command goes on.
+//! * Time counts on the clock of this computer. While that is suspended, the lock can expire unnoticed. So a
+//!   resource that must not be used by two holders has to compare their fencing tokens.
 
 mod acquire;
 mod queue;
 
 use std::cell::Cell;
 use std::ffi::OsString;
+use std::os::unix::process::ExitStatusExt as _;
 use std::pin::pin;
 use std::time::Duration;
 
 use etcd_follow::{Client, ClientError, Method, Request, Response, StatusCode};
 use etcd_log::{KeyPath, LeaseId};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
 use self::acquire::acquire;
 use super::error::KeyError;
+use super::guard::Guard;
 use super::process::{Running, Signals, command, status_after, status_of};
 use crate::util::error_chain::ErrorChain;
 use crate::util::os::host_name;
@@ -44,6 +47,9 @@ const MAX_TTL: u64 = 365 * 24 * 3600;
 
 /// The timeout for releasing the lock.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Why a lock is lost whose TTL is nearly over.
+const NOT_RENEWED: &str = "it could not be renewed in time";
 
 /// A lock, and the command that needs it.
 #[derive(Clone, Debug)]
@@ -101,7 +107,7 @@ struct Held<'a> {
     /// The index of the command that created the key: the fencing token.
     token: u64,
     /// The lock is held until this time.
-    until: Cell<Instant>,
+    until: watch::Sender<Instant>,
 }
 
 /// Waits for a lock, and runs a command while it is held. Returns the status of the command, or the
@@ -137,24 +143,33 @@ async fn run(client: &mut Client, held: &Held<'_>, signals: &mut Signals) -> Res
     let mut command = command(&lock.command);
     command.env("ETCD_LOCK_KEY", lock.key.as_str());
     command.env("ETCD_LOCK_TOKEN", held.token.to_string());
-    let mut running = Running::start(command)?;
     let grace = lock.grace();
+    let mut guard = Guard::start(grace).map_err(KeyError::Guard)?;
+    let mut running = Running::start(command)?;
+    let mut renewals = held.until.subscribe();
     let mut renewing = pin!(renew(client, held));
     let why = loop {
-        let warned = held.until.get() - grace;
+        let until = *renewals.borrow_and_update();
+        // After this process would have killed the command.
+        let guarded_until = until - grace / 10;
+        guard.watch(running.job(), Some(guarded_until));
         tokio::select! {
-            status = running.wait() => return Ok(status_of(status?)),
-            signal = signals.next() => running.pass_on(signal),
-            why = &mut renewing => break why,
-            () = sleep_until(warned) => {
-                if held.until.get() - grace <= Instant::now() {
-                    break "it could not be renewed in time".to_owned();
+            biased;
+            _ = renewals.changed() => {}
+            status = running.wait() => {
+                let status = status?;
+                if status.signal().is_none() || Instant::now() < guarded_until {
+                    return Ok(status_of(status));
                 }
+                break NOT_RENEWED.to_owned();
             }
+            signal = signals.next() => running.pass_on(signal),
+            () = sleep_until(until - grace) => break NOT_RENEWED.to_owned(),
+            why = &mut renewing => break why,
         }
     };
     // If the key belongs to another client already, each moment counts.
-    let kill_at = (held.until.get() - grace / 5).min(Instant::now() + grace);
+    let kill_at = (*held.until.borrow() - grace / 5).min(Instant::now() + grace);
     running.end(kill_at).await?;
     Err(KeyError::LockLost { key: lock.key.clone(), why })
 }
@@ -166,7 +181,7 @@ async fn renew(client: &mut Client, held: &Held<'_>) -> String {
     let timeout = (ttl / 6).min(Duration::from_secs(8));
     let (mut can_refresh, mut is_failing) = (true, false);
     // A third of the TTL after the last renewal was sent, however long its response took.
-    let mut next = held.until.get() - ttl * 2 / 3;
+    let mut next = *held.until.borrow() - ttl * 2 / 3;
     loop {
         sleep_until(next).await;
         let sent = Instant::now();
@@ -192,7 +207,7 @@ async fn renew(client: &mut Client, held: &Held<'_>) -> String {
         };
         match &failure {
             None => {
-                held.until.set(sent + ttl);
+                held.until.send_replace(sent + ttl);
                 next = sent + ttl / 3;
             }
             Some(why) if !is_failing => tracing::warn!("cannot renew the lock: {why}; retrying"),

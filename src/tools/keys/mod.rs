@@ -13,6 +13,7 @@ mod changes;
 mod error;
 mod exec;
 pub(super) mod gateway;
+mod guard;
 mod lock;
 mod lookup;
 mod process;
@@ -24,6 +25,7 @@ mod write_to;
 
 pub use error::{CommandStatus, KeyError};
 pub use exec::exec;
+pub use guard::{is_guard, run_guard};
 pub use lock::{Lock, lock};
 pub use lookup::{
     Reading, check_write, key_to_read, meant_literal, never_existed, scope_to_read,

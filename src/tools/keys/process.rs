@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 use std::future::poll_fn;
 use std::io::{self, IsTerminal as _};
+use std::num::NonZeroI32;
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::process::{Child, Command, ExitStatus};
 use std::task::Poll;
@@ -11,6 +12,7 @@ use std::time::Duration;
 use rustix::process::{
     Pid, Signal, kill_process, kill_process_group, test_kill_process, test_kill_process_group,
 };
+use serde::{Deserialize, Serialize};
 use tokio::signal::unix::{self, SignalKind, signal};
 use tokio::time::{Instant, sleep};
 
@@ -21,16 +23,23 @@ use crate::util::os::children_of;
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A running command. Dropping it kills the command.
-///
-/// On a terminal, it belongs to the process group of this program, so that it can read the terminal.
-/// Otherwise it has a group of its own, and signals reach its child processes, too.
 #[derive(Debug)]
 pub(super) struct Running {
     child: Child,
+    job: Job,
     /// Child processes that have ended.
     ended: unix::Signal,
-    has_own_group: bool,
     status: Option<ExitStatus>,
+}
+
+/// The processes of a command.
+///
+/// On a terminal, it belongs to the process group of the program that has started it, so that it can read the
+/// terminal. Otherwise it has a group of its own, and signals reach its child processes, too.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct Job {
+    id: NonZeroI32,
+    has_own_group: bool,
 }
 
 impl Running {
@@ -45,7 +54,12 @@ impl Running {
         // Before the command starts, since it may end at once.
         let started = signal(SignalKind::child()).and_then(|ended| Ok((ended, command.spawn()?)));
         let (ended, child) = started.map_err(failed)?;
-        Ok(Self { child, ended, has_own_group, status: None })
+        let job = Job { id: Pid::from_child(&child).as_raw_nonzero(), has_own_group };
+        Ok(Self { child, job, ended, status: None })
+    }
+
+    pub(super) fn job(&self) -> Job {
+        self.job
     }
 
     /// Waits until the command has ended. Cancelling this call loses nothing.
@@ -59,58 +73,22 @@ impl Running {
         }
     }
 
-    /// Ends the command and its child processes, which may need longer than the command itself: with
-    /// TERM, and at this time with KILL.
+    /// Ends the command and its child processes: with TERM, and at this time with KILL.
     pub(super) async fn end(&mut self, kill_at: Instant) -> io::Result<()> {
-        // Without a group, they are found only while the processes above them exist.
-        let mut below = self.ungrouped();
-        self.send(Signal::TERM);
-        send_to_all(&below, Signal::TERM);
-        while Instant::now() < kill_at {
-            self.status = self.child.try_wait()?;
-            below.retain(|id| test_kill_process(*id).is_ok());
-            if self.is_over() && below.is_empty() {
-                return Ok(());
-            }
-            sleep(CHECK_INTERVAL).await;
+        if self.status.is_some() {
+            return Ok(());
         }
-        below.extend(self.ungrouped());
-        self.send(Signal::KILL);
-        send_to_all(&below, Signal::KILL);
+        // `wait` reports an error again.
+        self.job.end(kill_at, || drop(self.child.try_wait())).await;
         self.wait().await.map(drop)
-    }
-
-    /// Returns the child processes of a command without a group of its own.
-    fn ungrouped(&self) -> Vec<Pid> {
-        let has_some = !self.has_own_group && self.status.is_none();
-        if has_some { processes_below(Pid::from_child(&self.child)) } else { Vec::new() }
-    }
-
-    /// Returns whether the command has ended, and all processes of its own group.
-    fn is_over(&self) -> bool {
-        let has_others = || test_kill_process_group(Pid::from_child(&self.child)).is_ok();
-        self.status.is_some() && !(self.has_own_group && has_others())
-    }
-
-    /// Sends a signal to the command.
-    fn send(&self, signal: Signal) {
-        if self.is_over() {
-            return;
-        }
-        let id = Pid::from_child(&self.child);
-        // This fails only if the command has ended.
-        let _sent = if self.has_own_group {
-            kill_process_group(id, signal)
-        } else {
-            kill_process(id, signal)
-        };
     }
 
     /// Passes a signal on that this program has received. A terminal sends some signals to all
     /// processes of a group, so these have arrived already.
     pub(super) fn pass_on(&self, signal: Signal) {
-        if self.has_own_group || !matches!(signal, Signal::INT | Signal::QUIT) {
-            self.send(signal);
+        let has_arrived = !self.job.has_own_group && matches!(signal, Signal::INT | Signal::QUIT);
+        if self.status.is_none() && !has_arrived {
+            self.job.signal(signal);
         }
     }
 }
@@ -118,9 +96,64 @@ impl Running {
 impl Drop for Running {
     fn drop(&mut self) {
         if self.status.is_none() {
-            self.send(Signal::KILL);
+            self.job.signal(Signal::KILL);
             let _reaped = self.child.wait();
         }
+    }
+}
+
+impl Job {
+    /// Ends the command and its child processes, which may need longer than the command itself: with TERM, and at
+    /// this time with KILL. The parent of the command has to `reap` it, or it seems to run on.
+    pub(super) async fn end(self, kill_at: Instant, mut reap: impl FnMut()) {
+        // Without a group, they are found only while the processes above them exist.
+        let mut below = self.signal_all(Signal::TERM);
+        let mut exists = true;
+        while Instant::now() < kill_at {
+            reap();
+            // Once a process is gone, its id may belong to another one.
+            exists = exists && self.exists();
+            below.retain(|id| test_kill_process(*id).is_ok());
+            if !exists && below.is_empty() {
+                return;
+            }
+            sleep(CHECK_INTERVAL).await;
+        }
+        if exists {
+            self.signal_all(Signal::KILL);
+        }
+        send_to_all(&below, Signal::KILL);
+    }
+
+    /// Sends a signal to the command and its child processes. Returns those that no group of its own covers.
+    pub(super) fn signal_all(self, signal: Signal) -> Vec<Pid> {
+        let below = if self.has_own_group { Vec::new() } else { processes_below(self.pid()) };
+        self.signal(signal);
+        send_to_all(&below, signal);
+        below
+    }
+
+    /// Sends a signal to the command, or to its own group.
+    fn signal(self, signal: Signal) {
+        // This fails only if the command has ended.
+        let _sent = if self.has_own_group {
+            kill_process_group(self.pid(), signal)
+        } else {
+            kill_process(self.pid(), signal)
+        };
+    }
+
+    /// Returns whether the command exists, or a process of its own group.
+    fn exists(self) -> bool {
+        if self.has_own_group {
+            test_kill_process_group(self.pid()).is_ok()
+        } else {
+            test_kill_process(self.pid()).is_ok()
+        }
+    }
+
+    fn pid(self) -> Pid {
+        Pid::from_raw(self.id.get()).expect("the id is not zero")
     }
 }
 

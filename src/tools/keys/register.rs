@@ -10,6 +10,8 @@
 //!
 //! Unlike a lock, the key excludes no other client. So the command keeps running whatever happens to
 //! the key. A value that another client has written since is neither renewed, replaced nor deleted.
+//!
+//! If this process is killed, its `guard` ends the command, which would otherwise run on without a key.
 
 use std::convert::Infallible;
 use std::ffi::{OsStr, OsString};
@@ -23,6 +25,7 @@ use etcd_log::{KeyPath, encode_value};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::error::KeyError;
+use super::guard::Guard;
 use super::process::{Running, Signals, command, status_after, status_of};
 use super::write::{Condition, Report, delete, put, refresh_request};
 use crate::util::error_chain::ErrorChain;
@@ -135,7 +138,10 @@ impl Registration {
         work: impl Future<Output = Infallible>,
         signals: &mut Signals,
     ) -> Result<u8, KeyError> {
-        let (mut running, mut work) = (Running::start(command(&self.command))?, pin!(work));
+        let mut guard = Guard::start(self.interval()).map_err(KeyError::Guard)?;
+        let mut running = Running::start(command(&self.command))?;
+        guard.watch(running.job(), None);
+        let mut work = pin!(work);
         loop {
             tokio::select! {
                 status = running.wait() => return Ok(status_of(status?)),

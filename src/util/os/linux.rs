@@ -3,6 +3,7 @@
 use std::fs::{self, File};
 use std::io;
 use std::os::fd::OwnedFd;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use rustix::fs::{MemfdFlags, memfd_create};
@@ -49,6 +50,14 @@ pub(crate) fn lower_thread_priority(nice: i32) {
 /// Ends a connection if sent data is not acknowledged for so long.
 pub(crate) fn set_send_timeout(stream: &TcpStream, timeout: Duration) -> io::Result<()> {
     SockRef::from(stream).set_tcp_user_timeout(Some(timeout))
+}
+
+/// Returns a path that starts this program again, also after an upgrade has replaced its file.
+pub(crate) fn own_program() -> io::Result<PathBuf> {
+    let path = PathBuf::from("/proc/self/exe");
+    // A chroot may have no /proc.
+    let name = |error| std::env::args_os().next().map(PathBuf::from).ok_or(error);
+    path.symlink_metadata().map(|_| path).or_else(name)
 }
 
 /// A timer with the resolution of the kernel. Those of tokio are about a millisecond late.

@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io;
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
@@ -37,6 +38,11 @@ pub(crate) fn lower_thread_priority(_nice: i32) {}
 #[expect(clippy::unnecessary_wraps, reason = "it can fail on Linux")]
 pub(crate) fn set_send_timeout(_stream: &TcpStream, _timeout: Duration) -> io::Result<()> {
     Ok(())
+}
+
+/// Returns a path that starts this program again.
+pub(crate) fn own_program() -> io::Result<PathBuf> {
+    std::env::current_exe()
 }
 
 /// A timer of tokio, which is about a millisecond late.

@@ -1,12 +1,12 @@
 //! Taking a lock: its lease, its key and its places in the queues, in this order. While another client
 //! holds it, nothing of these stays.
 
-use std::cell::Cell;
 use std::time::Duration;
 
 use etcd_follow::{Client, Method, Request, StatusCode};
 use etcd_log::{KeyPath, LeaseId};
 use serde::Deserialize;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use super::{Claim, Held, Holder, Lock, delete_key, leave_queues, queue, release};
@@ -121,7 +121,7 @@ async fn try_acquire<'a>(
             return Err(error);
         }
     };
-    let held = Held { claim, token, until: Cell::new(sent + lock.lifetime()) };
+    let held = Held { claim, token, until: watch::Sender::new(sent + lock.lifetime()) };
     let holder = enter_queues(client, &held).await;
     if !matches!(holder, Ok(None)) {
         release(client, claim).await;
@@ -169,7 +169,7 @@ async fn create_key(
 /// Takes the places in the queues, once the key is created. Returns the holder if one was not empty.
 async fn enter_queues(client: &mut Client, held: &Held<'_>) -> Result<Option<Holder>, KeyError> {
     let lock = held.claim.lock;
-    let is_late = || held.until.get() - lock.grace() <= Instant::now();
+    let is_late = || *held.until.borrow() - lock.grace() <= Instant::now();
     if let Some(lease) = held.claim.lease.get() {
         for name in lock.queues() {
             match queue::enter(client, (name, lease), &lock.key).await {
