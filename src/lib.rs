@@ -71,6 +71,7 @@
 //! | `storage` | the data directory: checkpoints, event store, identity | a cache of the log, but for the identity |
 //! | `peers` | messages between machines | bounded, hashed, with a timeout |
 //! | `retention` | what is kept of the history, and what is fetched | no I/O; nothing else decides on a deletion |
+//! | `health` | the conditions of a machine | no I/O; nothing else decides what is healthy |
 //! | `tls` | certificates, and who is on the other side of a connection | a revoked certificate ends its connections |
 //! | `metrics` | Prometheus metrics | no key, value or user in a label |
 //! | `memory` | the pools of memory, and what each uses | readers are ended before the machine is |
@@ -90,6 +91,8 @@ pub mod decode;
 pub mod erasure;
 #[doc(hidden)]
 pub mod etcd_client;
+#[doc(hidden)]
+pub mod health;
 #[doc(hidden)]
 pub mod members;
 #[doc(hidden)]

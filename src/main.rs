@@ -1,11 +1,19 @@
 //! The program `etcd`: the server, and its command-line tools.
 
+use std::backtrace::{Backtrace, BacktraceStatus};
 use std::process::ExitCode;
 
 use etcd::cli::Cli;
 use etcd::tools::keys::{is_guard, run_guard};
+use etcd::util::stderr;
 
 fn main() -> ExitCode {
+    let status = run();
+    stderr::flush();
+    status
+}
+
+fn run() -> ExitCode {
     if is_guard(std::env::args_os()) {
         return if run_guard().is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
     }
@@ -36,9 +44,15 @@ fn main() -> ExitCode {
 /// Aborts the process at the first panic, also in builds that unwind, so that no task continues with
 /// an inconsistent state.
 fn stop_on_panic() {
-    let print = std::panic::take_hook();
-    std::panic::set_hook(Box::new(move |panic| {
-        print(panic);
+    // The default hook would wait for ever if standard error is not read.
+    std::panic::set_hook(Box::new(|panic| {
+        let thread = std::thread::current();
+        stderr::write_line(&format!("thread '{}' {panic}", thread.name().unwrap_or("<unnamed>")));
+        let backtrace = Backtrace::capture();
+        if backtrace.status() == BacktraceStatus::Captured {
+            stderr::write_line(&format!("stack backtrace:\n{backtrace}"));
+        }
+        stderr::flush();
         std::process::abort();
     }));
 }

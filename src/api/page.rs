@@ -33,7 +33,7 @@ macro_rules! files {
 }
 
 /// The files of the page: path, content type and content.
-static FILES: [(&str, &str, &str); 34] = files! {
+static FILES: [(&str, &str, &str); 35] = files! {
     "index.html": HTML,
     "style.css": STYLE,
     "icon.svg": "image/svg+xml",
@@ -58,6 +58,7 @@ static FILES: [(&str, &str, &str); 34] = files! {
     "revert.js": SCRIPT,
     "first.js": SCRIPT,
     "cluster.js": SCRIPT,
+    "banner.js": SCRIPT,
     "activity.js": SCRIPT,
     "live.js": SCRIPT,
     "time.js": SCRIPT,

@@ -10,8 +10,9 @@
 //! | `node.json` | a copy of it; otherwise as above |
 //!
 //! Data of another etcd is not damage, but also keeps a machine from starting. So does the cluster, if
-//! it still has the machine whose disk was lost.
+//! it still has the machine whose disk was lost, and a directory that is an older or a second copy.
 
+use std::error::Error;
 use std::io;
 use std::path::Path;
 
@@ -23,12 +24,35 @@ use crate::server::join::JoinRefused;
 use crate::storage::checkpoint::CheckpointError;
 use crate::storage::data_dir::DataDirError;
 use crate::storage::recovery::RecoveryError;
+use crate::util::error_chain::ErrorChain;
+
+/// An error of a command, followed by advice that only the command line can give.
+#[derive(Debug, thiserror::Error)]
+#[error("{text}; {advice}")]
+pub(super) struct Advised {
+    text: String,
+    advice: &'static str,
+    /// The exit status of the original error.
+    pub(super) status: u8,
+}
+
+impl Advised {
+    pub(super) fn new(error: &(dyn Error + 'static), advice: &'static str) -> Self {
+        Self { text: ErrorChain(error).to_string(), advice, status: super::status(error) }
+    }
+}
 
 /// How to keep the data of an etcd 3.
 const TAKE_OVER: &str = "; to keep its keys, run etcdctl snapshot save on the previous cluster, stop it, move this directory away, run etcd restore SNAPSHOT -d DIR --name NAME --initial-cluster MEMBERS on each member, and start again";
 
 /// The remedy if no single file can be restored.
 const REPLACE_MACHINE: &str = "in a cluster, remove this machine (etcd machine remove NAME -u URL, with the URL of a running machine), and start it with -i and -C; if it is the only machine, use an intact copy of its directory (etcd log verify -d COPY), or restore a backup into a new directory (etcd restore BACKUPS -d DIR)";
+
+/// The last resort for a damaged segment.
+const KEEP_INTACT_PART: &str = "if this is all that is left, keep what precedes the damage as a new cluster (etcd recover --force-new-cluster --intact-part -d DIR)";
+
+/// The remedy for a directory that is an older copy, or a second one.
+const EXCLUDED: &str = "if this machine runs on its current directory elsewhere, delete this copy; otherwise, remove the machine (etcd machine remove NAME -u URL, with the URL of a running machine), and start it as before, with -C and an empty directory; if the others are no majority without it, run etcd recover --force-new-cluster -d DIR on the one with the newest data";
 
 /// Returns the remedy for an error that prevents a start; `None` if none is known.
 pub(crate) fn advice(error: &ServeError) -> Option<String> {
@@ -58,6 +82,7 @@ pub(crate) fn advice(error: &ServeError) -> Option<String> {
                 "if this machine replaces {name}, whose disk was lost, run etcd machine remove {name} -u URL with the URL of a running machine, and then start this one again with the same command line; otherwise, choose another name with -n"
             )
         }),
+        ServeError::Excluded(_) | ServeError::WasExcluded { .. } => Some(EXCLUDED.to_owned()),
         ServeError::Ownerless(_) => Some(format!(
             "restore node.json from a copy; or start anew with -i, which moves the data into a subdirectory; otherwise, {REPLACE_MACHINE}"
         )),
@@ -74,7 +99,7 @@ pub(crate) fn advice(error: &ServeError) -> Option<String> {
             RecoveryError::Checkpoint(CheckpointError::NewerFormat { .. })
             | RecoveryError::NewerLogFormat { .. },
         ) => None,
-        ServeError::Recovery(_) => Some(REPLACE_MACHINE.to_owned()),
+        ServeError::Recovery(_) | ServeError::Vanished(_) => Some(REPLACE_MACHINE.to_owned()),
         _ => None,
     }
 }
@@ -101,7 +126,7 @@ fn of_file(path: &Path) -> String {
             path.display()
         );
     }
-    REPLACE_MACHINE.to_owned()
+    format!("{REPLACE_MACHINE}; {KEEP_INTACT_PART}")
 }
 
 #[cfg(test)]
@@ -113,6 +138,9 @@ mod tests {
         let damaged = Path::new("d/archive/00000000000000000001-00000000000000000009.sealed");
         let what = of_file(damaged);
         assert!(what.starts_with("restore d/archive/0") && what.contains(" from a copy"), "{what}");
-        assert_eq!(of_file(Path::new("d/wal/wal-1")), REPLACE_MACHINE);
+        assert_eq!(
+            of_file(Path::new("d/wal/wal-1")),
+            format!("{REPLACE_MACHINE}; {KEEP_INTACT_PART}")
+        );
     }
 }

@@ -14,6 +14,7 @@ use std::os::unix::ffi::OsStrExt as _;
 
 use clap::{Arg, Command};
 
+use super::advice::Advised;
 use super::connection::Given;
 use crate::util::error_chain::ErrorChain;
 
@@ -36,15 +37,6 @@ const FILES: [(&str, &str); 3] =
 
 /// The endpoint of etcdctl if no variable names one.
 const DEFAULT_ENDPOINT: &str = "127.0.0.1:2379";
-
-/// The default address does not respond, and variables of etcdctl may name another one.
-#[derive(Debug, thiserror::Error)]
-#[error("{text}; to use the variables ETCDCTL_*, add --etcdctl-env")]
-pub(super) struct UnusedVariables {
-    text: String,
-    /// The exit status of the original error.
-    pub(super) status: u8,
-}
 
 /// Returns a global flag with its name here, and whether the next word is its value; `None` for another word.
 pub(super) fn global_flag(word: &OsStr) -> Option<(OsString, bool)> {
@@ -146,11 +138,10 @@ pub(super) fn ignores_variables(command: &Command, line: &[OsString]) -> bool {
 /// Names the flag for the variables in the error of such a command, if it has reached no machine.
 pub(super) fn with_advice(error: Box<dyn Error>) -> Box<dyn Error> {
     // Each tool has its own type of errors, and some keep only the text of their cause.
-    let text = ErrorChain(&*error).to_string();
-    if !text.contains("cannot reach a machine at ") {
+    if !ErrorChain(&*error).to_string().contains("cannot reach a machine at ") {
         return error;
     }
-    UnusedVariables { text, status: super::status(&*error) }.into()
+    Advised::new(&*error, "to use the variables ETCDCTL_*, add --etcdctl-env").into()
 }
 
 #[cfg(test)]

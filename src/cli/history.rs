@@ -9,6 +9,7 @@ use super::cluster_arg::ClusterArg;
 use super::key_arg::PrefixArg;
 use super::keys::{run, style};
 use super::secrets_arg::SecretsArg;
+use super::stale_arg::StaleArg;
 use super::values::parse_limit;
 use super::when::revision;
 use crate::tools::keys::{self, Reading};
@@ -52,6 +53,8 @@ pub(super) struct HistoryArgs {
     json: bool,
     #[command(flatten)]
     secrets: SecretsArg,
+    #[command(flatten)]
+    stale: StaleArg,
     #[command(flatten)]
     cluster: ClusterArg,
 }
@@ -97,15 +100,18 @@ impl HistoryArgs {
             limit,
             json,
             secrets,
+            stale,
             cluster,
         } = self;
-        let (name, mut client) = (how.name(key.as_deref())?, cluster.machines()?);
+        let name = how.name(key.as_deref())?;
         let (recursive, from, style) = (true, from.or(revision(rev)), secrets.apply(style()));
-        run(async |out| {
-            let scope = keys::scope_to_read(&mut client, &name, Reading::Changes(from)).await?;
-            let query =
-                HistoryQuery { scope, recursive, from, to, by, reverse, limit, json, style };
-            keys::history(&mut client, &query, out).await
+        stale.run(cluster.machines()?, |client| {
+            run(async |out| {
+                let scope = keys::scope_to_read(client, &name, Reading::Changes(from)).await?;
+                let query =
+                    HistoryQuery { scope, recursive, from, to, by, reverse, limit, json, style };
+                keys::history(client, &query, out).await
+            })
         })
     }
 }

@@ -20,6 +20,7 @@ use super::output::is_closed_pipe;
 use super::register::RegisterArgs;
 use super::revert::RevertArgs;
 use super::secrets_arg::SecretsArg;
+use super::stale_arg::StaleArg;
 use super::values::parse_ttl;
 use super::watch::WatchArgs;
 use super::when::revision;
@@ -132,6 +133,8 @@ pub(super) struct GetArgs {
     #[command(flatten)]
     secrets: SecretsArg,
     #[command(flatten)]
+    stale: StaleArg,
+    #[command(flatten)]
     cluster: ClusterArg,
 }
 
@@ -213,6 +216,8 @@ pub(super) struct ListArgs {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
+    stale: StaleArg,
+    #[command(flatten)]
     cluster: ClusterArg,
 }
 
@@ -235,7 +240,7 @@ impl KeyCommand {
 
 impl GetArgs {
     fn run(self) -> Result<(), Box<dyn Error>> {
-        let Self { key, how, at, rev, raw, json, decode, secrets, cluster } = self;
+        let Self { key, how, at, rev, raw, json, decode, secrets, stale, cluster } = self;
         let format = match (raw, json) {
             (true, _) => Format::Raw,
             (_, true) => Format::Json,
@@ -243,15 +248,17 @@ impl GetArgs {
             _ if io::stdout().is_terminal() => Format::Terminal,
             _ => Format::Line,
         };
-        let (name, mut client) = (how.name(Some(&key))?, cluster.machines()?);
+        let name = how.name(Some(&key))?;
         let at = at.or(revision(rev));
-        run(async |out| {
-            let scope = keys::scope_to_read(&mut client, &name, Reading::State(at)).await?;
-            if how.prefix {
-                keys::get_all(&mut client, &scope, at, format, out).await
-            } else {
-                keys::get(&mut client, scope.key(), at, format, out).await
-            }
+        stale.run(cluster.machines()?, |client| {
+            run(async |out| {
+                let scope = keys::scope_to_read(client, &name, Reading::State(at)).await?;
+                if how.prefix {
+                    keys::get_all(client, &scope, at, format, out).await
+                } else {
+                    keys::get(client, scope.key(), at, format, out).await
+                }
+            })
         })
     }
 }
@@ -331,12 +338,14 @@ impl DeleteArgs {
 
 impl ListArgs {
     fn run(self) -> Result<(), Box<dyn Error>> {
-        let Self { key, how, recursive, values, at, rev, json, cluster } = self;
-        let (name, mut client) = (how.name(key.as_deref())?, cluster.machines()?);
+        let Self { key, how, recursive, values, at, rev, json, stale, cluster } = self;
+        let name = how.name(key.as_deref())?;
         let (recursive, at) = (recursive || how.prefix, at.or(revision(rev)));
-        run(async |out| {
-            let scope = keys::scope_to_read(&mut client, &name, Reading::State(at)).await?;
-            keys::list(&mut client, &ListQuery { scope, recursive, values, json, at }, out).await
+        stale.run(cluster.machines()?, |client| {
+            run(async |out| {
+                let scope = keys::scope_to_read(client, &name, Reading::State(at)).await?;
+                keys::list(client, &ListQuery { scope, recursive, values, json, at }, out).await
+            })
         })
     }
 }

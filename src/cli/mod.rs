@@ -41,6 +41,7 @@ mod secrets_arg;
 mod serve;
 mod settings;
 mod snapshot;
+mod stale_arg;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -77,7 +78,6 @@ use bench::BenchCommand;
 use cert::CertCommand;
 use erase::{EraseArgs, RetainArgs};
 use etcd_settings::Contradiction;
-use etcdctl::UnusedVariables;
 use home_dir::PathResolver;
 use import::ImportArgs;
 use joining::{CaCommand, JoinTokenArgs};
@@ -320,13 +320,13 @@ pub fn runs_machine(mut line: impl Iterator<Item = OsString>) -> bool {
 /// Commands for keys have further ones: see [`KeyError::status`].
 pub fn status(error: &(dyn Error + 'static)) -> u8 {
     use ServeError::{
-        Consensus, Election, Elsewhere, Incompatible, Join, Joining, Name, NoAuthority, NoCluster,
-        NoMirror, OtherName, Plan, Removed, RestoredAlone, Tls, Unadvertised, WasRemoved,
+        Consensus, Election, Incompatible, Join, Joining, Name, NoAuthority, NoCluster, NoMirror,
+        OtherName, Plan, Removed, RestoredAlone, Tls, Unadvertised, WasRemoved,
     };
     if let Some(CommandStatus(status)) = error.downcast_ref() {
         return *status;
     }
-    if let Some(error) = error.downcast_ref::<UnusedVariables>() {
+    if let Some(error) = error.downcast_ref::<advice::Advised>() {
         return error.status;
     }
     if let Some(error) = error.downcast_ref::<KeyError>() {
@@ -355,7 +355,6 @@ pub fn status(error: &(dyn Error + 'static)) -> u8 {
         Some(
             Removed
             | WasRemoved(_)
-            | Elsewhere(_)
             | OtherName { .. }
             | Joining(_)
             | Join(_)

@@ -14,6 +14,7 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 
 use crate::util::error_chain::report_as_json;
 use crate::util::printable::Printable;
+use crate::util::stderr::Stderr;
 use crate::util::task;
 
 /// Returns whether the reader of the output has closed it, as `head` does. This is no failure.
@@ -53,7 +54,7 @@ pub(super) fn start_logging(level: LevelFilter, format: LineFormat) {
         "message" => write!(out, "{}", Printable(format_args!("{value:?}"))),
         name => write!(out, "{name}={}", Printable(format_args!("{value:?}"))),
     });
-    let lines = tracing_subscriber::fmt::layer().with_target(false).with_writer(io::stderr);
+    let lines = tracing_subscriber::fmt::layer().with_target(false).with_writer(|| Stderr);
     // If standard error is closed, as after closing a terminal, reporting the error there would
     // panic.
     let lines = lines.log_internal_errors(false);

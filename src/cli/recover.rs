@@ -20,6 +20,10 @@ pub(super) struct RecoverArgs {
     #[arg(verbatim_doc_comment)]
     #[arg(long, required = true)]
     force_new_cluster: bool,
+    /// Keep a damaged log up to the damage, as in a copy
+    /// that was taken under writes; later writes are lost
+    #[arg(long, verbatim_doc_comment)]
+    intact_part: bool,
 }
 
 /// The directory of a machine that need not run.
@@ -42,7 +46,7 @@ impl RecoverArgs {
     pub(super) fn run(&self) -> Result<(), Box<dyn Error>> {
         // Required by clap.
         assert!(self.force_new_cluster, "clap requires the flag");
-        match force_new_cluster::run(&self.dir.path, &mut io::stdout()) {
+        match force_new_cluster::run(&self.dir.path, self.intact_part, &mut io::stdout()) {
             Err(ToolError::Output(error)) if is_closed_pipe(&error) => Ok(()),
             done => Ok(done?),
         }

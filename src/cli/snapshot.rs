@@ -9,6 +9,7 @@ use clap::error::ErrorKind;
 use super::backup::IdentityArg;
 use super::cluster_arg::ClusterArg;
 use super::output::wait;
+use super::stale_arg::StaleArg;
 use crate::backup::BackupUrl;
 use crate::tools::log::LogPath;
 use crate::tools::snapshot::{AccountChoice, Snapshot, SnapshotSource};
@@ -58,6 +59,8 @@ pub(super) struct SnapshotArgs {
     #[command(flatten)]
     identity: IdentityArg,
     #[command(flatten)]
+    stale: StaleArg,
+    #[command(flatten)]
     cluster: ClusterArg,
 }
 
@@ -72,6 +75,7 @@ impl SnapshotArgs {
             without_accounts,
             without_end,
             identity,
+            stale,
             cluster,
         } = self;
         if let Some((verb, advice)) = OF_ETCDCTL.iter().find(|(verb, _)| file.as_os_str() == *verb)
@@ -83,19 +87,21 @@ impl SnapshotArgs {
                 usage("expected one FILE, which may follow a log; or name what to read with -u, -d or --backup").into()
             );
         }
-        let from = if let Some(url) = backup {
-            SnapshotSource::Backups(url, identity.read()?)
-        } else if let Some(dir) = cluster.stopped() {
-            SnapshotSource::Log(LogPath::new(dir).without_end(without_end))
-        } else {
-            SnapshotSource::Machine(Box::new(cluster.machines()?))
-        };
         let accounts = match accounts_from {
             Some(path) => AccountChoice::OfSnapshot(path),
             None if without_accounts => AccountChoice::Without,
             None => AccountChoice::OfThatTime,
         };
-        wait(async |out| Snapshot { from, at, accounts, file }.run(out).await)
+        let write = |from: SnapshotSource<'_>| {
+            wait(async |out| Snapshot { from, at, accounts, file }.run(out).await)
+        };
+        if let Some(url) = backup {
+            write(SnapshotSource::Backups(url, identity.read()?))
+        } else if let Some(dir) = cluster.stopped() {
+            write(SnapshotSource::Log(LogPath::new(dir).without_end(without_end)))
+        } else {
+            stale.run(cluster.machines()?, |client| write(SnapshotSource::Machine(client)))
+        }
     }
 }
 

@@ -7,6 +7,7 @@ use clap::{Args, ValueEnum};
 use super::cluster_arg::ClusterArg;
 use super::key_arg::PrefixArg;
 use super::keys::run;
+use super::stale_arg::StaleArg;
 use super::values::parse_limit;
 use crate::past::{Measure, TopQuery};
 use crate::tools::keys::{Reading, scope_to_read};
@@ -54,6 +55,8 @@ pub(super) struct TopArgs {
     #[command(flatten)]
     how: PrefixArg,
     #[command(flatten)]
+    stale: StaleArg,
+    #[command(flatten)]
     cluster: ClusterArg,
 }
 
@@ -71,22 +74,23 @@ fn parse_depth(text: &str) -> Result<usize, String> {
 
 impl TopArgs {
     pub(super) fn run(self) -> Result<(), Box<dyn Error>> {
-        let Self { key, from, to, sort, limit, depth, json, how, cluster } = self;
+        let Self { key, from, to, sort, limit, depth, json, how, stale, cluster } = self;
         let name = how.name(key.as_deref())?;
         let sort = match sort {
             None | Some(Order::Changes) => Measure::Count,
             Some(Order::Bytes) => Measure::Bytes,
         };
-        let mut client = cluster.machines()?;
-        run(async |out| {
-            // Of all keys, the machine leaves out what the user may not read.
-            let scope = if name.key().is_top() {
-                name.scope().clone()
-            } else {
-                scope_to_read(&mut client, &name, Reading::Changes(from)).await?
-            };
-            let query = TopQuery { scope, from, to, limit, sort, depth };
-            top::show(&mut client, &query, json, out).await
+        stale.run(cluster.machines()?, |client| {
+            run(async |out| {
+                // Of all keys, the machine leaves out what the user may not read.
+                let scope = if name.key().is_top() {
+                    name.scope().clone()
+                } else {
+                    scope_to_read(client, &name, Reading::Changes(from)).await?
+                };
+                let query = TopQuery { scope, from, to, limit, sort, depth };
+                top::show(client, &query, json, out).await
+            })
         })
     }
 }

@@ -2,22 +2,23 @@
 //!
 //! The leader counts acknowledged entries towards the majority that commits them. A follower that
 //! no longer has such an entry runs on an older copy of its directory, or on a disk that was reset.
-//! openraft does not expect its response, so the response is withheld: the follower is not counted, and
-//! the log names the cause.
+//! openraft does not expect its response, so the response is withheld: the follower is not counted. It
+//! asks what it has acknowledged, and then stays out (`exclusion`).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
 use etcd_log::{LogId, NodeId, Vote};
 
+use crate::peers::Acknowledgement;
 use crate::util::lock::lock;
-use crate::util::rate_limit::RateLimit;
 
 /// The last entry that each machine has acknowledged, and to which leader.
 #[derive(Debug, Default)]
 pub(crate) struct Acknowledged {
-    by: Mutex<BTreeMap<NodeId, (Vote, LogId)>>,
-    log_limit: RateLimit,
+    by: Mutex<BTreeMap<NodeId, Acknowledgement>>,
+    /// The machines that have lost an entry, and have acknowledged none since.
+    set_back: Mutex<BTreeSet<NodeId>>,
 }
 
 /// An entry that a machine has acknowledged and no longer has.
@@ -31,11 +32,23 @@ pub(super) struct LostEntry {
 impl Acknowledged {
     /// Notes that a machine has an entry, and all entries before it.
     pub(super) fn note(&self, node: NodeId, leader: Vote, upto: LogId) {
+        let new = Acknowledgement { leader, entry: upto };
         let mut by = lock(&self.by);
-        let known = by.entry(node).or_insert((leader, upto));
-        if known.0 != leader || known.1 < upto {
-            *known = (leader, upto);
+        let known = by.entry(node).or_insert(new);
+        if known.leader != leader || known.entry < upto {
+            *known = new;
+            lock(&self.set_back).remove(&node);
         }
+    }
+
+    /// Returns what a machine has last acknowledged.
+    pub(super) fn last_of(&self, node: NodeId) -> Option<Acknowledgement> {
+        lock(&self.by).get(&node).copied()
+    }
+
+    /// Returns whether a machine has lost an entry, and has acknowledged no later one since.
+    pub(super) fn is_set_back(&self, node: NodeId) -> bool {
+        lock(&self.set_back).contains(&node)
     }
 
     /// Checks whether a machine may report that it does not have an entry.
@@ -45,13 +58,12 @@ impl Acknowledged {
         leader: Vote,
         missed: LogId,
     ) -> Result<(), LostEntry> {
-        let acknowledged =
-            lock(&self.by).get(&node).filter(|(to, _)| *to == leader).map(|(_, upto)| *upto);
-        if acknowledged.is_none_or(|upto| upto < missed) {
+        let acknowledged = self.last_of(node).filter(|it| it.leader == leader);
+        if acknowledged.is_none_or(|it| it.entry < missed) {
             return Ok(());
         }
         let lost = LostEntry { node, lost: missed };
-        if self.log_limit.is_due() {
+        if lock(&self.set_back).insert(node) {
             tracing::error!(
                 "{lost}: it runs on an older copy of its directory; remove it and let it join again"
             );

@@ -10,10 +10,10 @@ use openraft::errors::{NetworkError, Unreachable};
 use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 use tokio::time::Instant;
 
-use super::connection::{Connection, RpcResult, unexpected};
+use super::connection::{Connection, RpcResult, rpc_error, unexpected};
 use super::message_validation::check_response_vote;
 use super::types::{TypeConfig, from_log_id, from_vote, to_entry, to_log_id, to_vote};
-use crate::peers::{Appended, Request, Response, encode_entries, transfer_time};
+use crate::peers::{Appended, CallError, Request, Response, encode_entries, transfer_time};
 use crate::util::blocking::{LONG_BYTES, busy};
 use crate::util::lock::lock;
 
@@ -62,7 +62,11 @@ impl Connection {
             bytes => RESPONSE_TIMEOUT + transfer_time(bytes),
         };
         let asked = Instant::now();
-        let result = match (self.ask(&message, &entries, timeout).await?, previous) {
+        let response = network.peers.ask(*target, &message, &entries, timeout).await;
+        if !entries.is_empty() {
+            self.note_delivery(&response, asked);
+        }
+        let result = match (response.map_err(rpc_error)?, previous) {
             (Response::Appended(Appended::All), _) => {
                 last.inspect(|last| network.acknowledged.note(*target, vote, *last));
                 Ok(last.map(from_log_id))
@@ -85,5 +89,19 @@ impl Connection {
         };
         network.liveness.note_response(*target, asked);
         Ok(result)
+    }
+
+    /// Notes whether entries have arrived that were sent at this time.
+    fn note_delivery(&self, response: &Result<Response, CallError>, asked: Instant) {
+        let Self { network, target } = self;
+        // Only the second half counts: a machine that has died may have responded at first.
+        let is_alive = || network.liveness.has_responded(*target, asked.elapsed() / 2);
+        match response {
+            Ok(_) => network.deliveries.note_delivered(*target),
+            Err(error) if error.has_stalled() && is_alive() => {
+                network.deliveries.note_lost(*target);
+            }
+            Err(_) => {}
+        }
     }
 }

@@ -1,7 +1,8 @@
-//! Replacing a checkpoint that cannot be sent because its file is damaged or missing.
+//! Replacing a checkpoint whose file is damaged or missing.
 //!
-//! The next regular one is only due after further writes, and those may need the follower that waits for
-//! this one. The file is checked only after a failed transfer, since the receiver verifies it anyway.
+//! The next regular one is only due after further writes. Those may need a follower that waits for this one, and
+//! without it, a machine that has deleted old history cannot start. The content is checked only after a failed
+//! transfer, since the receiver verifies it anyway.
 
 use std::time::Duration;
 
@@ -17,9 +18,11 @@ use crate::util::error_chain::ErrorChain;
 /// may fail only at its end, for lack of space.
 const PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
 
+/// The interval at which the file is looked for.
+const INTERVAL: Duration = Duration::from_secs(10);
+
 impl Consensus {
-    /// Checks the current checkpoint after failed transfers, and has another one written if necessary.
-    /// Ends with the engine.
+    /// Checks the current checkpoint, and has another one written if necessary. Ends with the engine.
     pub(super) async fn repair_checkpoints(self, checkpoints: Checkpoints) {
         let mut metrics = self.raft.server_metrics();
         tokio::select! {
@@ -33,13 +36,18 @@ impl Consensus {
         let (shortest, longest) = PAUSE;
         let mut pause = shortest;
         loop {
-            self.network.suspect_checkpoint.notified().await;
+            let failed_transfer = self.network.suspect_checkpoint.notified();
+            let is_suspect = tokio::time::timeout(INTERVAL, failed_transfer).await.is_ok();
             let Some(current) = checkpoints.current() else { continue };
-            match blocking(move || check_hash(&current.snapshot.file.path)).await {
+            let path = current.snapshot.file.path.clone();
+            let check =
+                move || if !is_suspect && path.exists() { Ok(()) } else { check_hash(&path) };
+            match blocking(check).await {
+                Ok(()) if !is_suspect => continue,
                 Ok(()) => pause = shortest,
                 Err(error) => {
                     let error = ErrorChain(&error).to_string();
-                    tracing::warn!("writing a new checkpoint for another machine: {error}");
+                    tracing::warn!("writing a new checkpoint: {error}");
                     // This fails only if openraft has failed, which `failure` reports.
                     let _triggered = self.raft.trigger().snapshot().await;
                 }

@@ -20,6 +20,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::acknowledged::Acknowledged;
+use super::delivery::Deliveries;
 use super::liveness::Liveness;
 use super::message_validation::check_response_vote;
 use super::send_checkpoint::SendError;
@@ -27,7 +28,7 @@ use super::sent_checkpoints::SentCheckpoints;
 use super::snapshot::Snapshot;
 use super::timing::Timing;
 use super::types::{SnapshotData, TypeConfig, from_log_id, from_vote, to_log_id, to_vote};
-use crate::peers::{Peers, Request, Response};
+use crate::peers::{CallError, Peers, Request, Response};
 use crate::util::clock::Clock;
 use crate::util::error_chain::ErrorChain;
 use crate::util::rate_limit::RateLimit;
@@ -55,6 +56,7 @@ pub(super) struct Network {
     /// The first entry that is not to be purged.
     pub(super) first_kept: AtomicU64,
     pub(super) acknowledged: Acknowledged,
+    pub(super) deliveries: Deliveries,
     pub(super) sent_checkpoints: SentCheckpoints,
     /// Notified after a transfer that may have failed because of its file.
     pub(super) suspect_checkpoint: Notify,
@@ -82,6 +84,7 @@ impl Network {
             encoded: Mutex::default(),
             first_kept: AtomicU64::default(),
             acknowledged: Acknowledged::default(),
+            deliveries: Deliveries::default(),
             sent_checkpoints: SentCheckpoints::default(),
             suspect_checkpoint: Notify::new(),
             log_limit: RateLimit::default(),
@@ -116,11 +119,17 @@ impl Connection {
         payload: &[u8],
         timeout: Duration,
     ) -> RpcResult<Response> {
-        match self.network.peers.ask(self.target, request, payload, timeout).await {
-            Ok(response) => Ok(response),
-            Err(error) if error.is_timeout() => Err(NetworkError::new(&error).into()),
-            Err(error) => Err(Unreachable::new(&error).into()),
-        }
+        self.network.peers.ask(self.target, request, payload, timeout).await.map_err(rpc_error)
+    }
+}
+
+/// Converts the failure of a request for openraft.
+#[expect(clippy::needless_pass_by_value, reason = "for `map_err`")]
+pub(super) fn rpc_error(error: CallError) -> RPCError<TypeConfig> {
+    if error.is_timeout() {
+        NetworkError::new(&error).into()
+    } else {
+        Unreachable::new(&error).into()
     }
 }
 
@@ -202,6 +211,7 @@ impl NetSnapshot<TypeConfig> for Connection {
             Unreachable::new(&error)
         })?;
         transfer.succeed();
+        network.deliveries.note_delivered(target);
         if known <= vote {
             // openraft counts the checkpoint as acknowledged from here on.
             network.acknowledged.note(target, own, data.applied);

@@ -26,6 +26,7 @@ use openraft::async_runtime::WatchReceiver as _;
 use tokio::time::Instant;
 
 use super::engine::Consensus;
+use super::exclusion::Exclusion;
 use super::quorum;
 use super::status::Role;
 use super::timing::Jitter;
@@ -54,7 +55,8 @@ pub(super) async fn run(consensus: Consensus, hints: Hints) {
     loop {
         tokio::time::sleep_until(since + wait).await;
         timer.while_alone().await;
-        if consensus.has_stopped() {
+        consensus.until_checked().await;
+        if consensus.has_stopped() || consensus.stays_out() {
             return;
         }
         let reset = consensus.timeout_reset().filter(|reset| *reset > since);
@@ -128,6 +130,7 @@ impl Consensus {
     /// after it, for an election that is over by then.
     pub(super) fn is_fit_to_lead(&self) -> bool {
         self.unsynced.stall() < self.timing.election.0
+            && !self.stays_out()
             && !self.liveness.is_cooling_down()
             && !self.has_wrong_clock()
     }
@@ -254,7 +257,7 @@ impl Consensus {
                 false
             }
             Err(CallError::Refused { refusal: PeerRefusal::DuplicateMember(address), .. }) => {
-                self.liveness.runs_elsewhere(address);
+                self.liveness.exclude(Exclusion::Duplicate(address));
                 false
             }
             Ok(_) | Err(_) => false,
@@ -269,7 +272,8 @@ impl Consensus {
         let leader = self.leader();
         let now = Instant::now();
         let is_voting = self.voting_until() >= Some(now);
-        let granted = !self.hears_leader() && !is_voting && last >= self.last_entry();
+        let is_free = !self.stays_out() && !self.hears_leader() && !is_voting;
+        let granted = is_free && last >= self.last_entry();
         let following = leader.and_then(|node| self.following(node));
         Response::PreVote { granted, following }
     }

@@ -12,11 +12,12 @@ use openraft::errors::{ClientWriteError, Fatal, ForwardReason, RaftError};
 use openraft::metrics::RaftServerMetrics;
 use openraft::type_config::alias::WatchReceiverOf;
 use openraft::{Raft, ReadPolicy};
-use tokio::sync::{RwLock, Semaphore};
+use tokio::sync::{RwLock, Semaphore, watch};
 use tokio::time::Instant;
 
 use super::backlog::Backlog;
 use super::connection::Network;
+use super::exclusion::Exclusion;
 use super::incoming_checkpoints::IncomingCheckpoints;
 use super::leader_validation::LeaderValidation;
 use super::liveness::Liveness;
@@ -61,12 +62,18 @@ pub struct ConsensusParts {
     pub(super) network: Arc<Network>,
     pub(super) incoming_checkpoints: IncomingCheckpoints,
     pub(super) log_state: Box<dyn Fn() -> LogState + Send + Sync>,
+    /// Returns whether files of the log have vanished, so that nothing can be stored any more.
+    pub(super) has_lost_files: Box<dyn Fn() -> bool + Send + Sync>,
     pub(super) validator: MessageValidator,
     /// Permits for appends that wait for the disk.
     pub(super) appends: Arc<Semaphore>,
     pub(super) backlog: Backlog,
     /// Permits for heartbeats that wait behind these appends.
     pub(super) heartbeats: Arc<Semaphore>,
+    /// Whether the other members were asked what this machine has acknowledged (`exclusion`).
+    pub(super) is_checked: watch::Sender<bool>,
+    /// The permit for asking a leader why its append does not fit.
+    pub(super) conflict_check: Arc<Semaphore>,
     /// Shared by all that adds entries to the log of a leader, and exclusive during a handover.
     pub(super) proposing: RwLock<()>,
     pub(super) disk: DiskSpace,
@@ -92,6 +99,11 @@ impl ConsensusError {
     /// Returns whether the failure recurs after a restart: a committed entry cannot be applied.
     pub fn is_permanent(&self) -> bool {
         self.is_permanent
+    }
+
+    /// Returns why this machine must stay out of its cluster, if that has prevented the start.
+    pub fn exclusion(&self) -> Option<&Exclusion> {
+        self.source.downcast_ref()
     }
 }
 

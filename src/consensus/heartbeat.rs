@@ -13,10 +13,14 @@
 //! Its heartbeats would prevent an election for ever. Such a leader therefore steps down, and sends
 //! nothing more (check quorum; Raft dissertation, section 6.2), when:
 //!
-//! * no majority has responded for an election timeout, or
+//! * no majority has responded for an election timeout,
 //! * its own disk delays what the others have on theirs, for an election timeout or for half of the
-//!   last ten seconds, and the others are a majority without it. It then names a successor
-//!   (`handover`).
+//!   last ten seconds,
+//! * its files have vanished, or
+//! * its entries reach no majority, although its heartbeats do (`delivery`).
+//!
+//! The last three count only if the others are a majority without it. After a fault of its disk, it names a
+//! successor (`handover`).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -33,7 +37,7 @@ use crate::util::task;
 /// The number of consecutive heartbeats without a majority after which a leader steps down.
 const MAX_MISSED: u32 = 3;
 
-/// How long a machine whose disk was too slow does not campaign.
+/// How long a machine whose disk or network has failed it as the leader does not campaign.
 const COOLDOWN: Duration = Duration::from_secs(10);
 
 /// The state of the leader's heartbeat task.
@@ -56,6 +60,10 @@ enum StepDownReason {
     NoMajority,
     #[error("slow disk: commits waited {} ms for it in 10 s", .0.as_millis())]
     SlowDisk(Duration),
+    #[error("files of its data directory have vanished")]
+    LostFiles,
+    #[error("its heartbeats reach a majority, but its entries do not")]
+    Undelivered,
 }
 
 /// Sends heartbeats while this machine leads, and makes it step down when necessary. Ends with the
@@ -75,6 +83,8 @@ pub(super) async fn run(consensus: Consensus) {
             None => {
                 state = HeartbeatState::default();
                 consensus.unsynced.forget_delay();
+                consensus.network.deliveries.forget();
+                consensus.liveness.await_nothing();
             }
             Some(vote) => match state.reason_to_step_down(&consensus) {
                 None => state.send_heartbeats(&consensus, vote),
@@ -86,9 +96,14 @@ pub(super) async fn run(consensus: Consensus) {
 
 fn step_down(consensus: &Consensus, vote: Vote, reason: StepDownReason) {
     tracing::warn!("stepped down as leader in term {}: {reason}", vote.term.0);
-    if let StepDownReason::SlowDisk(_) = reason {
-        consensus.liveness.begin_cooldown(COOLDOWN);
-        task::spawn(consensus.clone().name_successor(vote));
+    match reason {
+        StepDownReason::NoMajority => {}
+        StepDownReason::SlowDisk(_) | StepDownReason::LostFiles => {
+            consensus.liveness.begin_cooldown(COOLDOWN);
+            task::spawn(consensus.clone().name_successor(vote));
+        }
+        // No successor has its last entry.
+        StepDownReason::Undelivered => consensus.liveness.begin_cooldown(COOLDOWN),
     }
     consensus.liveness.step_down(vote.term);
 }
@@ -107,6 +122,7 @@ impl HeartbeatState {
                 self.without_response.get(&node).is_some_and(|request| !request.is_finished());
             let has_responded = liveness.has_responded(node, timing.heartbeat * 2);
             if node != consensus.me && !is_waiting && !has_responded {
+                liveness.await_response(node);
                 let (consensus, timeout) = (consensus.clone(), timing.election.0);
                 let heartbeat = async move { consensus.send_heartbeat(node, vote, timeout).await };
                 self.without_response.insert(node, task::spawn(heartbeat));
@@ -124,10 +140,20 @@ impl HeartbeatState {
         if self.missed > 0 {
             return (self.missed >= MAX_MISSED && !is_new).then_some(StepDownReason::NoMajority);
         }
+        if !consensus.has_quorum(Some(consensus.me)) {
+            return None;
+        }
+
         let (now, total) = unsynced.delay();
-        let is_slow = now >= timing.election.1 || total >= DELAY_PERIOD / 2;
-        (is_slow && consensus.has_quorum(Some(consensus.me)))
-            .then_some(StepDownReason::SlowDisk(total))
+        if (consensus.has_lost_files)() {
+            Some(StepDownReason::LostFiles)
+        } else if now >= timing.election.1 || total >= DELAY_PERIOD / 2 {
+            Some(StepDownReason::SlowDisk(total))
+        } else if !consensus.delivers_to_majority() {
+            Some(StepDownReason::Undelivered)
+        } else {
+            None
+        }
     }
 }
 

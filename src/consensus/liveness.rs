@@ -14,6 +14,7 @@ use openraft::Membership;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::exclusion::Exclusion;
 use super::quorum;
 use crate::peers::LeaderHint;
 use crate::util::lock::lock;
@@ -23,8 +24,7 @@ use crate::util::lock::lock;
 pub(crate) struct Liveness {
     heard: Arc<Mutex<Contacts>>,
     removed: Arc<watch::Sender<bool>>,
-    /// The address of another process with this machine's id.
-    elsewhere: Arc<watch::Sender<Option<Arc<str>>>>,
+    excluded: Arc<watch::Sender<Option<Exclusion>>>,
 }
 
 #[derive(Debug, Default)]
@@ -41,6 +41,8 @@ struct Contacts {
     leader_hint: Option<LeaderHint>,
     /// For each machine, when the last request that got a response was sent.
     responded: BTreeMap<NodeId, Instant>,
+    /// For each machine that owes this leader a response, when the first heartbeat without one was sent.
+    awaited: BTreeMap<NodeId, Instant>,
     /// When each machine was last heard from.
     reached: BTreeMap<NodeId, Instant>,
     /// The latest term in which this machine has stepped down, and when.
@@ -127,6 +129,22 @@ impl Liveness {
         let at = heard.responded.entry(node).or_insert(asked);
         *at = asked.max(*at);
         heard.reached.insert(node, Instant::now());
+        heard.awaited.remove(&node);
+    }
+
+    /// Notes that a machine is sent a heartbeat.
+    pub(super) fn await_response(&self, node: NodeId) {
+        lock(&self.heard).awaited.entry(node).or_insert_with(Instant::now);
+    }
+
+    /// Forgets the heartbeats without a response, since this machine does not lead.
+    pub(super) fn await_nothing(&self) {
+        lock(&self.heard).awaited.clear();
+    }
+
+    /// Returns for how long a machine has owed a response; `None` if it owes none.
+    pub(super) fn silence_of(&self, node: NodeId) -> Option<Duration> {
+        lock(&self.heard).awaited.get(&node).map(Instant::elapsed)
     }
 
     /// Notes that a machine has responded, even if it follows another leader.
@@ -211,20 +229,21 @@ impl Liveness {
         self.removed.send_replace(true);
     }
 
-    /// Notes that another process with this machine's id runs at an address.
-    pub(crate) fn runs_elsewhere(&self, address: Arc<str>) {
-        self.elsewhere.send_replace(Some(address));
+    /// Notes that this machine must not take part in its cluster again.
+    pub(crate) fn exclude(&self, exclusion: Exclusion) {
+        self.excluded.send_replace(Some(exclusion));
     }
 
-    /// Waits until another process with this machine's id is found. Returns its address.
-    pub(crate) async fn until_elsewhere(&self) -> Arc<str> {
-        let mut elsewhere = self.elsewhere.subscribe();
-        let found = elsewhere.wait_for(Option::is_some).await;
-        match found.ok().and_then(|found| found.clone()) {
-            Some(address) => address,
-            // Unreachable: `self` holds the sender.
-            None => std::future::pending().await,
-        }
+    /// Returns what was noted.
+    pub(super) fn exclusion(&self) -> Option<Exclusion> {
+        self.excluded.borrow().clone()
+    }
+
+    /// Waits until it is noted.
+    pub(super) async fn until_excluded(&self) -> Exclusion {
+        let mut excluded = self.excluded.subscribe();
+        let found = excluded.wait_for(Option::is_some).await;
+        found.ok().and_then(|found| found.clone()).expect("`self` holds the sender")
     }
 
     /// Waits until this machine is no longer a member of the cluster.

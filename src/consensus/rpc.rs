@@ -146,7 +146,10 @@ impl Consensus {
                 self.backlog.note(append.entries, self.published.applied().map(|id| id.index));
                 Appended::All
             }
-            Err(AppendError::Conflict { .. }) => Appended::Conflict,
+            Err(AppendError::Conflict { .. }) => {
+                self.check_after_conflict(append.from);
+                Appended::Conflict
+            }
             Err(AppendError::HigherVote(vote)) => Appended::NewerVote(to_vote(vote)),
         })
     }
@@ -157,6 +160,9 @@ impl Consensus {
         vote: Vote,
         leads: bool,
     ) -> Result<(), PeerRefusal> {
+        if self.stays_out() {
+            return Err(PeerRefusal::NotReady);
+        }
         let checked = self.known().check_vote(from, vote, leads);
         checked.map_err(|refusal| self.validator.refused(from, refusal))
     }

@@ -1,4 +1,4 @@
-//! The start of the engine: creating a group, duplicate detection, and the background tasks.
+//! The start of the engine: creating a group, the check of the directory, and the background tasks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use etcd_log::{LogId, LogStorage};
 use futures_util::FutureExt as _;
 use openraft::errors::{InitializeError, RaftError};
 use openraft::{BasicNode, Config, Raft, SnapshotPolicy};
-use tokio::sync::{RwLock, Semaphore, mpsc};
+use tokio::sync::{RwLock, Semaphore, mpsc, watch};
 use tokio::time::Instant;
 
 use super::backlog::{Backlog, apply_committed};
@@ -83,6 +83,7 @@ impl Consensus {
         let raft = Raft::new(me.0, config, connections, store, state_machine).boxed().await;
         let raft = raft.map_err(|error| failed("start", error, &permanent_failure))?;
         let compared = log.clone();
+        let watched = log.clone();
         // Entries that cannot be read are not compared. Their readers report the error.
         let validator = MessageValidator::new(move |range, max| {
             compared.entries(range, max).unwrap_or_default()
@@ -98,10 +99,13 @@ impl Consensus {
             timing,
             incoming_checkpoints,
             log_state: Box::new(move || log.state()),
+            has_lost_files: Box::new(move || watched.vanished_file().is_some()),
             validator,
             appends: Arc::new(Semaphore::new(MAX_APPENDS)),
             backlog: Backlog::default(),
             heartbeats: Arc::new(Semaphore::new(MAX_HEARTBEATS)),
+            is_checked: watch::Sender::new(false),
+            conflict_check: Arc::new(Semaphore::new(1)),
             proposing: RwLock::default(),
             disk,
             unsynced,
@@ -112,14 +116,20 @@ impl Consensus {
             begun: Instant::now(),
         };
         let consensus = Self { parts: Arc::new(parts) };
-        if identity.creates_cluster {
-            consensus.found(address.to_owned()).await?;
-        }
-        consensus.learn_addresses().await?;
-        consensus.check_no_duplicate(address).await?;
+        consensus.take_part(identity.creates_cluster).await?;
         let hints = Hints { address: address.into(), others: hints };
         consensus.spawn_tasks(distance, options.written, unreadable, checkpoints, hints);
         Ok(consensus)
+    }
+
+    /// Creates the group if this is its founder, and checks that this machine may take part in it.
+    async fn take_part(&self, is_founder: bool) -> Result<(), ConsensusError> {
+        if is_founder {
+            self.found(self.address.to_string()).await?;
+        }
+        self.learn_addresses().await?;
+        let checked = self.check_no_duplicate().await;
+        checked.map_err(|exclusion| failed("start", exclusion, &self.permanent_failure))
     }
 
     /// Passes the addresses of the members in the log to the connections.
@@ -142,6 +152,7 @@ impl Consensus {
         checkpoints: Checkpoints,
         hints: Hints,
     ) {
+        task::spawn(self.clone().check_at_start());
         task::spawn(self.clone().purge_checkpointed(distance, written));
         task::spawn(self.clone().purge_unreadable(unreadable));
         task::spawn(election::run(self.clone(), hints));
@@ -158,21 +169,6 @@ impl Consensus {
         match self.raft.initialize(founder).boxed().await {
             Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
             Err(error) => Err(failed("found a cluster", error, &self.permanent_failure)),
-        }
-    }
-
-    /// Fails if a machine that has moved still runs at its old address, on the directory of which
-    /// this one is a copy: both processes would share one vote.
-    ///
-    /// This must be known before the machine votes, so it relies on the local log alone. Addresses
-    /// that only the other members know are checked later (`members::duplicates`).
-    async fn check_no_duplicate(&self, address: &str) -> Result<(), ConsensusError> {
-        match self.membership().nodes.get(&self.me) {
-            Some(known) if **known != *address && self.peers.has_duplicate_at(known).await => {
-                let duplicate = format!("another process of this machine runs at {known}");
-                Err(failed("start", duplicate, &self.permanent_failure))
-            }
-            Some(_) | None => Ok(()),
         }
     }
 }

@@ -100,6 +100,18 @@ impl Consensus {
         self.liveness.has_responded(node, self.timing.election.1)
     }
 
+    /// Returns whether a member of the group has not answered the heartbeats of this leader for long.
+    pub(crate) fn is_silent(&self, node: NodeId) -> bool {
+        let within = MISSING_AFTER.max(2 * self.timing.election.1);
+        node != self.me && self.liveness.silence_of(node).is_some_and(|silence| silence >= within)
+    }
+
+    /// Returns for how long this machine has known no leader; `None` if it knows one.
+    pub(crate) fn leaderless_for(&self) -> Option<Duration> {
+        let since = self.liveness.last_led().unwrap_or(self.begun);
+        self.leader().is_none().then(|| since.elapsed())
+    }
+
     /// Returns the current leader, as far as this machine knows.
     pub fn leader(&self) -> Option<NodeId> {
         match self.role() {
@@ -177,6 +189,12 @@ impl Consensus {
     /// Waits until this machine is no longer a member.
     pub async fn until_removed(&self) {
         self.liveness.until_removed().await;
+    }
+
+    /// Returns whether this machine must neither vote, campaign nor follow: its disk does not have what it has
+    /// promised.
+    pub(super) fn stays_out(&self) -> bool {
+        self.exclusion().is_some() || (self.has_lost_files)()
     }
 
     /// Returns the id of this machine.

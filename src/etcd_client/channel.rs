@@ -7,6 +7,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use bytes::Bytes;
+use etcd_follow::dial;
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Incoming;
 use hyper::client::conn::http2::{self, SendRequest};
@@ -16,7 +17,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use percent_encoding::percent_decode;
 use prost::Message;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::UnixStream;
 use tokio::time::timeout;
 
 use crate::tls::ClientTls;
@@ -25,6 +26,8 @@ use crate::util::lock::lock;
 use crate::util::task;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long a call may wait for its response, and then for each piece of it.
 const CALL_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The size of the largest message of gRPC.
@@ -90,8 +93,13 @@ impl Channel {
     /// Connects to `http://HOST:PORT`, `https://HOST:PORT`, `unix://PATH` or `unixs://PATH`.
     pub(super) async fn open(url: &str, tls: Option<&ClientTls>) -> Result<Self, CallError> {
         let (scheme, address) = url.split_once("://").unwrap_or_default();
+        // A lookup that takes long is not cut short.
+        let addresses = match scheme {
+            "http" | "https" => dial::resolve(address, dial::RECENT).await.map_err(transport)?,
+            _ => Vec::new(),
+        };
         let port = async || {
-            let stream = TcpStream::connect(address).await.map_err(transport)?;
+            let stream = dial::connect(&addresses).await.map_err(transport)?;
             stream.set_nodelay(true).map(|()| stream).map_err(transport)
         };
         let socket = async || UnixStream::connect(address).await.map_err(transport);
@@ -188,15 +196,17 @@ impl Channel {
 
     /// Returns the response to a request, with its trailers among the headers.
     async fn send(&self, request: Request<Full<Bytes>>) -> Result<Response<Bytes>, CallError> {
-        let exchange = async {
-            let response = self.sender.clone().send_request(request).await.map_err(transport)?;
-            let (mut parts, body) = response.into_parts();
-            let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await;
-            let body = body.map_err(|error| transport(&*error))?;
-            parts.headers.extend(body.trailers().cloned().unwrap_or_default());
-            Ok(Response::from_parts(parts, body.to_bytes()))
-        };
-        timeout(CALL_TIMEOUT, exchange).await.map_err(transport)?
+        let sent = timeout(CALL_TIMEOUT, self.sender.clone().send_request(request)).await;
+        let (mut parts, body) = sent.map_err(transport)?.map_err(transport)?.into_parts();
+
+        let mut body = Limited::new(body, MAX_RESPONSE_BYTES);
+        let mut bytes = Vec::new();
+        while let Some(frame) = timeout(CALL_TIMEOUT, body.frame()).await.map_err(transport)? {
+            let frame = frame.map_err(|error| transport(&*error))?;
+            bytes.extend_from_slice(frame.data_ref().map_or(&[], |data| data));
+            parts.headers.extend(frame.into_trailers().unwrap_or_default());
+        }
+        Ok(Response::from_parts(parts, bytes.into()))
     }
 }
 

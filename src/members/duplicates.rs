@@ -12,7 +12,7 @@
 //! registered address.
 //!
 //! The known address is asked twice, since neither check finds every case. First, before consensus
-//! votes, a machine asks at the address in its own log (`check_no_duplicate`). But a copy may be
+//! votes, a machine asks at the address in its own log (`consensus::exclusion`). But a copy may be
 //! older than the last move of the machine, and have its own address in its log. Then only the
 //! other members know the current address, and they can only be asked once consensus runs.
 //!
@@ -27,7 +27,7 @@ use futures_util::future::join_all;
 
 use super::register::Registration;
 use super::{LEADER_RESPONSE_TIMEOUT, Members};
-use crate::consensus::Role;
+use crate::consensus::{Exclusion, Role};
 use crate::peers::{Request, Response};
 use crate::util::lock::lock;
 
@@ -38,7 +38,7 @@ impl Members {
     /// Gives way to another process of this machine, unless the registration has advanced since.
     pub(super) fn yield_to(&self, address: Arc<str>, from: Registration) {
         if self.advance_registration(from, Registration::Superseded) {
-            self.consensus.liveness.runs_elsewhere(address);
+            self.consensus.liveness.exclude(Exclusion::Duplicate(address));
         }
     }
 

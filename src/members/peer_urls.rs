@@ -3,10 +3,10 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use etcd_follow::dial;
 use etcd_log::NodeId;
 use etcd_projections::Machines;
 use futures_util::future::join_all;
-use tokio::net::lookup_host;
 
 use super::RESPONSE_TIMEOUT;
 
@@ -62,9 +62,11 @@ pub(super) async fn find_by_resolving(machines: &Machines, url: &str) -> Option<
     join_all(resolving).await.into_iter().flatten().next()
 }
 
-/// Returns the addresses of a URL; none if its host is not resolved in time.
+/// Returns the addresses of a URL; none if its host is not resolved in time. That lookup goes on, for the next
+/// attempt of the machine.
 async fn resolve(url: &str) -> Vec<SocketAddr> {
-    let found = tokio::time::timeout(RESPONSE_TIMEOUT, lookup_host(address_of(url))).await;
+    let found =
+        tokio::time::timeout(RESPONSE_TIMEOUT, dial::resolve(address_of(url), dial::RECENT)).await;
     found.into_iter().flatten().flatten().collect()
 }
 

@@ -32,6 +32,7 @@ use prometheus::{
 };
 
 use crate::util::lock::lock;
+use crate::util::stderr;
 
 use calls::CallMetrics;
 pub(crate) use calls::{CountedCall, MessageCounter, MethodKind, MethodMetrics};
@@ -71,6 +72,8 @@ pub struct Metrics {
     certificates: IntGaugeVec,
     /// The values of `certificates`, by port.
     expiries: Arc<Mutex<BTreeMap<String, SystemTime>>>,
+    /// When the first CA of each port expires.
+    authority_expiries: Arc<Mutex<BTreeMap<String, SystemTime>>>,
     sent_bytes: IntCounterVec,
     received_bytes: IntCounterVec,
     unsent: IntCounterVec,
@@ -127,6 +130,7 @@ impl Default for Metrics {
             backed_up: Arc::default(),
             certificates,
             expiries: Arc::default(),
+            authority_expiries: Arc::default(),
             sent_bytes,
             received_bytes,
             unsent,
@@ -283,6 +287,20 @@ impl Metrics {
         lock(&self.expiries).clone()
     }
 
+    /// Records when the first CA of a port expires; `None` if the port trusts none.
+    pub(crate) fn authority(&self, port: &str, until: Option<SystemTime>) {
+        let mut expiries = lock(&self.authority_expiries);
+        match until {
+            Some(until) => expiries.insert(port.to_owned(), until),
+            None => expiries.remove(port),
+        };
+    }
+
+    /// Returns that time for each port that trusts a CA.
+    pub(crate) fn authority_expiries(&self) -> BTreeMap<String, SystemTime> {
+        lock(&self.authority_expiries).clone()
+    }
+
     /// Counts a refused request or connection.
     pub fn shed(&self, why: ShedReason) {
         self.shed.with_label_values(&[why.label()]).inc();
@@ -325,6 +343,8 @@ impl Metrics {
             let help = "Time since the backup was last up to date.";
             readings.seconds("etcd_backup_lag_seconds", help, age);
         }
+        let help = "Log lines that were dropped because standard error was not read.";
+        readings.total("etcd_stderr_dropped_lines_total", help, stderr::dropped_lines());
         readings.process();
         let mut families = self.registry.gather();
         families.extend(readings.families);

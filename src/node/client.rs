@@ -262,9 +262,10 @@ impl Client {
     pub(crate) async fn state_at(
         &self,
         at: Option<PointInTime>,
+        freshness: Freshness,
         timeout: Duration,
     ) -> Result<PastState, StateError> {
-        let (moments, freshness) = ([at.or(Some(PointInTime::Ago(0)))], Freshness::Linearizable);
+        let moments = [at.or(Some(PointInTime::Ago(0)))];
         let (_, now, _) =
             self.permit_at(Permission::Everything, &moments, freshness, timeout).await?;
         let state = self.node.inner.past.state_at(at, now).await?;

@@ -3,15 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytesize::ByteSize;
 use etcd_log::{Index, NodeId};
 use futures_util::future::join_all;
 use tokio::sync::oneshot;
 
 use super::Node;
+use super::conditions::texts_for_earlier_versions;
 use crate::backup::BackupTask;
-use crate::peers::{BackupAge, Details, ErasureStatus, Request, Response, history_lost_with};
-use crate::replica::data_limit::{DataLimit, Usage};
+use crate::health::{self, Limit};
+use crate::peers::{Details, ErasureStatus, Request, Response, history_lost_with};
 use crate::retention::HistoryStatus;
 use crate::storage::release::Release;
 use crate::util::task;
@@ -66,34 +66,23 @@ impl Node {
 
     /// Returns the details of this machine.
     pub(super) fn details(&self) -> Details {
-        let inner = &self.inner;
-        let continuous = inner.backup_task.as_ref().and_then(|task| task.always.as_ref());
-        let backup = continuous.map(|(_, interval)| BackupAge {
-            age_seconds: inner.metrics.backup_age().unwrap_or_default().as_secs(),
-            interval_seconds: interval.as_secs(),
-            pending: !inner.metrics.has_backed_up(),
-        });
-        let certificates = inner.metrics.certificate_expiries().into_iter();
-        let faults = [
-            (inner.disk.is_low(), "disk nearly full: writes are refused"),
-            (inner.log.is_hanging(), "disk stalled: a write has not finished"),
-            (!inner.past.stores_events(), "the event store cannot be opened or written"),
-        ];
-        let faults = faults.into_iter().filter(|(is_so, _)| *is_so).map(|(_, it)| it.to_owned());
-        let damaged = inner.log.damaged_file().map(|file| format!("sealed file damaged: {file}"));
-        let unerased =
-            inner.past.erasure_failure().map(|why| format!("cannot remove erased values: {why}"));
-        let faults = faults.chain(damaged).chain(self.data_limit_fault()).chain(unerased);
+        let facts = self.facts();
+        let conditions = health::conditions(&facts);
+        let (faults, warnings) = texts_for_earlier_versions(&conditions);
         let bytes = self.current().state.quotas().total();
         Details {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             compatible_with: self.compatible_release().map(|release| release.to_string()),
             bytes,
             authentication: self.access().is_enabled(),
-            backup,
-            certificates: certificates.map(|(port, until)| (port, until.into())).collect(),
-            faults: faults.chain(self.mirror_fault()).collect(),
-            warnings: self.warnings(),
+            backup: facts.backup,
+            certificates: facts.certificates,
+            authorities: facts.authorities,
+            disk_free_bytes: self.inner.disk.free_bytes(),
+            limit: facts.root_quota.into_iter().chain(facts.data_limit).reduce(Limit::fuller),
+            conditions: Some(conditions),
+            faults,
+            warnings,
             erasure: self.erasure_status(),
             history: Some(Box::new(self.history_status())),
             mirror: self.recording().map(Box::new),
@@ -127,19 +116,5 @@ impl Node {
             backup: backup.as_ref().map(|backup| backup.done),
             backup_obstacle: backup.and_then(|backup| backup.obstacle),
         })
-    }
-
-    /// Describes how full this machine is, if an operator has to act.
-    fn data_limit_fault(&self) -> Option<String> {
-        let DataLimit { used: footprint, max: limit, .. } = self.inner.data_limits.own();
-        let sizes = format!("{} of {} used", ByteSize(footprint), ByteSize(limit));
-        let has_vote = self.inner.consensus.is_voter(self.inner.consensus.me());
-        let fault = match Usage::of(footprint, limit) {
-            Usage::Normal => return None,
-            Usage::High => format!("data limit nearly reached: {sizes}"),
-            Usage::Full if !has_vote => format!("data limit reached: {sizes}"),
-            Usage::Full => format!("data limit reached: {sizes}, writes that add data are refused"),
-        };
-        Some(fault + "; delete keys, or add memory")
     }
 }

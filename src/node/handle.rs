@@ -1,6 +1,6 @@
 //! The handle of a machine, and its tasks.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use etcd_log::{
@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use super::assemble::NodeParts;
 use super::certificate_authority::PeerAutoTls;
+use super::conditions::LoggedConditions;
 use super::reads::Reads;
 use crate::backup::BackupTask;
 use crate::consensus::{Consensus, Environment};
@@ -66,6 +67,7 @@ pub(super) struct Inner {
     pub(super) recorder: OnceLock<Recorder>,
     /// Limits the log lines about the clock of a leader.
     pub(super) skew_warning: RateLimit,
+    pub(super) logged_conditions: Mutex<LoggedConditions>,
     pub(super) metrics: Metrics,
     pub(super) shutdown: latest::Sender<bool>,
 }
@@ -134,6 +136,7 @@ impl Node {
             backup_task: parts.backup_task,
             recorder: OnceLock::new(),
             skew_warning: RateLimit::default(),
+            logged_conditions: Mutex::default(),
             metrics,
             shutdown,
         };
@@ -166,6 +169,9 @@ impl Node {
     ) -> Result<Receipt, WriteError> {
         self.current().state.tree().permit_on_mirror(&command).map_err(WriteError::Mirror)?;
         self.inner.data_limits.admit(&command)?;
+        if self.inner.log.vanished_file().is_some() {
+            return Err(Unavailable::LostFiles.into());
+        }
         let is_forwarded = || is_renewal(&command) && !self.inner.consensus.leads();
         if !has_space(&self.inner.disk, &command) && !is_forwarded() {
             return Err(WriteError::DiskFull);
@@ -266,11 +272,6 @@ impl Node {
     /// Returns whether this machine has its vote, in a settled configuration.
     pub fn has_vote(&self) -> bool {
         self.inner.consensus.has_settled_vote()
-    }
-
-    /// Waits until another process with this machine's id is found. Returns its address.
-    pub async fn until_elsewhere(&self) -> Arc<str> {
-        self.inner.consensus.liveness.until_elsewhere().await
     }
 
     /// Returns the names of the voters that have been silent recently.

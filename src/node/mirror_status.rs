@@ -8,13 +8,11 @@ use etcd_projections::{Gap, Mirror, Permission};
 use super::client::Client;
 use super::handle::Node;
 use super::reads::Freshness;
+use crate::health::MirrorFacts;
 use crate::metrics::Readings;
 use crate::mirror::{Comparison, Progress, VerifyError};
 use crate::peers::{GapStatus, LastComparison, MirrorState, MirrorStatus, Recording};
 use crate::replica::ReadError;
-
-/// From this lag on, an interruption is a fault. An election in the source is shorter.
-const TOLERATED_MILLIS: u64 = 5000;
 
 const NO_RECORDER: &str = "the mirror does not follow: its leader was started without --mirror";
 
@@ -39,6 +37,16 @@ fn recording_with(progress: Progress, mirror: &Mirror) -> Recording {
         source_revision,
         lag_millis: lag.and_then(|lag| u64::try_from(lag.as_millis()).ok()),
     }
+}
+
+/// Returns the gaps that lack changes, without the first copy.
+fn losses(mirror: &Mirror) -> impl Iterator<Item = &Gap> {
+    mirror.gaps.iter().filter(|gap| gap.lacks_changes() && gap.cause != GapCause::First)
+}
+
+/// Returns when the last of those was closed.
+fn end_of_last_loss(mirror: &Mirror) -> Option<LogTime> {
+    losses(mirror).filter_map(|gap| gap.end).last().map(|end| end.position.time)
 }
 
 impl Node {
@@ -76,19 +84,24 @@ impl Node {
         recording.unwrap_or_else(|| interrupted("the mirror has no leader that responds"))
     }
 
-    /// Describes what an operator has to act on. Any user may read that, so it names no key.
-    pub(super) fn mirror_fault(&self) -> Option<String> {
-        let has_recorder = self.inner.recorder.get().is_some();
-        let Some(Recording { state, problem, reason, lag_millis, .. }) = self.recording() else {
-            let fault = "started with --mirror, but its cluster is not a mirror; remove that flag";
-            return has_recorder.then(|| fault.to_owned());
+    /// Returns the facts for the conditions, if the cluster is a mirror.
+    pub(super) fn mirror_facts(&self) -> Option<MirrorFacts> {
+        let (mirror, _) = self.mirror()?;
+        let is_diverged = mirror.diverged.is_some();
+        let Some(own) = self.recording().filter(|_| self.inner.consensus.leads()) else {
+            return Some(MirrorFacts { is_diverged, ..MirrorFacts::default() });
         };
-        let problem = problem.filter(|_| self.inner.consensus.leads())?;
-        if state == MirrorState::Interrupted && !has_recorder {
-            return Some(format!("{problem}; restart it with that flag"));
-        }
-        let lasts = lag_millis.map_or(reason.is_some(), |lag| lag > TOLERATED_MILLIS);
-        lasts.then(|| format!("{problem}; for the reason, run etcd mirror status"))
+        let now = self.time(&self.current());
+        let since = |time: LogTime| Duration::from_nanos(now.0.saturating_sub(time.0));
+        Some(MirrorFacts {
+            is_diverged,
+            is_copying: own.state == MirrorState::Listing,
+            interruption: own.problem,
+            has_failed: own.reason.is_some(),
+            lag: own.lag_millis.map(Duration::from_millis),
+            since_gap: end_of_last_loss(&mirror).map(since),
+            since_comparison: mirror.compared_at().map(since),
+        })
     }
 
     /// Reads the metrics of a mirror. Only its leader knows whether it follows, and the lag.
@@ -97,13 +110,11 @@ impl Node {
         let seconds = |time: LogTime| time.0 / 1_000_000_000;
         let help = "Whether the mirror has stopped, because its source has another history.";
         read.flag("etcd_mirror_is_diverged", help, mirror.diverged.is_some());
-        let is_loss = |gap: &&Gap| gap.lacks_changes() && gap.cause != GapCause::First;
-        let gaps: Vec<_> = mirror.gaps.iter().filter(is_loss).collect();
         let help = "Number of gaps that lack changes, without the first copy.";
-        read.count("etcd_mirror_gaps", help, gaps.len() as u64);
-        if let Some(end) = gaps.iter().rev().find_map(|gap| gap.end) {
+        read.count("etcd_mirror_gaps", help, losses(&mirror).count() as u64);
+        if let Some(end) = end_of_last_loss(&mirror) {
             let help = "Unix time at which the last of those gaps was closed.";
-            read.count("etcd_mirror_last_gap_time_seconds", help, seconds(end.position.time));
+            read.count("etcd_mirror_last_gap_time_seconds", help, seconds(end));
         }
         if let Some(time) = mirror.compared_at() {
             let help = "Unix time at which all keys were last compared with the source, or copied.";

@@ -10,6 +10,7 @@ mod backup;
 mod certificate_authority;
 mod client;
 mod cluster_events;
+mod conditions;
 mod details;
 mod erase;
 mod founding;
@@ -33,7 +34,6 @@ mod startup_gate;
 mod store_clock;
 mod top;
 mod transactions;
-mod warnings;
 mod writes;
 
 pub use auto_compaction::AutoCompaction;

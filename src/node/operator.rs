@@ -166,6 +166,11 @@ impl Client {
         !self.node.inner.log.is_hanging()
     }
 
+    /// Returns whether files of the data directory have vanished. Requires no permission.
+    pub fn has_lost_files(&self) -> bool {
+        self.node.inner.log.vanished_file().is_some()
+    }
+
     /// Returns whether the events that this machine applies are stored. Requires no permission.
     pub fn stores_events(&self) -> bool {
         self.node.inner.past.stores_events()

@@ -6,6 +6,7 @@ use etcd_log::{Alarm, LogId, NodeId};
 use etcd_projections::{Quota, compacted};
 
 use super::Node;
+use crate::health::Code;
 use crate::members::MetricsPolicy;
 use crate::memory::Pool;
 use crate::metrics::{Metrics, Readings};
@@ -35,6 +36,7 @@ impl Node {
     /// Reads the current metrics of this machine, which knows these alarms.
     pub(super) fn readings(&self, alarms: &[Alarm]) -> Readings {
         let mut read = Readings::new(self.inner.consensus.leader().is_some());
+        self.read_conditions(&mut read);
         self.read_server(&mut read);
         self.read_members(&mut read, alarms);
         self.read_revisions(&mut read);
@@ -43,6 +45,17 @@ impl Node {
         self.read_memory(&mut read);
         self.read_mirror(&mut read);
         read
+    }
+
+    /// Reads the verdict. Each code has a series, so that an alert also sees the end of a condition.
+    fn read_conditions(&self, read: &mut Readings) {
+        let conditions = self.conditions();
+        let series = Code::ALL.iter().map(|code| {
+            let labels = [code.name(), code.severity().name()].map(str::to_owned);
+            (labels, conditions.iter().any(|condition| condition.is_any(&[*code])))
+        });
+        let help = "Whether this machine reports a condition, which etcd status describes.";
+        read.flags(("etcd_condition", help), ["code", "severity"], series);
     }
 
     /// Reads the metrics of the server, with etcd's names.

@@ -31,6 +31,7 @@ impl Handler for Node {
     ) -> Result<Response, PeerRefusal> {
         let Inner { consensus, members, past, .. } = &*self.inner;
         self.accept(&request, &incoming)?;
+        consensus.until_ready_for(&request).await;
         let sender = incoming.from;
         match request {
             Request::Append { vote, previous, committed, time } => {
@@ -50,6 +51,7 @@ impl Handler for Node {
             Request::OnlyHears { leader } => {
                 Ok(Response::OnlyHears(consensus.only_hears(leader).await))
             }
+            Request::Acknowledged => Ok(Response::Acknowledged(consensus.acknowledged_by(sender))),
             Request::PreVote { last, address } => self.pre_vote(sender, last, &address).await,
             Request::Checkpoint { vote, applied, index, event, bytes } => {
                 let offer = CheckpointHeader { applied, index, event, bytes };
@@ -77,11 +79,8 @@ impl Handler for Node {
             Request::Knows { node } => Ok(members.handle_knows(sender, node).await),
             Request::Process => Ok(Response::Process { number: self.inner.peers.process() }),
             Request::LogFormat => Ok(Response::LogFormat(members.reported_format())),
-            Request::LogTime => {
-                consensus.check_leads()?;
-                Ok(Response::LogTime(self.time(&self.current())))
-            }
-            Request::LogClock => Ok(Response::LogTime(self.time(&self.current()))),
+            Request::LogTime => consensus.check_leads().map(|()| self.log_time()),
+            Request::LogClock => Ok(self.log_time()),
             Request::Status => Ok(Response::Status(members.own_status())),
             Request::Details => Ok(Response::Details(Box::new(self.details()))),
             Request::DataLimit => Ok(self.inner.data_limits.response()),
@@ -114,6 +113,10 @@ impl Node {
         } else {
             Err(PeerRefusal::UnknownMachine)
         }
+    }
+
+    fn log_time(&self) -> Response {
+        Response::LogTime(self.time(&self.current()))
     }
 
     async fn pre_vote(
@@ -151,6 +154,9 @@ impl Node {
             let leads = self.inner.consensus.leads();
             let why = if leads { ProposalError::DiskFull } else { ProposalError::NotLeader };
             return Err(PeerRefusal::Proposal(why));
+        }
+        if self.inner.log.vanished_file().is_some() {
+            return Err(PeerRefusal::Proposal(ProposalError::NotLeader));
         }
         if self.is_founding() {
             return Err(PeerRefusal::Proposal(ProposalError::NoMajority));

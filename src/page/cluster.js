@@ -1,6 +1,7 @@
 // The machines of the cluster, in the header and in the overview, with size and rates.
 
 import { ask } from "./api.js";
+import { showConditions } from "./banner.js";
 import { byId, el, faint, fill, head, time } from "./dom.js";
 import { overview } from "./mirror.js";
 
@@ -67,7 +68,8 @@ export class Cluster {
 
   async machines() {
     try {
-      const machines = await (await ask("GET", "/v1/machines", { detail: true, verbose: this.element.isConnected })).json();
+      const machines = await (await ask("GET", "/v1/machines", { detail: true, verbose: true })).json();
+      showConditions(machines);
       fill(this.list, machines.map(({ name, role, lag, clientUrl }) =>
         el("li", { className: role, title: `${clientUrl}: ${ROLES[role] ?? role}` },
           el("b", name), ` ${role}`, lag > 0 ? ` · lag ${lag.toLocaleString()}` : "")));

@@ -1,8 +1,9 @@
 //! The client side of the peer protocol: the address of each machine, and a pool of idle
 //! connections.
 //!
-//! The timeout of a request applies to connecting, and then again to the response. Otherwise, on a long
-//! link, no request would succeed on a new connection, and none would ever reach the pool.
+//! The timeout of a request applies to connecting, and then again to sending and to the response, for as long as they
+//! make no progress. Otherwise, on a long link, no request would succeed on a new connection, and none would ever
+//! reach the pool.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -224,35 +225,37 @@ impl Peers {
         let route = self.route(node)?;
         let stream = self.stream_for(&route, timeout).await?;
         let mut conversation = self.conversation(node, &route.to, stream);
-        let mut sent = false;
-        let late = |sent| {
-            self.drop_idle(node);
-            let (to, late) = (Arc::clone(&route.to), io::Error::from(io::ErrorKind::TimedOut));
-            if sent {
-                CallError::Lost { to, source: late.into() }
-            } else {
-                CallError::NotSent { to, source: late }
-            }
-        };
-        let sending = tokio::time::timeout(timeout, async {
-            conversation.send(FrameKind::Request, body).await?;
-            sent = true;
-            conversation.next().await
-        });
-        let mut part = sending.await.unwrap_or_else(|_| Err(late(sent)))?;
+        conversation.timeout = timeout;
+        let response = self.exchange(&mut conversation, request, body).await;
+        match &response {
+            Ok(_) => self.put_back(&route, conversation.stream),
+            Err(error) if error.has_stalled() => self.drop_idle(node),
+            Err(_) => {}
+        }
+        response
+    }
+
+    /// Sends a request, and waits for its response. Only an append may get keep-alives before that.
+    async fn exchange(
+        &self,
+        conversation: &mut Conversation,
+        request: &Request,
+        body: &[u8],
+    ) -> Result<Response, CallError> {
+        conversation.send(FrameKind::Request, body).await?;
+        let mut part = conversation.next().await?;
+
         let busy = ProgressTimeout::begin(BUSY_TIMEOUT);
+        conversation.timeout = KEEP_ALIVE_TIMEOUT.max(self.min_timeout);
         loop {
             if let Part::Response(response) = part {
-                self.put_back(&route, conversation.stream);
                 return Ok(response);
             }
             if !matches!(request, Request::Append { .. }) {
                 return Err(conversation.unexpected_stream());
             }
-            let next =
-                tokio::time::timeout(KEEP_ALIVE_TIMEOUT.max(self.min_timeout), conversation.next());
-            let next = busy.wait(next).await.map(Result::ok).ok().flatten();
-            part = next.unwrap_or_else(|| Err(late(true)))?;
+            let next = busy.wait(conversation.next()).await;
+            part = next.unwrap_or_else(|_| Err(conversation.timed_out()))?;
         }
     }
 

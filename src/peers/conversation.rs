@@ -10,17 +10,18 @@ use etcd_log::NodeId;
 
 use super::encoding;
 use super::error::CallError;
-use super::frame::{self, Envelope, Frame, FrameError, FrameKind, MAX_BYTES, with_timeout};
+use super::frame::{self, Envelope, Frame, FrameError, FrameKind, MAX_BYTES};
 use super::message::Response;
 use super::network::Stream;
 use super::refusal::PeerRefusal;
+use super::transfer::Transfer;
 
 /// One request on one connection, with its response.
 pub struct Conversation {
     pub(super) stream: Box<dyn Stream>,
     pub(super) envelope: Envelope,
     pub(super) to: Arc<str>,
-    /// The timeout of each step: sending a piece, or waiting for one.
+    /// How long a step may make no progress: sending a piece, or waiting for one.
     pub(super) timeout: Duration,
 }
 
@@ -105,20 +106,19 @@ impl Conversation {
     }
 
     pub(super) async fn send(&mut self, kind: FrameKind, body: &[u8]) -> Result<(), CallError> {
-        let writing = frame::write(&mut self.stream, kind, self.envelope, body);
-        with_timeout(self.timeout, writing)
+        frame::write_within(self.timeout, &mut self.stream, kind, self.envelope, body)
             .await
             .map_err(|source| CallError::NotSent { to: Arc::clone(&self.to), source })
     }
 
     async fn receive(&mut self) -> Result<Frame, CallError> {
         let lost = |source: FrameError| CallError::Lost { to: Arc::clone(&self.to), source };
-        let reading = frame::read(&mut self.stream, None, |_| MAX_BYTES);
-        match tokio::time::timeout(self.timeout, reading).await {
-            Ok(Ok(Some(frame))) => Ok(frame),
-            Ok(Ok(None)) => Err(lost(io::Error::from(io::ErrorKind::UnexpectedEof).into())),
-            Ok(Err(error)) => Err(lost(error)),
-            Err(_) => Err(lost(io::Error::from(io::ErrorKind::TimedOut).into())),
+        let transfer = Transfer::default();
+        let mut stream = transfer.watch(&mut self.stream);
+        match transfer.run(self.timeout, frame::read(&mut stream, None, |_| MAX_BYTES)).await {
+            Ok(Some(frame)) => Ok(frame),
+            Ok(None) => Err(lost(io::Error::from(io::ErrorKind::UnexpectedEof).into())),
+            Err(error) => Err(lost(error)),
         }
     }
 

@@ -10,6 +10,7 @@ use etcd_log::Index;
 use serde::{Deserialize, Serialize};
 
 use super::mirror::Recording;
+use crate::health::{BackupAge, Condition, Limit};
 use crate::retention::{HistoryLimit, HistoryStatus};
 
 /// The details of a machine. The API shows them in the same form.
@@ -29,9 +30,20 @@ pub struct Details {
     pub backup: Option<BackupAge>,
     /// When the certificate of each port with TLS expires: `clients`, `peers`.
     pub certificates: BTreeMap<String, DateTime<Utc>>,
-    /// The faults of its storage or its mirror, for people.
+    /// When the first CA that each of these ports trusts expires.
+    pub authorities: BTreeMap<String, DateTime<Utc>>,
+    /// The free space of its disk; absent if that is unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub disk_free_bytes: Option<u64>,
+    /// The limit for its data that is nearest; absent in earlier versions.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub limit: Option<Limit>,
+    /// Its conditions; absent in earlier versions.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub conditions: Option<Vec<Condition>>,
+    /// The texts of those that are no warnings, for earlier versions.
     pub faults: Vec<String>,
-    /// Where the cluster is less protected than its operator may assume, for people.
+    /// The texts of the warnings, for earlier versions.
     pub warnings: Vec<String>,
     /// How far it is with the erasures; absent if it knows of none.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -76,18 +88,6 @@ pub struct ErasureStatus {
     /// The time until it cleans its files, if it has postponed that.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub due_seconds: Option<u64>,
-}
-
-/// The age of a continuous backup.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct BackupAge {
-    /// The time since it was last up to date; before the first backup, since the machine's start.
-    pub age_seconds: u64,
-    /// The interval between backups.
-    pub interval_seconds: u64,
-    /// Whether no backup has succeeded since the machine's start.
-    pub pending: bool,
 }
 
 #[cfg(test)]

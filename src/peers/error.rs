@@ -75,4 +75,10 @@ impl CallError {
     pub fn is_timeout(&self) -> bool {
         self.lost_by() == Some(io::ErrorKind::TimedOut)
     }
+
+    /// Returns whether any step has timed out: connecting, sending, or the wait for the response.
+    pub(crate) fn has_stalled(&self) -> bool {
+        self.is_timeout()
+            || matches!(self, Self::NotSent { source, .. } if source.kind() == io::ErrorKind::TimedOut)
+    }
 }

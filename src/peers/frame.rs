@@ -26,6 +26,7 @@ use etcd_log::{ClusterId, NodeId};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
+use super::transfer::Transfer;
 use crate::util::blocking::{LARGE_BYTES, busy};
 
 /// The first bytes of every frame.
@@ -52,11 +53,10 @@ pub(super) const MAX_NON_MEMBER_BYTES: usize = 64 << 10;
 /// How long the rest of a header may take, and the base of the timeout for a portion.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The minimum transfer rate in bytes per second, below that of any network on which a cluster
-/// works.
+/// The rate in bytes per second from which the timeout for a portion follows. Progress extends that timeout.
 const MIN_BYTES_PER_SECOND: usize = 100_000;
 
-/// The size of a portion of a request: one second on the slowest supported link.
+/// The size of a portion of a request: one second on a slow link.
 pub(super) const PORTION: usize = 256 << 10;
 
 /// How long the receiver may take to acknowledge a portion. Then the connection is closed, and
@@ -172,6 +172,18 @@ pub(super) async fn write(
     Ok(())
 }
 
+/// Writes a frame, unless that makes no progress for `timeout`.
+pub(super) async fn write_within(
+    timeout: Duration,
+    stream: &mut (impl Link + ?Sized),
+    kind: FrameKind,
+    envelope: Envelope,
+    body: &[u8],
+) -> io::Result<()> {
+    let transfer = Transfer::default();
+    transfer.run(timeout, write(&mut transfer.watch(stream), kind, envelope, body)).await
+}
+
 /// Returns how much of a body is sent before the receiver must acknowledge it.
 fn portion(kind: FrameKind, length: usize) -> usize {
     if kind == FrameKind::Request { length.min(PORTION) } else { length }
@@ -189,15 +201,15 @@ async fn acknowledged(stream: &mut (impl Link + ?Sized)) -> io::Result<()> {
     }
 }
 
-/// Returns how long a portion may take to arrive.
+/// Returns how long a portion may make no progress.
 fn portion_timeout(bytes: usize) -> Duration {
     HEADER_TIMEOUT + Duration::from_millis((bytes * 1000 / MIN_BYTES_PER_SECOND) as u64)
 }
 
 /// Reads a frame. Returns `None` if the connection is closed before one begins.
 ///
-/// The frame must begin within `idle_timeout`, if it is given; once begun, it must arrive at a
-/// minimum rate. `max` returns the maximum size of the body for an envelope.
+/// The frame must begin within `idle_timeout`, if it is given; once begun, it must keep
+/// arriving. `max` returns the maximum size of the body for an envelope.
 pub(super) async fn read(
     stream: &mut (impl Link + ?Sized),
     idle_timeout: Option<Duration>,
@@ -222,8 +234,9 @@ pub(super) async fn read(
     loop {
         // The buffer grows with the received data, not with the announced length.
         let portion = portion(kind, length - body.len());
-        let mut next = (&mut *stream).take(portion as u64);
-        if with_timeout(portion_timeout(portion), next.read_to_end(&mut body)).await? < portion {
+        let transfer = Transfer::default();
+        let mut next = transfer.watch(&mut *stream).take(portion as u64);
+        if transfer.run(portion_timeout(portion), next.read_to_end(&mut body)).await? < portion {
             return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
         }
         if body.len() == length {

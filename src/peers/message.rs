@@ -68,6 +68,8 @@ pub enum Request {
         /// The leader.
         leader: NodeId,
     },
+    /// Ask what the sender has last acknowledged to the receiver. Earlier versions refuse this request.
+    Acknowledged,
     /// Ask for a pre-vote (Raft dissertation, section 9.6), and for the current leader.
     #[serde(rename = "wouldVote")]
     PreVote {
@@ -268,6 +270,8 @@ pub enum Response {
     },
     /// Whether the responder hears from the leader, but cannot reach it.
     OnlyHears(bool),
+    /// What the sender has last acknowledged to this process; absent if nothing.
+    Acknowledged(Option<Acknowledgement>),
     /// Whether the pre-vote was granted.
     #[serde(rename = "wouldVote")]
     PreVote {
@@ -406,6 +410,16 @@ pub enum Appended {
     NewerVote(Vote),
 }
 
+/// The promise of a follower that it has an entry on its disk, and all entries before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Acknowledgement {
+    /// The leader that got it, and its term.
+    pub leader: Vote,
+    /// The entry.
+    pub entry: LogId,
+}
+
 /// The leader that a machine follows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
@@ -449,6 +463,20 @@ impl Request {
     pub(super) fn is_long(&self) -> bool {
         matches!(self, Self::Propose { commands }
             if commands.iter().map(Command::size).sum::<usize>() > LONG_BYTES)
+    }
+
+    /// Returns whether the receiver responds as a voter or a follower.
+    pub(crate) fn is_of_raft(&self) -> bool {
+        matches!(
+            self,
+            Self::Append { .. }
+                | Self::Pulse { .. }
+                | Self::PreVote { .. }
+                | Self::Vote { .. }
+                | Self::SuccessorVote { .. }
+                | Self::TakeOver { .. }
+                | Self::Checkpoint { .. }
+        )
     }
 
     /// Returns whether the sender need not know the cluster's identity.

@@ -30,18 +30,19 @@ mod refusal;
 mod server;
 #[cfg(test)]
 pub mod testing;
+mod transfer;
 
 pub use client::Peers;
 pub(crate) use client::is_from_expected;
 pub use connection_slots::{ConnectionSlot, ConnectionSlots};
 pub use conversation::{Conversation, Part};
-pub use details::{BackupAge, Details, ErasureStatus, history_lost_with};
+pub use details::{Details, ErasureStatus, history_lost_with};
 pub use encoding::{decode_entries, encode_entries, split_entries};
 pub use error::CallError;
 pub use frame::{Frame, FrameError, MAX_BYTES, VERSION as PROTOCOL_VERSION};
 pub use message::{
-    Appended, HistoryPart, HistoryRequest, LeaderHint, LogPosition, MemberAction, Request,
-    Response, Secret, Status,
+    Acknowledgement, Appended, HistoryPart, HistoryRequest, LeaderHint, LogPosition, MemberAction,
+    Request, Response, Secret, Status,
 };
 pub use mirror::{
     GapEnd, GapStart, GapStatus, LastComparison, MirrorState, MirrorStatus, Recording,

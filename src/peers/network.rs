@@ -6,11 +6,11 @@ use std::io;
 use std::pin::Pin;
 use std::time::Duration;
 
+use etcd_follow::dial;
 use tokio::io::{AsyncRead, AsyncWrite, BufReader};
-use tokio::net::TcpStream;
 
 use crate::tls::{ClientTls, ReloadableTls, peer_tls_flags};
-use crate::util::os::set_send_timeout;
+use crate::util::os::{limit_unsent_bytes, set_send_timeout};
 
 /// A byte stream between two machines.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -30,10 +30,14 @@ pub trait Connect: fmt::Debug + Send + Sync {
 /// How long sent data may stay unacknowledged before the connection breaks.
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The bandwidth of the slowest supported link, in bytes per second.
+/// How much the kernel may buffer that it has not sent yet. With more, a frame would count as sent long before
+/// it is on a slow link, and its response as late.
+const MAX_UNSENT_BYTES: u32 = 32 << 10;
+
+/// The bandwidth that timeouts allow for, in bytes per second, where a sender sees no progress.
 const SLOWEST_LINK: u64 = 256 << 10;
 
-/// Returns the time that a transfer of this size takes on the slowest supported link.
+/// Returns the time that a transfer of this size takes on a slow link.
 pub fn transfer_time(bytes: usize) -> Duration {
     Duration::from_micros(bytes as u64 * 1_000_000 / SLOWEST_LINK)
 }
@@ -98,11 +102,13 @@ impl Connect for Sockets {
     fn connect<'a>(&'a self, address: &'a str, name: Option<&'a str>) -> Connecting<'a> {
         Box::pin(async move {
             let (tls, address) = self.tls_for(address)?;
-            let stream = TcpStream::connect(address).await?;
+            // Each frame names its cluster and its receiver, so an outdated address does no harm.
+            let stream = dial::connect(&dial::resolve(address, Duration::MAX).await?).await?;
             // Frames are written whole, so waiting for more data would only delay them.
             stream.set_nodelay(true)?;
             // Without this timeout, TCP retransmits for minutes over a link that drops packets.
             set_send_timeout(&stream, SEND_TIMEOUT)?;
+            limit_unsent_bytes(&stream, MAX_UNSENT_BYTES);
             if let Self::Pinned(tls) = self {
                 return tls.connect(address, stream).await.map(|dialled| Box::new(dialled) as _);
             }

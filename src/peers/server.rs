@@ -9,9 +9,7 @@ use etcd_log::{ClusterId, NodeId};
 
 use super::connection_slots::{ConnectionSlot, ConnectionSlots};
 use super::encoding;
-use super::frame::{
-    self, Envelope, Frame, FrameError, FrameKind, MAX_BYTES, MAX_NON_MEMBER_BYTES, with_timeout,
-};
+use super::frame::{self, Envelope, Frame, FrameError, FrameKind, MAX_BYTES, MAX_NON_MEMBER_BYTES};
 use super::message::{Request, Response};
 use super::network::{self, Stream};
 use super::protocol;
@@ -24,7 +22,7 @@ const NON_MEMBER_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum size of a response that is not streamed. None is expected to come near it.
 const RESPONSE_BYTES: usize = 1 << 20;
 
-/// How long the other machine may take to read a piece of a response.
+/// How long the other machine may read nothing of a piece of a response.
 const PIECE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The interval of keep-alives while a response is computed.
@@ -95,8 +93,8 @@ impl Incoming<'_> {
     ///
     /// If the connection breaks, or the other machine does not read the piece in time.
     pub async fn send_piece(&mut self, piece: &[u8]) -> std::io::Result<()> {
-        let writing = frame::write(&mut self.stream, FrameKind::Piece, self.envelope, piece);
-        with_timeout(PIECE_TIMEOUT, writing).await
+        frame::write_within(PIECE_TIMEOUT, &mut self.stream, FrameKind::Piece, self.envelope, piece)
+            .await
     }
 }
 

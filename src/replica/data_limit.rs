@@ -27,6 +27,7 @@ use super::error::WriteError;
 use super::large_command::{self, BATCH_DELETIONS};
 use super::shutdown::Shutdown;
 use crate::consensus::Consensus;
+use crate::health::{Limit, LimitKind};
 use crate::memory::{CHANGE_BYTES, MemoryPlan, Pool};
 use crate::peers::{CallError, PeerRefusal, Peers, Request, Response};
 use crate::state::published::StateReader;
@@ -103,36 +104,6 @@ impl DataLimit {
     }
 }
 
-/// How much of a limit is used.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Usage {
-    #[default]
-    Normal,
-    /// Four fifths or more, as in `ops/alerts.yml`.
-    High,
-    /// Writes that add data are refused.
-    Full,
-}
-
-impl Usage {
-    pub(crate) fn of(footprint: u64, limit: u64) -> Self {
-        if footprint >= limit {
-            Self::Full
-        } else if footprint >= limit - limit / 5 {
-            Self::High
-        } else {
-            Self::Normal
-        }
-    }
-
-    /// Returns the usage to log after this one. It falls only with a margin, so that a footprint close
-    /// to a threshold does not fill the log.
-    fn next(self, footprint: u64, limit: u64) -> Self {
-        let with_margin = Self::of(footprint.saturating_add(limit / 20), limit);
-        self.clamp(Self::of(footprint, limit), with_margin)
-    }
-}
-
 /// The data limits of all machines, as far as this one knows them. Clones share them.
 #[derive(Clone, Debug)]
 pub(crate) struct DataLimits {
@@ -141,20 +112,31 @@ pub(crate) struct DataLimits {
     published: StateReader,
     /// The last response of each other machine; `None` if its version has no limit.
     others: Arc<Mutex<BTreeMap<NodeId, Option<Limits>>>>,
-    logged: Arc<Mutex<Usage>>,
     refusal_warning: Arc<RateLimit>,
 }
 
 impl DataLimits {
     /// Begins with the limits of this machine.
     pub(crate) fn new(own: Limits, consensus: Consensus, published: StateReader) -> Self {
-        let (others, logged, refusal_warning) = Default::default();
-        Self { own, consensus, published, others, logged, refusal_warning }
+        Self { own, consensus, published, others: Arc::default(), refusal_warning: Arc::default() }
     }
 
     /// Returns the limit of this machine.
     pub(crate) fn own(&self) -> DataLimit {
         self.own.applied_to(&self.published.now().state, self.consensus.me())
+    }
+
+    /// Returns that limit with the setting behind it, on a machine with this memory.
+    pub(crate) fn binding(&self, plan: &MemoryPlan) -> Limit {
+        let DataLimit { used, max, .. } = self.own();
+        let kind = if self.own.quota == Some(max) {
+            LimitKind::QuotaBackendBytes
+        } else if max == plan.share(Pool::Data) {
+            LimitKind::Memory
+        } else {
+            LimitKind::DataLimit
+        };
+        Limit { kind, used_bytes: used, max_bytes: max }
     }
 
     /// Returns the response to another machine. Earlier versions know no quota.
@@ -232,32 +214,6 @@ impl DataLimits {
         matches!(lock(&self.others).get(&machine), Some(Some(_)))
     }
 
-    /// Logs it if the footprint has crossed a threshold of a limit.
-    pub(crate) fn log_usage(&self) {
-        let limit = self.lowest();
-        let mut logged = lock(&self.logged);
-        let usage = logged.next(limit.used, limit.max);
-        let before = std::mem::replace(&mut *logged, usage);
-        if usage == before {
-            return;
-        }
-        let machines = self.published.machines();
-        let found = machines.iter().find(|machine| machine.node == limit.machine);
-        let name = found.map_or_else(|| limit.machine.to_string(), |it| it.name.to_string());
-        let (used, max) = (ByteSize(limit.used), ByteSize(limit.max));
-        let sizes = format!("{used} of {max} used on machine {name}");
-        match (before, usage) {
-            (_, Usage::Full) => tracing::warn!(
-                "data limit reached: {sizes}; refusing writes that add data; delete keys, or add memory"
-            ),
-            (Usage::Normal, _) => {
-                tracing::warn!("data limit nearly reached: {sizes}; delete keys, or add memory");
-            }
-            (Usage::Full, _) => tracing::info!("below the data limit: {sizes}; accepting writes"),
-            (Usage::High, _) => tracing::info!("well below the data limit: {sizes}"),
-        }
-    }
-
     /// Keeps the limits of the other machines up to date, until this one shuts down.
     pub(crate) async fn run(self, peers: Peers, mut shutdown: Shutdown) {
         let mut timer = self.consensus.idle_timer();
@@ -270,7 +226,6 @@ impl DataLimits {
                 members.retain(|machine, _| round % ROUNDS == 0 || !others.contains_key(machine));
             }
             join_all(members.into_keys().map(|machine| self.ask(&peers, machine))).await;
-            self.log_usage();
             if !shutdown.allows(timer.next(INTERVAL)).await {
                 return;
             }
@@ -286,25 +241,5 @@ impl DataLimits {
             Ok(_) | Err(_) => return,
         };
         lock(&self.others).insert(machine, limits);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn logged_usage_rises_at_once_and_falls_with_a_margin() {
-        use Usage::{Full, High, Normal};
-        let mut usage = Normal;
-        let footprints = [79, 80, 79, 99, 100, 96, 94, 75, 74, 200, 0];
-        let logged = footprints.map(|footprint| {
-            usage = usage.next(footprint, 100);
-            usage
-        });
-        assert_eq!(
-            logged,
-            [Normal, High, High, High, Full, Full, High, High, Normal, Full, Normal]
-        );
     }
 }

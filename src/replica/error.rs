@@ -17,6 +17,9 @@ pub enum Unavailable {
     /// The leader could not reach a majority in time.
     #[error("no majority")]
     NoMajority,
+    /// Files of this machine have vanished, so it can store nothing.
+    #[error("the data directory of this machine has lost files")]
+    LostFiles,
     /// This machine has not applied the command that a read waits for.
     #[error("index not reached")]
     NotReached,

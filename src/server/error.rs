@@ -13,12 +13,14 @@ use etcd_log::LogError;
 
 use super::join::JoinRefused;
 use super::plan::PlanError;
-use crate::consensus::ConsensusError;
-use crate::storage::data_dir::DataDirError;
+use crate::consensus::{ConsensusError, Exclusion};
+use crate::storage::data_dir::{DataDir, DataDirError};
+use crate::storage::excluded;
 use crate::storage::recovery::RecoveryError;
 use crate::storage::release::Release;
 use crate::tls::{CertError, TlsFileError};
-use crate::util::error_chain::print_error;
+use crate::util::error_chain::{ErrorChain, print_error};
+use crate::util::stderr;
 
 /// Why a machine cannot start, or has stopped.
 #[derive(Debug, thiserror::Error)]
@@ -117,6 +119,9 @@ pub enum ServeError {
     /// The log cannot be opened or written.
     #[error(transparent)]
     Log(#[from] LogError),
+    /// A file of the data directory was removed or replaced while the machine ran.
+    #[error("{} has vanished while this machine ran, so its log is not complete on disk", .0.display())]
+    Vanished(PathBuf),
     /// The state cannot be recovered.
     #[error(transparent)]
     Recovery(#[from] RecoveryError),
@@ -132,11 +137,17 @@ pub enum ServeError {
     /// The machine was removed from its cluster while it ran.
     #[error("this machine was removed from its cluster; to join again, start it with -i and -C")]
     Removed,
-    /// Another process runs on a copy of the data directory.
-    #[error(
-        "another process of this machine runs at {0}, on a copy of this directory; this process stops"
-    )]
-    Elsewhere(Arc<str>),
+    /// The data directory is an older copy, or a second one.
+    #[error("{0}; this process stops")]
+    Excluded(Exclusion),
+    /// An earlier process has found that.
+    #[error("{}: this machine must stay out of its cluster, since an earlier start has found: {reason}", dir.display())]
+    WasExcluded {
+        /// The data directory.
+        dir: PathBuf,
+        /// The recorded finding.
+        reason: String,
+    },
     /// The machine was removed from its cluster before this start.
     #[error("{}: this machine was removed from its cluster; to join again, start it with -i and -C", .0.display())]
     WasRemoved(PathBuf),
@@ -150,12 +161,29 @@ pub enum ServeError {
     },
 }
 
+/// Records an exclusion, so that it also prevents later starts. Returns the error that ends this one.
+pub(super) fn exclude(data_dir: &DataDir, exclusion: Exclusion) -> ServeError {
+    if let Err(error) = excluded::record(data_dir.path(), &exclusion) {
+        tracing::error!("cannot record that this machine must stay out: {}", ErrorChain(&error));
+    }
+    ServeError::Excluded(exclusion)
+}
+
+/// Converts a failure of consensus to start, and records it if it is an exclusion.
+pub(super) fn failed_start(data_dir: &DataDir, error: ConsensusError) -> ServeError {
+    match error.exclusion() {
+        Some(exclusion) => exclude(data_dir, exclusion.clone()),
+        None => error.into(),
+    }
+}
+
 /// Ends the process after a failed write to the log. The content of the disk is then unknown, so
 /// nothing more may be acknowledged.
 #[expect(clippy::exit, reason = "a log that cannot be written leaves nothing to unwind for")]
 pub(crate) fn end_process(error: &LogError) {
     tracing::error!("cannot write the log, stopping this machine");
     print_error(error);
+    stderr::flush();
     std::process::exit(1);
 }
 

@@ -20,7 +20,7 @@ use crate::api::{Stage, Startup};
 use crate::metrics::Metrics;
 use crate::peers::{Connect, PROTOCOL_VERSION};
 use crate::storage::data_dir::{DataDir, DataDirError, Identity};
-use crate::storage::forced;
+use crate::storage::{excluded, forced};
 
 /// The local parts of a machine, before it contacts the others.
 pub(super) struct LocalParts {
@@ -124,6 +124,9 @@ async fn identify(
     match data_dir.identity()? {
         Some(known) if known.removed => Err(ServeError::WasRemoved(data_dir.path().to_owned())),
         Some(known) => {
+            if let Some(reason) = excluded::reason(data_dir.path()).map_err(DataDirError::from)? {
+                return Err(ServeError::WasExcluded { dir: data_dir.path().to_owned(), reason });
+            }
             let known = name_restored(data_dir, options, known)?;
             options.check_name(&known, data_dir)?;
             Ok((known, true))

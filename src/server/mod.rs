@@ -42,7 +42,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use etcd_log::{Index, LogError, LogFormat, Wal};
+use etcd_log::{Index, LogError, LogFormat, LogStorage as _, Wal};
 use etcd_projections::Position;
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet, block_in_place};
@@ -57,11 +57,12 @@ use crate::peers::Connect;
 use crate::replica::data_limit::Limits;
 use crate::retention::Settings;
 use crate::storage::backfill::BackfillSource;
-use crate::storage::checkpoint::CheckpointStore;
+use crate::storage::checkpoint::{Checkpoint, CheckpointFile, CheckpointStore};
 use crate::storage::clock_file::ClockFile;
 use crate::storage::data_dir::{DataDir, DataDirError, Identity};
 use crate::storage::disk_space::DiskSpace;
 use crate::storage::events::EventStore;
+use crate::storage::excluded;
 use crate::storage::founding_file::FoundingFile;
 use crate::storage::identity::RequiredFormat;
 use crate::storage::machine_storage::MachineStorage;
@@ -69,10 +70,10 @@ use crate::storage::recovery::start_state;
 use crate::storage::unstarted;
 use crate::util::clock::Clock;
 use crate::util::error_chain::ErrorChain;
-use crate::util::task;
+use crate::util::{stderr, task};
 
 use admin_socket::AdminSocket;
-use error::system;
+use error::{exclude, failed_start, system};
 use join::warn_of_other_cluster;
 use listen::{Listeners, Ports, describe};
 use local_parts::LocalParts;
@@ -104,6 +105,7 @@ const ABANDON_TIMEOUT: Duration = Duration::from_millis(100);
 /// If it cannot start, if consensus fails, or if the log cannot be closed. A failed write to the
 /// log ends the process immediately.
 pub fn run(mut options: Options, tools: StartTools) -> Result<(), ServeError> {
+    stderr::start_queue().map_err(system("start threads"))?;
     refuse_directory_of_etcd(&options)?;
     let data_dir = DataDir::open(&options.data_dir)?.with_log_format(options.log_format);
     spare_port_of_etcd(&data_dir, &mut options);
@@ -187,16 +189,20 @@ struct Server {
 /// the listed machines are of its cluster.
 fn settle(
     data_dir: &DataDir,
+    wal: &Wal,
     (identity, is_known): (&Identity, bool),
     listed: &[String],
     network: Arc<dyn Connect>,
 ) -> Result<(), DataDirError> {
     if !is_known {
+        // The finding was about the previous identity.
+        excluded::clear(data_dir.path())?;
         data_dir.claim(identity, LogFormat::FIRST)?;
     } else if let Err(error) = data_dir.keep_etcd_out() {
         // A machine has to start on a full disk, too.
         tracing::warn!("cannot keep etcd 3 out of the data directory: {}", ErrorChain(&error));
     }
+    wal.require_files(vec![data_dir.archive(), data_dir.path().join("node.json")]);
     if is_known && !listed.is_empty() {
         // In the background, since those machines may be down.
         task::spawn(warn_of_other_cluster(
@@ -221,12 +227,9 @@ impl Server {
         listeners.warn()?;
         security.log_hint(&listeners.addresses.clients);
         let network = Arc::new(security.sockets());
-        settle(data_dir, (&identity, is_known), &options.join, Arc::clone(&network) as _)?;
-        let checkpoints = CheckpointStore::new(data_dir.checkpoints(), options.ring_capacity)
-            .with_required_format(RequiredFormat::of(data_dir.path()));
-        let start = || start_state(data_dir, &checkpoints, &wal, options.ring_capacity);
-        let (checkpoint, file) = block_in_place(start)?;
-        checkpoints.required_format().note(checkpoint.state.format())?;
+        settle(data_dir, &wal, (&identity, is_known), &options.join, Arc::clone(&network) as _)?;
+        let (checkpoints, checkpoint, file) =
+            open_checkpoints(data_dir, &wal, options.ring_capacity)?;
         let (position, applied) = (checkpoint.state.position(), checkpoint.applied);
         let events = block_in_place(|| open_events(data_dir, &identity, position));
         let (from, has_list) = (position.index, !options.join.is_empty() || !options.may_found);
@@ -242,7 +245,7 @@ impl Server {
             options.backup_recipient,
         );
         task::spawn(backup.clone().run(metrics.clone()));
-        let (node, consensus) = assemble::start(NodeParts {
+        let starting = assemble::start(NodeParts {
             identity: NodeIdentity {
                 cluster: identity.cluster,
                 machine: describe(&identity, &listeners.addresses),
@@ -271,8 +274,8 @@ impl Server {
             backup_task: Some(backup),
             limits: Limits::of(memory.plan(), options.data_limit, options.quota),
             memory,
-        })
-        .await?;
+        });
+        let (node, consensus) = starting.await.map_err(|error| failed_start(data_dir, error))?;
         node.prepare_joins(options.join_policy, FoundingFile::of(data_dir.path()))
             .map_err(DataDirError::from)?;
         node.set_metrics_policy(options.metrics_policy);
@@ -301,6 +304,7 @@ impl Server {
         let (close_peers, peers_close) = watch::channel(false);
         let peers = api::serve_peers(peers, node.clone(), peer_port, peers_close.into());
         let peers = task::spawn(peers);
+        task::spawn(node.clone().log_conditions());
         let mut serving = JoinSet::new();
         if !monitoring.is_empty() {
             // Also while the machine is not ready.
@@ -336,7 +340,7 @@ impl Server {
             }
             failure = consensus.failure() => return Err(failure.into()),
             () = consensus.until_removed() => Err(ServeError::Removed),
-            address = node.until_elsewhere() => Err(ServeError::Elsewhere(address)),
+            exclusion = consensus.until_excluded() => Err(exclude(data_dir, exclusion)),
             Err(error) = serve => Err(error),
         };
         if matches!(ended, Err(ServeError::Removed)) {
@@ -347,6 +351,9 @@ impl Server {
         if tokio::time::timeout(STOP_TIMEOUT, consensus.shutdown()).await.is_err() {
             tracing::warn!("consensus did not stop in time");
         }
+        // One that is found during the stop counts, too.
+        let late = ended.is_ok().then(|| consensus.exclusion()).flatten();
+        let ended = late.map_or(ended, |exclusion| Err(exclude(data_dir, exclusion)));
         close(wal).await?;
         ended?;
         tracing::info!("stopped; the log is complete on disk");
@@ -404,6 +411,19 @@ fn backup_task(
     }
 }
 
+/// Opens the checkpoints. Returns them with the one from which the machine starts, and its file.
+fn open_checkpoints(
+    data_dir: &DataDir,
+    wal: &Wal,
+    ring_capacity: usize,
+) -> Result<(CheckpointStore, Checkpoint, Option<CheckpointFile>), ServeError> {
+    let store = CheckpointStore::new(data_dir.checkpoints(), ring_capacity)
+        .with_required_format(RequiredFormat::of(data_dir.path()));
+    let (checkpoint, file) = block_in_place(|| start_state(data_dir, &store, wal, ring_capacity))?;
+    store.required_format().note(checkpoint.state.format())?;
+    Ok((store, checkpoint, file))
+}
+
 /// Opens the event store. It is only a cache, so the machine runs without it if that fails.
 fn open_events(data_dir: &DataDir, identity: &Identity, at: Position) -> Option<EventStore> {
     let opened = EventStore::open(&data_dir.events(), identity.cluster, at);
@@ -418,6 +438,9 @@ fn open_events(data_dir: &DataDir, identity: &Identity, at: Position) -> Option<
 
 /// Closes the log.
 async fn close(wal: Wal) -> Result<(), ServeError> {
+    if let Some(path) = wal.vanished_file() {
+        return Err(ServeError::Vanished(path));
+    }
     let dir = wal.reader().dir().to_owned();
     let closed = tokio::task::spawn_blocking(move || wal.close());
     match tokio::time::timeout(STOP_TIMEOUT, closed).await {

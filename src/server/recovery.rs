@@ -94,9 +94,7 @@ impl Recovery {
     /// Logs what was recovered.
     pub(crate) fn report(&self, archived: (usize, u64), node: &Node) {
         let Self { recovered, from, started, joined, has_list } = self;
-        for warning in node.warnings() {
-            tracing::warn!("{warning}");
-        }
+        node.log_first_conditions();
         if let Some(release) = node.compatible_release() {
             tracing::info!(
                 "staying compatible with release {release}; remove --compatible-with to finalize the upgrade"

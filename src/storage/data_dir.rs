@@ -7,6 +7,7 @@
 //!   joining.json   the identity under which a join is pending
 //!   founding.json  the machines that a new cluster waits for
 //!   member         a file that keeps etcd out; `guarded` records that it was written
+//!   excluded       the directory is an older or a second copy, on which no machine may start
 //!   wal/           the tail of the log: segments, and their high-water mark
 //!   checkpoints/   the state at some positions of the log
 //!   archive/       sealed files with the older part of the log
@@ -27,6 +28,7 @@ use std::path::{Path, PathBuf};
 use etcd_log::{IoError, LogFormat, sync_dir, write_durably};
 
 use super::etcd_guard;
+use super::excluded::EXCLUDED;
 use super::forced::FORCED;
 use super::identity::{self, NewerLogFormat};
 use super::lock::{lock_now, lock_to_read};
@@ -48,7 +50,7 @@ const MIRROR: &str = "is-mirror";
 const PROTECTED: &str = "is-protected";
 
 /// The entries that [`DataDir::move_aside`] moves, besides those of another etcd.
-pub(super) const CONTENTS: [&str; 14] = [
+pub(super) const CONTENTS: [&str; 15] = [
     "node.json",
     "joining.json",
     "founding.json",
@@ -63,6 +65,7 @@ pub(super) const CONTENTS: [&str; 14] = [
     PROTECTED,
     UNSTARTED,
     FORCED,
+    EXCLUDED,
 ];
 
 /// A data directory that this process has locked.

@@ -123,9 +123,6 @@ impl DiskSpace {
         let disk = Self { monitor: Arc::new(monitor) };
         let required = reserve.free.saturating_add(ballast.missing());
         let has_space = free >= required && ballast.restore();
-        if !has_space {
-            warn_low_space(free, required);
-        }
         disk.monitor.is_low.store(!has_space, Ordering::Relaxed);
         let (watched, monitored) = (disk.clone(), disk.clone());
         let check = Arc::new(move || watched.update(free_bytes(&dir), reserve, &ballast));
@@ -167,6 +164,11 @@ impl DiskSpace {
     pub fn simulate_full(&self, is_full: bool) {
         self.monitor.free.store(if is_full { 0 } else { u64::MAX }, Ordering::Relaxed);
         self.monitor.is_low.store(is_full, Ordering::Relaxed);
+    }
+
+    /// Returns the free space at the last check; `None` if it is unknown.
+    pub(crate) fn free_bytes(&self) -> Option<u64> {
+        Some(self.monitor.free.load(Ordering::Relaxed)).filter(|free| *free < u64::MAX)
     }
 
     /// Returns whether writes must be refused.
@@ -228,16 +230,10 @@ impl DiskSpace {
         if is_low {
             ballast.delete();
         }
-        match (self.monitor.is_low.swap(is_low, Ordering::Relaxed), is_low) {
-            (false, true) => warn_low_space(free, reserve.free),
-            (true, false) => tracing::info!("enough disk space again: accepting writes"),
-            (false, false) | (true, true) => {}
+        if self.monitor.is_low.swap(is_low, Ordering::Relaxed) && !is_low {
+            tracing::info!("enough disk space again: accepting writes");
         }
     }
-}
-
-fn warn_low_space(free: u64, required: u64) {
-    tracing::warn!("disk nearly full: {free} bytes free, {required} needed; refusing writes");
 }
 
 /// A preallocated file that can be deleted to free space.

@@ -78,7 +78,6 @@ pub(crate) struct Keeper<L> {
     /// The command before which events are deleted.
     expired: Index,
     disk_notice: RateLimit,
-    shortfall_warning: RateLimit,
 }
 
 impl<L: LogStorage> Keeper<L> {
@@ -107,7 +106,6 @@ impl<L: LogStorage> Keeper<L> {
             grant,
             expired: Index(0),
             disk_notice: RateLimit::every(LOG_INTERVAL),
-            shortfall_warning: RateLimit::every(LOG_INTERVAL),
         };
         // Files that had expired before the start may refer to values that are deleted. A reader would
         // take that for damage.
@@ -190,11 +188,6 @@ impl<L: LogStorage> Keeper<L> {
             && let Err(error) = self.grant.update(granted)
         {
             tracing::debug!("cannot record the size of the directory: {}", ErrorChain(&error));
-        }
-        if let Some(shortfall) =
-            plan.status.shortfall.as_ref().filter(|_| self.shortfall_warning.is_due())
-        {
-            tracing::warn!("{shortfall}");
         }
     }
 

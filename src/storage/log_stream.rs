@@ -29,6 +29,7 @@ trait Read: Send + Sync {
     fn damaged_file(&self) -> Option<PathBuf>;
     fn intact_since(&self) -> (RaftIndex, Index);
     fn is_hanging(&self) -> bool;
+    fn vanished_file(&self) -> Option<PathBuf>;
     fn files(&self) -> Vec<LogFile>;
     fn entries(&self, range: Range<RaftIndex>) -> Result<Vec<Arc<Entry>>, LogError>;
 }
@@ -66,6 +67,10 @@ impl<L: LogStorage> Read for L {
         LogStorage::is_hanging(self)
     }
 
+    fn vanished_file(&self) -> Option<PathBuf> {
+        LogStorage::vanished_file(self)
+    }
+
     fn entries(&self, range: Range<RaftIndex>) -> Result<Vec<Arc<Entry>>, LogError> {
         LogStorage::entries(self, range, CHUNK_BYTES)
     }
@@ -96,6 +101,11 @@ impl LogSource {
     /// Returns whether a write is taking so long that the disk may be hanging.
     pub fn is_hanging(&self) -> bool {
         self.log.is_hanging()
+    }
+
+    /// Returns a file that was removed or replaced under the log, which then completes no more writes.
+    pub fn vanished_file(&self) -> Option<PathBuf> {
+        self.log.vanished_file()
     }
 
     /// Returns the files with entries, oldest first.

@@ -265,7 +265,9 @@ impl ReloadableTls {
         loop {
             self.warn_of_expiry(&mut own);
             self.warn_of_authority_expiry(&mut authority);
-            metrics.certificate(&self.0.purpose.to_string(), self.0.current.borrow().until);
+            let port = self.0.purpose.to_string();
+            metrics.certificate(&port, self.0.current.borrow().until);
+            metrics.authority(&port, self.0.current.borrow().authority_until);
             let hung_up = async {
                 match &mut hangup {
                     Some(hangup) => hangup.recv().await,

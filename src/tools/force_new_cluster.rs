@@ -18,13 +18,16 @@ use std::path::Path;
 use etcd_log::{ClusterId, Index, LogStorage as _, RaftIndex, Wal};
 use etcd_projections::State;
 
+use super::intact_part;
 use super::log::ToolError;
 use super::new_cluster::{LogWriter, NewCluster, report_founder};
 use super::previous_tls::PreviousTls;
 use crate::backup::commands_of;
 use crate::storage::checkpoint::CheckpointStore;
 use crate::storage::data_dir::{DataDir, Identity};
-use crate::storage::recovery::start_state;
+use crate::storage::excluded;
+use crate::storage::recovery::{RecoveryError, start_state};
+use crate::util::error_chain::ErrorChain;
 use crate::util::printable::Printable;
 
 /// The contents of the survivor's log.
@@ -36,13 +39,14 @@ pub(super) struct SurvivingLog {
     pub(super) uncertain: usize,
 }
 
-/// Turns the machine in a directory into a cluster of one, and reports what it keeps.
+/// Turns the machine in a directory into a cluster of one, and reports what it keeps. With `only_intact_part`, a
+/// damaged log is cut back first.
 ///
 /// # Errors
 ///
 /// If the directory cannot be used; the command can then be repeated. If the output cannot be
 /// written, the recovery has succeeded nevertheless.
-pub fn run(dir: &Path, out: &mut impl io::Write) -> Result<(), ToolError> {
+pub fn run(dir: &Path, only_intact_part: bool, out: &mut impl io::Write) -> Result<(), ToolError> {
     if !dir.exists() {
         return Err(ToolError::NoMachine(dir.to_owned()));
     }
@@ -51,12 +55,35 @@ pub fn run(dir: &Path, out: &mut impl io::Write) -> Result<(), ToolError> {
         data_dir.remove_created();
         return Err(ToolError::NoMachine(dir.to_owned()));
     };
-    let survivor = Survivor::open(&data_dir, identity)?;
+    let aside = if only_intact_part { intact_part::keep(&data_dir, identity.node)? } else { None };
+    let survivor =
+        Survivor::open(&data_dir, identity).map_err(|error| with_advice(&data_dir, error))?;
     let tls = PreviousTls::of(survivor.survived.state.machines().iter());
     tls.keep_in(&data_dir)?;
     let (survived, identity) = survivor.create_cluster()?;
+    if let Some(aside) = aside {
+        let aside = Printable(aside.display());
+        writeln!(
+            out,
+            "cut the log back to its intact part; later writes are lost, even if they were acknowledged"
+        )?;
+        writeln!(
+            out,
+            "the damaged files are in {aside}, which no erasure reaches; delete it once you do not need them"
+        )?;
+    }
     report(out, &survived, &identity, dir)?;
     Ok(tls.report(dir, out)?)
+}
+
+/// Names the flag in an error that it gets past.
+fn with_advice(data_dir: &DataDir, error: ToolError) -> ToolError {
+    let has_intact_part = match &error {
+        ToolError::Log(error) => intact_part::may_help(data_dir, error),
+        ToolError::Recovery(error) => matches!(error, RecoveryError::Behind { .. }),
+        _ => false,
+    };
+    if has_intact_part { ToolError::PartlyIntact(ErrorChain(&error).to_string()) } else { error }
 }
 
 /// A surviving machine whose log is open and replayed.
@@ -87,6 +114,7 @@ impl<'d> Survivor<'d> {
         data_dir.update_identity(&identity.clone().requiring(cluster.format(state)))?;
         log.begin(state.machines().iter().find(|machine| machine.node == identity.node))?;
         log.close(cluster.batches(state, &identity))?;
+        excluded::clear(data_dir.path())?;
         data_dir.restore_ownership();
         if let Some(commands) = unfetched {
             tracing::warn!(
@@ -148,5 +176,9 @@ fn report(
         )?,
     }
     report_founder(identity, out)?;
-    writeln!(out, "start it with its previous flags: etcd -d {}", Printable(dir.display()))
+    writeln!(
+        out,
+        "start it on {} as before, by its service or with all its flags",
+        Printable(dir.display())
+    )
 }

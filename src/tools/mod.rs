@@ -10,6 +10,7 @@ mod client;
 pub mod erase;
 pub mod force_new_cluster;
 pub mod import;
+mod intact_part;
 pub mod joining;
 mod key_name;
 pub mod keys;

@@ -329,7 +329,7 @@ fn report(restored: &RestoredMachine, into: &Path, out: &mut impl Write) -> io::
     report_founder(identity, out)?;
     writeln!(
         out,
-        "start it with the flags of the previous machine: etcd -d {}",
+        "start it like the previous machine, by its service or with all its flags, with the directory {}",
         Printable(into.display())
     )?;
     tls.report(into, out)

@@ -32,8 +32,8 @@ use crate::util::printable::Printable;
 const REPLAY_TIMEOUT: Duration = Duration::from_hours(1);
 
 /// The arguments of a snapshot.
-pub(crate) struct Snapshot {
-    pub(crate) from: SnapshotSource,
+pub(crate) struct Snapshot<'c> {
+    pub(crate) from: SnapshotSource<'c>,
     /// The point in time; `None` for the newest.
     pub(crate) at: Option<PointInTime>,
     pub(crate) accounts: AccountChoice,
@@ -42,8 +42,8 @@ pub(crate) struct Snapshot {
 }
 
 /// What has the history.
-pub(crate) enum SnapshotSource {
-    Machine(Box<Client>),
+pub(crate) enum SnapshotSource<'c> {
+    Machine(&'c mut Client),
     Log(LogPath),
     Backups(BackupUrl, Identities),
 }
@@ -81,7 +81,7 @@ pub(crate) enum SnapshotError {
     Output(#[from] io::Error),
 }
 
-impl Snapshot {
+impl Snapshot<'_> {
     /// Writes the file, and reports how to restore it. After an error, there is no new file.
     pub(crate) async fn run(self, out: &mut impl Write) -> Result<(), SnapshotError> {
         let Self { from, at, accounts, file } = self;
@@ -90,7 +90,7 @@ impl Snapshot {
         }
         let chosen = accounts.read()?;
         let StateAt { mut state, time, hindsight, knows_end } = match from {
-            SnapshotSource::Machine(mut client) => state_of_machine(&mut client, at).await?,
+            SnapshotSource::Machine(client) => state_of_machine(client, at).await?,
             SnapshotSource::Log(log) => state_at(&log, at, false)?,
             SnapshotSource::Backups(url, keys) => state_in_backups((&url, &keys), at, out)?,
         };

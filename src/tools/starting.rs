@@ -28,7 +28,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 #[derive(Debug, thiserror::Error)]
 pub enum NotRunning {
     /// No process uses the directory.
-    #[error("no machine runs in {dir}; start it with etcd -d {dir}", dir = .0.display())]
+    #[error("no machine runs in {}; start it as before, by its service or with all its flags", .0.display())]
     Stopped(PathBuf),
     /// The machine does not accept connections yet.
     #[error("the machine in {} is still starting, or joining its cluster", .0.display())]

@@ -2,10 +2,10 @@
 
 use std::error::Error;
 use std::fmt::{self, Write as _};
-use std::io::{self, Write as _};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::printable::Escaping;
+use super::stderr;
 
 /// Formats an error with all its causes: `cannot read x: permission denied`. Control characters are
 /// escaped, so quoted text cannot break the line.
@@ -43,13 +43,14 @@ pub fn report_at_exit(what: &dyn fmt::Display) {
     if IS_JSON.load(Ordering::Relaxed) {
         tracing::error!("{what}");
     } else {
-        // If standard error is closed, there is no place left to report to.
-        let _written = writeln!(io::stderr(), "etcd: {what}");
+        stderr::write_line(&format!("etcd: {what}"));
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::io;
+
     use super::*;
 
     #[derive(Debug, thiserror::Error)]

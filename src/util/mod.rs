@@ -20,6 +20,7 @@ pub mod scope;
 #[cfg(test)]
 #[path = "../../tests/support/scripts_are_tests.rs"]
 pub(crate) mod scripts_are_tests;
+pub mod stderr;
 pub(crate) mod stride;
 pub(crate) mod task;
 pub(crate) mod text_file;

@@ -11,6 +11,7 @@ use tempfile::TempDir;
 use crate::clients::caller::{Caller, bytes, list, number};
 use crate::clients::grpc::Grpc;
 use crate::support::cluster::Cluster;
+use crate::support::conditions::until_condition;
 use crate::support::metrics::Metrics;
 use crate::support::require::{RELEASE_0_5, require};
 use crate::support::{Server, StopOnDrop, etcd, etcd_with_memory, eventually, program};
@@ -80,13 +81,18 @@ fn full_store_refuses_restarts_and_can_be_emptied() {
     let dir = TempDir::new().unwrap();
     let mut server = start_with_memory(dir.path(), 320);
     assert_eq!(metric(&server, "etcd_data_limit_bytes"), 64 * MIB);
-    let keys = fill(&server, "/a");
+    let mut keys = Vec::new();
+    while metric(&server, "etcd_data_footprint_bytes") < 52 * MIB {
+        keys.push(format!("/a/first-{}", keys.len()));
+        assert!(set_large(&server, &keys[keys.len() - 1]));
+    }
+    server.wait_for_log("WARN data limit nearly reached: ");
+    keys.extend(fill(&server, "/a"));
     let footprint = metric(&server, "etcd_data_footprint_bytes");
     assert!((64 * MIB..65 * MIB).contains(&footprint), "{footprint}");
     assert_eq!(metric(&server, "etcd_memory_pool_bytes"), 320 * MIB);
     let data = Metrics::of(&server).sum("etcd_memory_pool_used_bytes", &[("pool", "data")]);
     assert_eq!(data, footprint);
-    server.wait_for_log("WARN data limit nearly reached: ");
     server.wait_for_log("WARN data limit reached: ");
     assert!(keys.iter().all(|key| set_large(&server, key)), "overwrites add nothing");
     server.kill();
@@ -185,6 +191,8 @@ fn follower_with_little_memory_limits_the_cluster() {
     for stopped in [small, leader] {
         cluster.kill(stopped);
         eventually("a refusal", || put_error(cluster.running().next().unwrap()) == NO_SPACE);
+        let name = format!("node{}", small + 1);
+        until_condition(cluster.running().next().unwrap(), &name, "data-limit-reached");
         cluster.launch(stopped, &[]);
         cluster.wait(stopped);
     }

@@ -174,7 +174,9 @@ fn removal_notice_is_confirmed_by_the_cluster() {
 fn wait_for_end(cluster: &mut Cluster, at: usize) -> String {
     let mut server = cluster.servers[at].take().unwrap();
     assert!(!server.wait().success());
-    server.remaining_log().last().unwrap().clone()
+    let mut lines = server.remaining_log();
+    lines.retain(|line| !line.starts_with("etcd: what to do: "));
+    lines.pop().unwrap()
 }
 
 #[test]
@@ -312,7 +314,7 @@ fn copy_of_a_running_machine_does_not_start() {
         "another process of this machine runs at {}",
         cluster.server(2).peer_url.trim_start_matches("http://")
     );
-    assert!(words.last().unwrap().contains(&expected), "{words:?}");
+    assert!(words.iter().any(|line| line.contains(&expected)), "{words:?}");
     assert_healthy(&cluster);
 }
 

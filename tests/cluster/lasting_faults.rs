@@ -9,6 +9,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::support::cluster::Cluster;
+use crate::support::conditions::{until_condition, until_healthy};
 use crate::support::require::{Tool, probe, require};
 use crate::support::{
     KillOnDrop, Reply, Server, StopOnDrop, WAIT_TIMEOUT, agent, eventually, time_waiting_for_cpu,
@@ -294,6 +295,38 @@ fn leader_that_receives_nothing_is_replaced() {
     cluster.drop_incoming(leader);
     write_for(Duration::from_secs(10), &others(&cluster, leader));
     assert_ne!(cluster.leader_without(leader), leader);
+}
+
+/// Its heartbeats get their responses, and its entries do not arrive.
+#[test]
+fn leader_whose_large_packets_are_dropped_is_replaced() {
+    let cluster = Cluster::start_behind_proxies(3, &[]);
+    let leader = cluster.leader();
+    cluster.drop_large(leader);
+    let value = "x".repeat(4000);
+    eventually("a large write succeeds", || {
+        others(&cluster, leader)[0].post("/v1/keys/large", &[("value", &value)]).status == 200
+    });
+    assert_ne!(cluster.leader_without(leader), leader);
+}
+
+/// Without the leader, the other one is no majority. So only an operator can help.
+#[test]
+#[ignore = "slow"]
+fn entries_that_reach_no_majority_are_a_condition_until_they_do() {
+    let mut cluster = Cluster::start_behind_proxies(3, &LONG_ELECTION);
+    cluster.make_leader(0, 0);
+    cluster.kill(2);
+    cluster.drop_large(0);
+    let written = cluster.server(0).post("/v1/keys/large", &[("value", &"x".repeat(4000))]);
+    assert_eq!(written.status, 504);
+    until_condition(cluster.server(0), "node1", "writes-stuck");
+    until_condition(cluster.server(0), "node2", "machine-stuck");
+
+    cluster.heal(0);
+    cluster.launch(2, &[]);
+    cluster.wait(2);
+    until_healthy(cluster.server(0));
 }
 
 /// Its heartbeats get their responses, but no other machine can forward a write to it.

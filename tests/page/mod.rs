@@ -2,6 +2,7 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod any_keys;
+mod banner;
 mod browser;
 mod editor;
 mod files;

@@ -239,8 +239,9 @@ fn stopped_machine_is_started_for_a_command() {
     let (dir, list) = (dir.path(), ["user", "list", "-d", text(dir.path())]);
     start(dir, &[]).stop("-TERM");
     let error = run(dir, &list).unwrap_err();
-    let args = [&advised(&error, "with etcd", &[])[1..], &FREE_PORTS].concat();
-    let _server = Server::start_command(&mut etcd(&args));
+    // A command without the machine's flags would move it to other addresses, without TLS and backup.
+    assert!(error.contains("start it as before") && !error.contains("etcd -d"), "{error}");
+    let _server = start(dir, &[]);
     run(dir, &list).unwrap();
 }
 

@@ -135,7 +135,9 @@ fn tools_report_that_no_machine_runs() {
     for dir in [dir.path().to_owned(), dir.path().join("mistyped")] {
         let (is_done, text) = ask(&dir, &["join-token"]);
         let shown = dir.display();
-        let expected = format!("etcd: no machine runs in {shown}; start it with etcd -d {shown}\n");
+        let expected = format!(
+            "etcd: no machine runs in {shown}; start it as before, by its service or with all its flags\n"
+        );
         assert_eq!((is_done, text), (false, expected));
     }
 }

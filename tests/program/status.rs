@@ -6,6 +6,8 @@ use tempfile::TempDir;
 
 use crate::support::certs::{Ca, CertSpec};
 use crate::support::cluster::Cluster;
+use crate::support::conditions::{until_condition, until_healthy};
+use crate::support::metrics::Metrics;
 use crate::support::proxy::Cut;
 use crate::support::require::{RELEASE_0_5, require};
 use crate::support::users::ALICE;
@@ -119,6 +121,62 @@ fn expiring_certificate_and_full_disk_are_problems() {
     let status = text(&args, 9);
     assert!(status.contains("problem: one: certificate for clients expires in 3d"), "{status}");
     assert!(status.lines().any(|it| it.starts_with("one ") && it.ends_with(" 3d")), "{status}");
+}
+
+#[test]
+fn full_disk_is_the_same_condition_in_the_status_the_metric_and_the_log() {
+    let dir = TempDir::new().unwrap();
+    let flags = ["-c", "0", "-s", "0", "-n", "one", "--disk-reserve", "1000PB"];
+    let server = Server::start_with(dir.path(), &flags);
+    let condition = until_condition(&server, "one", "disk-full");
+    assert_eq!(condition["severity"], "critical");
+    let [facts, remedy] = ["facts", "remedy"].map(|field| condition[field].as_str().unwrap());
+    let line = format!("WARN {facts}; {remedy} [disk-full]");
+    assert!(server.startup_log.iter().any(|it| it.ends_with(&line)), "{:?}", server.startup_log);
+    let metrics = Metrics::of(&server);
+    assert_eq!(metrics.sum("etcd_condition", &[("code", "disk-full")]), 1);
+    assert_eq!(metrics.sum("etcd_condition", &[("severity", "critical")]), 1);
+
+    let output = etcd(&["status", "-u", &server.url]).output().unwrap();
+    assert_eq!(output.status.code(), Some(9));
+    assert_eq!(output.stderr, b"etcd: the cluster refuses writes, and has 1 problem\n");
+}
+
+#[test]
+fn limit_that_binds_is_shown_and_its_remedy_works() {
+    for flag in ["--data-limit", "--quota-backend-bytes"] {
+        let dir = TempDir::new().unwrap();
+        let start =
+            |size| Server::start_with(dir.path(), &["-c", "0", "-s", "0", "-n", "one", flag, size]);
+        let server = start("1048576");
+        assert_eq!(server.put("/v1/keys/a", &[("value", &"x".repeat(50_000))]).status, 200);
+        let status = text(&["-u", &server.url], 0);
+        assert!(status.contains(&format!(" of 1.0 MiB used, limited by {flag}; ")), "{status}");
+        assert!(status.contains(" of disk free\n"), "{status}");
+        server.kill();
+
+        let server = start("10000");
+        let condition = until_condition(&server, "one", "data-limit-reached");
+        assert!(condition["remedy"].as_str().unwrap().ends_with(flag), "{condition}");
+        server.kill();
+        until_healthy(&start("1048576"));
+    }
+}
+
+#[test]
+fn logged_time_far_ahead_is_a_warning() {
+    let home = TempDir::new().unwrap();
+    let [log, dir] = ["log.jsonl", "data"].map(|name| home.path().join(name));
+    let time = (chrono::Utc::now() + chrono::TimeDelta::hours(400 * 24 + 1)).to_rfc3339();
+    let batch =
+        json!({"index": 1, "time": time, "commands": [{"set": {"key": "/a", "value": "b"}}]});
+    std::fs::write(&log, format!("{batch}\n")).unwrap();
+    let mut import = etcd(&["log", "import", "--without-end", "-n", "one"]);
+    assert!(import.arg(&log).arg("-d").arg(&dir).status().unwrap().success());
+
+    let server = Server::start(&dir);
+    let status = text(&["-u", &server.url], 0);
+    assert!(status.contains("warning: one: the logged time is 400d ahead"), "{status}");
 }
 
 /// That release reports no details, and refuses the request for them.

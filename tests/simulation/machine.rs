@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU16, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use etcd::consensus::{Environment, NodeIdentity, Timing};
+use etcd::consensus::{Environment, Exclusion, NodeIdentity, Timing};
 use etcd::memory::Memory;
 use etcd::metrics::Metrics;
 use etcd::node::Limits;
@@ -256,7 +256,9 @@ pub(crate) async fn run(world: World, name: String, through: Vec<String>) -> Res
             return Ok(());
         }
         () = consensus.until_removed() => {}
-        address = node.until_elsewhere() => {
+        exclusion = consensus.until_excluded() => {
+            // No other fault sets a disk back, so the finding would be false.
+            let Exclusion::Duplicate(address) = exclusion else { return Err(exclusion.into()) };
             world.note(format_args!("{name} is announced at {address}, and stops"));
             world.superseded(&name);
             return Ok(());
@@ -324,12 +326,12 @@ pub(crate) async fn run_copy(
     let through = world.addresses_but(&of);
     let parts = parts(&world, &stored, described, identity, world.links().of(&host), through)?;
     world.note(format_args!("{host} is a copy of {of}"));
-    let (node, consensus) = match Box::pin(assemble::start(parts)).await.map_err(Failure::from) {
+    let (node, consensus) = match Box::pin(assemble::start(parts)).await {
         Ok(started) => started,
         Err(error) => {
-            let why = error.source().map(ToString::to_string).unwrap_or_default();
+            let Some(why) = error.exclusion() else { return Err(error.into()) };
             world.note(format_args!("{host} does not start: {why}"));
-            return if why.contains("another process") { Ok(()) } else { Err(error) };
+            return Ok(());
         }
     };
     tokio::spawn(listen(world.links().clone(), stored.address(&host), node.clone()));
@@ -341,9 +343,12 @@ pub(crate) async fn run_copy(
     tokio::select! {
         failure = consensus.failure() => return Err(failure.into()),
         () = consensus.until_removed() => world.note(format_args!("{host} was removed")),
-        address = node.until_elsewhere() => {
-            world.note(format_args!("{host} finds {of} at {address}, and stops"));
-        }
+        exclusion = consensus.until_excluded() => match exclusion {
+            Exclusion::Duplicate(address) => {
+                world.note(format_args!("{host} finds {of} at {address}, and stops"));
+            }
+            Exclusion::SetBack(_) => world.note(format_args!("{host} is older than {of}, and stops")),
+        },
         () = introduced => {}
     }
     node.close();

@@ -266,6 +266,11 @@ impl Cluster {
         self.network.as_ref().unwrap().block_port(at);
     }
 
+    /// Drops the large packets that a machine sends. Its heartbeats pass.
+    pub fn drop_large(&self, at: usize) {
+        self.network.as_ref().unwrap().drop_large(at);
+    }
+
     /// Limits the bandwidth of all links between machines.
     pub fn slow_down(&self, bytes_per_second: u32) {
         self.network.as_ref().unwrap().slow_down(bytes_per_second);

@@ -7,6 +7,7 @@
 pub mod advised;
 pub mod certs;
 pub mod cluster;
+pub mod conditions;
 pub mod etcd3;
 pub mod http;
 pub mod kubernetes_values;

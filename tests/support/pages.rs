@@ -29,6 +29,7 @@ pub const PAGES: &[&str] = &[
     "docs/log-tools.md",
     "docs/operations.md",
     "docs/replace-etcd.md",
+    "docs/runbooks.md",
     "docs/security.md",
     "docs/testing.md",
     "docs/values.md",

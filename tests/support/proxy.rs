@@ -29,6 +29,9 @@ const LOOK_AGAIN: Duration = Duration::from_millis(20);
 /// The size of a chunk on a slow link.
 const QUANTUM: usize = 16 << 10;
 
+/// The largest packet that passes a link which drops large ones.
+const MTU: usize = 1450;
+
 /// How a machine is cut off.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cut {
@@ -70,6 +73,8 @@ struct Machine {
     drops_incoming: bool,
     /// Whether connections to it are silent. Those that it opens work.
     is_port_blocked: bool,
+    /// Whether a connection falls silent once it sends more than `MTU` at once.
+    drops_large: bool,
 }
 
 /// A direction on a connection.
@@ -133,6 +138,11 @@ impl Network {
         self.machines.lock()[at].is_port_blocked = true;
     }
 
+    /// Drops the large packets of the requests that a machine sends. TCP then delivers nothing after them.
+    pub fn drop_large(&self, at: usize) {
+        self.machines.lock()[at].drops_large = true;
+    }
+
     /// Limits the bandwidth of all links, in bytes per second.
     pub fn slow_down(&self, bytes_per_second: u32) {
         *self.machines.rate.lock().unwrap() = Some(bytes_per_second);
@@ -184,6 +194,13 @@ impl Link {
         }
     }
 
+    /// Whether a packet of this size is dropped.
+    fn is_too_large(&self, bytes: usize, way: Way) -> bool {
+        let is_sender =
+            |one: &Machine| one.drops_large && one.id.is_some() && one.id == self.sender;
+        bytes > MTU && way == Way::Forth && self.machines.lock().iter().any(is_sender)
+    }
+
     /// Waits until the link has carried this many bytes.
     fn carry(&self, bytes: usize, way: Way) {
         self.machines.carried.fetch_add(bytes as u64, Ordering::Relaxed);
@@ -219,6 +236,9 @@ fn pass(mut from: TcpStream, to: &str, machines: Arc<Machines>, called: usize) -
     }
     if has_ended(&mut from, &mut opening)? {
         return Ok(());
+    }
+    if link.is_too_large(opening.len(), Way::Forth) {
+        return swallow(from);
     }
     let mut to = TcpStream::connect(to)?;
     from.set_nodelay(true)?;
@@ -272,6 +292,7 @@ fn copy(mut from: TcpStream, mut to: TcpStream, link: &Link, way: Way) -> io::Re
             (Some(Cut::Silent), _) => return swallow(from),
             (Some(Cut::Closed), _) | (_, Ok(0)) => break,
             (_, Ok(_)) if link.is_lost(way) => {}
+            (_, Ok(length)) if link.is_too_large(length, way) => return swallow(from),
             (_, Ok(length)) => {
                 link.carry(length, way);
                 if to.write_all(&buffer[..length]).is_err() {

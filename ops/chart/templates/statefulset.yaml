@@ -64,7 +64,7 @@ spec:
             - {name: etcd, containerPort: 2379}
             - {name: metrics, containerPort: 2381}
           readinessProbe:
-            httpGet: {path: /readyz, port: metrics}
+            httpGet: {path: "/readyz?exclude=archive_intact", port: metrics}
             periodSeconds: 2
             timeoutSeconds: 2
           livenessProbe:

@@ -19,7 +19,7 @@ use super::problem::Problem;
 use super::request::{Fields, REQUEST_TIMEOUT};
 use crate::api::transport::error_code::ErrorCode;
 use crate::api::transport::response::Response;
-use crate::node::Client;
+use crate::node::{Client, Unavailable};
 
 /// The checks of `/readyz`.
 const CHECKS: [&str; 6] = [
@@ -91,6 +91,9 @@ async fn check_health(
     (is_local, needs_space): (bool, bool),
     max_wait: Duration,
 ) -> Result<(), Problem> {
+    if client.has_lost_files() {
+        return Err(Unavailable::LostFiles.into());
+    }
     if !client.has_working_disk() {
         return Err(not_ready("Disk Stalled: A Write Has Not Finished"));
     }
@@ -176,6 +179,9 @@ async fn check(client: &Client, name: &str, timeout: Duration) -> Option<Cow<'st
         "non_learner" => (!client.lacks_vote(), "learner: this machine has no vote yet"),
         SERIALIZABLE_READ => return None,
         "disk_room" => (client.has_room(), "disk nearly full: writes are refused"),
+        "disk_writes" if client.has_lost_files() => {
+            (false, "files have vanished: writes are refused")
+        }
         "disk_writes" => (client.has_working_disk(), "disk stalled: a write has not finished"),
         "events_stored" => (client.stores_events(), "the event store cannot be opened or written"),
         _ => {

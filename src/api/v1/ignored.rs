@@ -73,7 +73,7 @@ pub(super) fn of_watch<B>(
 fn fields_of(route: &str) -> &'static [&'static str] {
     match route {
         "/v1/commits" => &["after", "timeout"],
-        "/v1/state" => &["at", "timeout"],
+        "/v1/state" => &["at", "stale", "min_index", "timeout"],
         "/v1/keys" => {
             &["stale", "raw", "exact", "recursive", "at", "limit", "start", "min_index", "timeout"]
         }

@@ -236,6 +236,7 @@ impl Unavailable {
             }
             Self::Busy | Self::NoMemory | Self::Overloaded => ErrorCode::Overloaded,
             Self::Late => ErrorCode::HistoryUnavailable,
+            Self::LostFiles => ErrorCode::NotReady,
         }
     }
 
@@ -243,6 +244,7 @@ impl Unavailable {
         match self {
             Self::NoLeader => "No Leader",
             Self::NoMajority => "No Majority",
+            Self::LostFiles => "Files Of This Machine Have Vanished: Writes Are Refused",
             Self::NotReached => "Index Not Reached",
             Self::Busy => "Too Many Large Responses In Progress",
             Self::NoMemory => "No Memory For The Response: Retry Later",

@@ -20,7 +20,8 @@ use crate::util::error_chain::ErrorChain;
 pub(super) async fn state(client: &Client, request: &ApiRequest) -> Result<Response, Problem> {
     let fields = Fields::of_query(request);
     let (at, timeout) = (fields.point_in_time("at", "At")?, fields.timeout()?);
-    let state = client.state_at(at, timeout.unwrap_or(REQUEST_TIMEOUT)).await.map_err(problem)?;
+    let state = client.state_at(at, fields.freshness()?, timeout.unwrap_or(REQUEST_TIMEOUT));
+    let state = state.await.map_err(problem)?;
     let (connection, hold) = (Arc::clone(&request.connection), state.hold());
     Ok(Response::pieces(written_by(connection, hold, move |out| {
         write_line(out, &state.header)?;

@@ -131,7 +131,10 @@ fn mirror_of(urls: &str) -> Failure {
 impl From<Unavailable> for Failure {
     fn from(unavailable: Unavailable) -> Self {
         match unavailable {
-            Unavailable::NoLeader | Unavailable::NoMajority | Unavailable::NotReached => NO_LEADER,
+            Unavailable::NoLeader
+            | Unavailable::NoMajority
+            | Unavailable::NotReached
+            | Unavailable::LostFiles => NO_LEADER,
             Unavailable::Busy | Unavailable::Overloaded => TOO_MANY_REQUESTS,
             Unavailable::NoMemory => NO_MEMORY,
             Unavailable::Late => LATE,

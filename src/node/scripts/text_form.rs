@@ -39,6 +39,7 @@ pub(super) fn request(request: &Request, payload: &[u8]) -> Option<String> {
         Request::Leave { name, .. } => format!("leave {name}"),
         Request::Removed => "removed".to_owned(),
         Request::Checkpoint { .. }
+        | Request::Acknowledged
         | Request::Founding
         | Request::Move { .. }
         | Request::Knows { .. }

@@ -44,6 +44,47 @@ async fn append(peers: &Peers) {
     assert!(result.is_ok(), "{result:?}");
 }
 
+/// A machine behind a link that carries 8 KiB a second.
+#[derive(Debug)]
+struct SlowLink(Arc<dyn Connect>);
+
+impl Connect for SlowLink {
+    fn connect<'a>(&'a self, address: &'a str, name: Option<&'a str>) -> network::Connecting<'a> {
+        Box::pin(async move {
+            let (here, link) = tokio::io::duplex(1 << 10);
+            let (mut requests, mut back) = tokio::io::split(link);
+            let (mut responses, mut forth) = tokio::io::split(self.0.connect(address, name).await?);
+            tokio::spawn(async move { tokio::io::copy(&mut responses, &mut back).await });
+            tokio::spawn(async move {
+                while tokio::io::copy(&mut (&mut requests).take(1 << 10), &mut forth).await? > 0 {
+                    tokio::time::sleep(Duration::from_millis(125)).await;
+                }
+                io::Result::Ok(())
+            });
+            Ok(Box::new(here) as _)
+        })
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn large_append_on_a_slow_link_succeeds_as_long_as_it_moves() {
+    timeout::begin();
+    let link = SlowLink(Arc::clone(&peers_with(Busy).inner.network));
+    let peers = Peers::new(NodeId(1), ClusterId(1), Arc::new(link));
+    peers.learn(NodeId(2), "machine2:1");
+
+    let begun = Instant::now();
+    let append = Request::Append {
+        vote: etcd_log::Vote::default(),
+        previous: None,
+        committed: None,
+        time: etcd_log::LogTime::default(),
+    };
+    let result = peers.ask(NodeId(2), &append, &vec![7; 200 << 10], 4 * TIMEOUT).await;
+    assert!(result.is_ok(), "{result:?}");
+    assert!(begun.elapsed() > Duration::from_secs(25));
+}
+
 /// A connection that was opened before the name was known is not reused under that name.
 #[tokio::test(start_paused = true)]
 async fn connection_is_reused_for_the_same_machine_name() {

@@ -386,7 +386,6 @@ impl Task {
                 applied.gather(&mut self.waiting, &mut self.requests, BATCH_COMMANDS).await;
             }
         }
-        self.context.data_limits.log_usage();
     }
 
     /// Makes a batch. Its time never goes back, and does not advance so far that too many keys

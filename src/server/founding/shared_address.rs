@@ -8,7 +8,7 @@
 
 use std::net::{IpAddr, UdpSocket};
 
-use tokio::net::lookup_host;
+use etcd_follow::dial;
 
 /// Returns an address of the list of the first machine that is one of these.
 pub(super) async fn shared_address(list: &[String]) -> Option<&str> {
@@ -18,7 +18,7 @@ pub(super) async fn shared_address(list: &[String]) -> Option<&str> {
     }
     let first = list.first()?.as_str();
     // It has just led to this machine, so it can be resolved.
-    let found = lookup_host(first).await.into_iter().flatten();
+    let found = dial::resolve(first, dial::RECENT).await.into_iter().flatten();
     is_of_several(found.map(|address| address.ip())).then_some(first)
 }
 

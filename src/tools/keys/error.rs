@@ -14,7 +14,7 @@ use crate::util::point_in_time::PointInTime;
 use crate::util::printable::Printable;
 
 /// What to do if there is no machine at the given or the default address.
-const START_ONE: &str = "start one with etcd, or choose others with -u HOST:PORT";
+const CHECK_OR_CHOOSE: &str = "check that it runs, or choose others with -u HOST:PORT";
 
 /// The reason why a command for keys fails.
 #[derive(Debug, thiserror::Error)]
@@ -219,7 +219,7 @@ impl From<RequestError> for KeyError {
             }
             // The error of an admin socket says how to start its machine.
             ClientError::Unreachable { url, .. } if !url.starts_with("unix:") => {
-                Self::Unreachable(format!("{text}; {START_ONE}"))
+                Self::Unreachable(format!("{text}; {CHECK_OR_CHOOSE}"))
             }
             ClientError::OutcomeUnknown { .. } => {
                 Self::Unreachable(format!("{text}; read the key to find out"))

@@ -253,7 +253,8 @@ fn is_listing(response: &Response) -> bool {
 /// changes since a point in time may have deleted them.
 async fn count_outside_root(client: &mut Client, reading: Reading) {
     let mut count = 0;
-    if !matches!(reading, Reading::State(Some(_))) {
+    // The gateway would wait for a majority.
+    if !matches!(reading, Reading::State(Some(_))) && !client.is_stale() {
         for (start, end) in OUTSIDE_ROOT {
             count += gateway::count(client, start, end).await.unwrap_or(0);
         }

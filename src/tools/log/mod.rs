@@ -97,6 +97,9 @@ pub enum ToolError {
     /// There is no machine to recover.
     #[error("{} holds no data of a machine", .0.display())]
     NoMachine(PathBuf),
+    /// A log to recover is damaged, and a part of it can be kept.
+    #[error("{0}; to keep what precedes that, and lose all later writes, add --intact-part")]
+    PartlyIntact(String),
     /// There is no valid state to start from.
     #[error(transparent)]
     Recovery(#[from] RecoveryError),

@@ -52,6 +52,11 @@ pub(crate) fn set_send_timeout(stream: &TcpStream, timeout: Duration) -> io::Res
     SockRef::from(stream).set_tcp_user_timeout(Some(timeout))
 }
 
+/// Lets a write wait while so many bytes are not sent yet, if the kernel supports that.
+pub(crate) fn limit_unsent_bytes(stream: &TcpStream, bytes: u32) {
+    let _unchanged = SockRef::from(stream).set_tcp_notsent_lowat(bytes);
+}
+
 /// Returns a path that starts this program again, also after an upgrade has replaced its file.
 pub(crate) fn own_program() -> io::Result<PathBuf> {
     let path = PathBuf::from("/proc/self/exe");

@@ -40,6 +40,9 @@ pub(crate) fn set_send_timeout(_stream: &TcpStream, _timeout: Duration) -> io::R
     Ok(())
 }
 
+/// Does nothing, so the kernel buffers as much as it likes.
+pub(crate) fn limit_unsent_bytes(_stream: &TcpStream, _bytes: u32) {}
+
 /// Returns a path that starts this program again.
 pub(crate) fn own_program() -> io::Result<PathBuf> {
     std::env::current_exe()

@@ -10,13 +10,13 @@ mod macos;
 
 #[cfg(target_os = "linux")]
 pub(crate) use linux::{
-    Timer, children_of, host_name, lower_thread_priority, own_program, set_send_timeout,
-    total_memory, unnamed_file,
+    Timer, children_of, host_name, limit_unsent_bytes, lower_thread_priority, own_program,
+    set_send_timeout, total_memory, unnamed_file,
 };
 #[cfg(not(target_os = "linux"))]
 pub(crate) use macos::{
-    Timer, children_of, host_name, lower_thread_priority, own_program, set_send_timeout,
-    total_memory, unnamed_file,
+    Timer, children_of, host_name, limit_unsent_bytes, lower_thread_priority, own_program,
+    set_send_timeout, total_memory, unnamed_file,
 };
 
 #[cfg(test)]

@@ -1,0 +1,184 @@
+//! Facts: what is known of one machine at one moment. They are measurements, and none says whether it is bad.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use chrono::{DateTime, Utc};
+use etcd_log::LogFormat;
+use serde::{Deserialize, Serialize};
+
+/// The facts of a machine. The default is one without any condition.
+#[derive(Clone, Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "independent measurements")]
+pub(crate) struct Facts {
+    pub(crate) name: String,
+    /// The time on its clock.
+    pub(crate) now: DateTime<Utc>,
+
+    /// For how long it has heard no leader with a majority; `None` if it hears one.
+    pub(crate) leaderless_for: Option<Duration>,
+    /// Its longest election timeout.
+    pub(crate) election_timeout: Duration,
+    /// Whether the cluster waits for its first majority.
+    pub(crate) is_founding: bool,
+    /// Whether it leads, and its entries reach no majority.
+    pub(crate) is_undelivered: bool,
+    /// The members with a fault. Among the machines, only the leader knows them.
+    pub(crate) faulty_members: Vec<Member>,
+    pub(crate) has_vote: bool,
+
+    /// The name of a file of the data directory that is gone.
+    pub(crate) vanished_file: Option<String>,
+    pub(crate) is_disk_low: bool,
+    pub(crate) is_disk_hanging: bool,
+    pub(crate) lacks_event_store: bool,
+    pub(crate) damaged_file: Option<String>,
+    /// Why its `--retain` does not fit the disk.
+    pub(crate) retain_shortfall: Option<String>,
+    /// Why erased values stay in its files.
+    pub(crate) erasure_failure: Option<String>,
+    /// Why they stay in its backup.
+    pub(crate) backup_obstacle: Option<String>,
+    pub(crate) backup: Option<BackupAge>,
+
+    /// Its own data limit.
+    pub(crate) data_limit: Option<Limit>,
+    /// The limit of a voter that cannot report it, if that binds the cluster. Only the leader knows it.
+    pub(crate) absent_limit: Option<AbsentLimit>,
+    /// The quota of all keys.
+    pub(crate) root_quota: Option<Limit>,
+
+    /// When the certificate of each port with TLS expires.
+    pub(crate) certificates: BTreeMap<String, DateTime<Utc>>,
+    /// When the first CA of each port expires.
+    pub(crate) authorities: BTreeMap<String, DateTime<Utc>>,
+    /// How far the logged time is ahead of its clock.
+    pub(crate) log_ahead: Duration,
+
+    /// Whether authentication is disabled, and the password of `root` is locked.
+    pub(crate) has_lost_root_password: bool,
+    /// How many passwords lack a hash for etcd although they should have one, and whether that of `root` does.
+    pub(crate) passwords_without_bcrypt: (usize, bool),
+    /// How joins are less restricted than they seem, and the remedy.
+    pub(crate) open_joins: Option<String>,
+    /// The release in `--compatible-with`, and the newest log format that it reads.
+    pub(crate) compatible_with: Option<(String, LogFormat)>,
+    pub(crate) log_format: LogFormat,
+
+    /// Whether it was started with `--mirror`.
+    pub(crate) has_mirror_flag: bool,
+    /// `None` unless the cluster is a mirror.
+    pub(crate) mirror: Option<MirrorFacts>,
+}
+
+/// Another member, and what is wrong with it.
+#[derive(Clone, Debug)]
+pub(crate) struct Member {
+    pub(crate) name: String,
+    pub(crate) peer_url: String,
+    pub(crate) fault: MemberFault,
+}
+
+/// What can be seen of a member from outside.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum MemberFault {
+    Unreachable,
+    /// It responds to heartbeats, but gets no entries.
+    Undelivered,
+    /// It lacks an entry that it has acknowledged.
+    SetBack,
+}
+
+/// The facts of a mirror. Only its leader knows how it records.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct MirrorFacts {
+    pub(crate) is_diverged: bool,
+    pub(crate) is_copying: bool,
+    /// What keeps it from recording.
+    pub(crate) interruption: Option<String>,
+    /// Whether an attempt to follow the source has failed, and none has succeeded since.
+    pub(crate) has_failed: bool,
+    /// For how long changes of the source may be missing.
+    pub(crate) lag: Option<Duration>,
+    /// The time since the last gap that lacks changes was closed.
+    pub(crate) since_gap: Option<Duration>,
+    /// The time since all keys were compared with the source, or copied.
+    pub(crate) since_comparison: Option<Duration>,
+}
+
+/// The age of a continuous backup.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct BackupAge {
+    /// The time since it was last up to date; before the first backup, since the machine's start.
+    pub age_seconds: u64,
+    /// The interval between backups.
+    pub interval_seconds: u64,
+    /// Whether no backup has succeeded since the machine's start.
+    pub pending: bool,
+}
+
+/// A limit for the data, and how much of it is used.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Limit {
+    /// What sets it.
+    pub kind: LimitKind,
+    /// What counts against it: the footprint, or for a quota the size of all keys and values.
+    pub used_bytes: u64,
+    /// From this size on, writes that add data are refused.
+    pub max_bytes: u64,
+}
+
+/// The data limit of a voter that is unreachable.
+#[derive(Clone, Debug)]
+pub(crate) struct AbsentLimit {
+    pub(crate) machine: String,
+    pub(crate) used_bytes: u64,
+    pub(crate) max_bytes: u64,
+}
+
+/// What sets a limit for the data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum LimitKind {
+    /// The flag `--data-limit`.
+    DataLimit,
+    /// The flag `--quota-backend-bytes`.
+    QuotaBackendBytes,
+    /// The quota of all keys.
+    Quota,
+    /// The memory of the machine. Also stands for a kind of a later version.
+    #[serde(other)]
+    Memory,
+}
+
+/// How much of a limit is used.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Usage {
+    Normal,
+    /// Four fifths or more.
+    High,
+    /// Writes that add data are refused.
+    Full,
+}
+
+impl Usage {
+    pub(crate) fn of(used: u64, max: u64) -> Self {
+        if used >= max {
+            Self::Full
+        } else if used >= max - max / 5 {
+            Self::High
+        } else {
+            Self::Normal
+        }
+    }
+}
+
+impl Limit {
+    /// Returns the limit of which the larger part is used; this one if they are equally full.
+    pub(crate) fn fuller(self, other: Self) -> Self {
+        let part = |one: Self, of: Self| u128::from(one.used_bytes) * u128::from(of.max_bytes);
+        if part(other, self) > part(self, other) { other } else { self }
+    }
+}

@@ -1,0 +1,25 @@
+//! The verdict: which of its promises a machine cannot keep now.
+//!
+//! ```text
+//!                                        ┌─▶ etcd status
+//! facts of a machine ─▶ `conditions` ─▶ list ─▶ the banner of the page
+//!                                        ├─▶ the metric etcd_condition ─▶ alerts
+//!                                        └─▶ the log
+//! ```
+//!
+//! * A condition holds for as long as its facts do. Nothing is stored, raised or cleared.
+//! * The function reads no clock and no file, and no reader of the list has a threshold of its own.
+//!
+//! Not here: gathering the facts (`node::conditions`), and `/readyz`, which asks whether one machine should get
+//! requests. `docs/runbooks.md` has each code with the period of its check.
+
+mod condition;
+mod facts;
+#[cfg(test)]
+mod tests;
+mod verdict;
+
+pub use condition::{Code, Condition, Severity};
+pub(crate) use facts::{AbsentLimit, Facts, Member, MemberFault, MirrorFacts, Usage};
+pub use facts::{BackupAge, Limit, LimitKind};
+pub(crate) use verdict::{conditions, duration_text};

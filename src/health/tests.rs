@@ -1,0 +1,121 @@
+//! The thresholds of the verdict, from both sides.
+
+use std::time::Duration;
+
+use chrono::{DateTime, TimeDelta};
+
+use super::*;
+
+fn texts(facts: &Facts) -> Vec<String> {
+    conditions(facts).iter().map(|condition| format!("{}: {condition}", condition.code)).collect()
+}
+
+fn codes(facts: &Facts) -> Vec<String> {
+    conditions(facts).into_iter().map(|condition| condition.code).collect()
+}
+
+#[test]
+fn machine_without_backup_or_peers_is_healthy() {
+    assert_eq!(conditions(&Facts::default()), []);
+}
+
+#[test]
+fn election_is_no_condition_until_it_takes_long() {
+    let after = |millis| {
+        let leaderless_for = Some(Duration::from_millis(millis));
+        codes(&Facts {
+            leaderless_for,
+            election_timeout: Duration::from_secs(1),
+            ..Facts::default()
+        })
+    };
+    assert_eq!(after(1999), [""; 0]);
+    assert_eq!(after(2000), ["no-leader"]);
+}
+
+#[test]
+fn backup_is_behind_five_minutes_after_it_was_due() {
+    let after = |age_seconds, pending| {
+        let backup = Some(BackupAge { age_seconds, interval_seconds: 3600, pending });
+        texts(&Facts { backup, ..Facts::default() })
+    };
+    assert_eq!(after(3900, false), [""; 0]);
+    assert_eq!(
+        after(3901, false),
+        ["backup-behind: backup is 65m old; the machine's log names the reason"]
+    );
+    assert_eq!(after(300, true), [""; 0]);
+    assert!(after(301, true)[0].contains("no backup has succeeded since the start 5m ago"));
+}
+
+#[test]
+fn certificate_is_a_problem_a_week_ahead_and_a_ca_a_warning() {
+    let expiring_in = |hours| {
+        let expiry = [("peers".to_owned(), DateTime::default() + TimeDelta::hours(hours))];
+        let certificates = expiry.clone().into();
+        texts(&Facts { certificates, authorities: expiry.into(), ..Facts::default() })
+    };
+    assert_eq!(expiring_in(7 * 24), [""; 0]);
+    assert_eq!(
+        expiring_in(7 * 24 - 1),
+        [
+            "certificate-expires: certificate for peers expires in 6d; replace it",
+            "ca-expires: a CA for peers expires in 6d; replace or remove it"
+        ]
+    );
+    assert!(expiring_in(-3)[0].ends_with("certificate for peers expired 3h ago; replace it"));
+}
+
+#[test]
+fn data_limit_refuses_writes_only_on_a_voter() {
+    let using = |used_bytes, has_vote| {
+        let data_limit = Some(Limit { kind: LimitKind::Memory, used_bytes, max_bytes: 100 });
+        codes(&Facts { has_vote, data_limit, ..Facts::default() })
+    };
+    assert_eq!(using(79, true), [""; 0]);
+    assert_eq!(using(80, true), ["data-limit-near"]);
+    assert_eq!(using(100, true), ["data-limit-reached"]);
+    assert_eq!(using(100, false), ["data-limit-near"]);
+}
+
+#[test]
+fn remedy_names_the_limit_that_binds() {
+    for (kind, expected) in [
+        (LimitKind::Memory, "add memory"),
+        (LimitKind::DataLimit, "a higher --data-limit"),
+        (LimitKind::QuotaBackendBytes, "a higher --quota-backend-bytes"),
+    ] {
+        let data_limit = Some(Limit { kind, used_bytes: 9, max_bytes: 10 });
+        let found = conditions(&Facts { data_limit, ..Facts::default() });
+        assert!(found[0].remedy.ends_with(expected), "{found:?}");
+    }
+}
+
+#[test]
+fn logged_time_may_be_a_minute_ahead() {
+    let ahead =
+        |seconds| texts(&Facts { log_ahead: Duration::from_secs(seconds), ..Facts::default() });
+    assert_eq!(ahead(60), [""; 0]);
+    assert!(
+        ahead(400 * 24 * 3600)[0].starts_with("clock-behind-log: the logged time is 400d ahead")
+    );
+}
+
+#[test]
+fn mirror_has_one_condition_for_how_it_records() {
+    let of =
+        |mirror| codes(&Facts { mirror: Some(mirror), has_mirror_flag: true, ..Facts::default() });
+    let lagging =
+        |seconds| MirrorFacts { lag: Some(Duration::from_secs(seconds)), ..MirrorFacts::default() };
+    let interrupted =
+        |seconds| MirrorFacts { interruption: Some(String::new()), ..lagging(seconds) };
+
+    assert_eq!(of(lagging(60)), [""; 0]);
+    assert_eq!(of(lagging(61)), ["mirror-lagging"]);
+    assert_eq!(of(interrupted(5)), [""; 0]);
+    assert_eq!(of(interrupted(61)), ["mirror-interrupted"]);
+    let since_comparison = Some(Duration::from_hours(49));
+    assert_eq!(of(MirrorFacts { since_comparison, ..lagging(0) }), ["mirror-not-compared"]);
+    let diverged = MirrorFacts { is_diverged: true, since_comparison, ..interrupted(61) };
+    assert_eq!(of(diverged), ["mirror-diverged"]);
+}

@@ -1,0 +1,393 @@
+//! The rules that turn facts into conditions, with all their thresholds.
+
+use std::time::Duration;
+
+use bytesize::ByteSize;
+use chrono::{DateTime, Utc};
+
+use super::condition::{Code, Condition};
+use super::facts::{AbsentLimit, Facts, Limit, LimitKind, Member, MemberFault, MirrorFacts, Usage};
+
+/// For how many election timeouts there may be no leader. Usually one is elected before.
+const ELECTIONS: u32 = 2;
+
+/// How long before its expiry a certificate or a CA is reported.
+const CERTIFICATE_MARGIN: Duration = Duration::from_hours(7 * 24);
+
+/// How long after it was due a backup is reported, in seconds.
+const BACKUP_MARGIN_SECONDS: u64 = 300;
+
+/// How far the logged time may be ahead of a clock. Followers refuse a leader that is further ahead.
+const MAX_CLOCK_DIFFERENCE: Duration = Duration::from_mins(1);
+
+/// The lag from which an interruption of a mirror counts. An election in the source is shorter.
+const MAX_INTERRUPTION: Duration = Duration::from_secs(5);
+
+/// The lag that a mirror may have while it follows.
+const MAX_MIRROR_LAG: Duration = Duration::from_mins(1);
+
+/// For how long a gap of a mirror is new.
+const NEW_GAP: Duration = Duration::from_hours(1);
+
+/// The age of a mirror's last comparison from which it has missed its daily one.
+const MAX_COMPARISON_AGE: Duration = Duration::from_hours(2 * 24);
+
+/// The remedy for a member that cannot return with its directory.
+const REPLACE: &str = "remove it (etcd machine remove NAME -u URL, with the URL of a running machine), and start it as before, with -C and an empty directory";
+
+/// Returns the conditions of a machine, the most severe first.
+pub(crate) fn conditions(facts: &Facts) -> Vec<Condition> {
+    let mut verdict = Verdict { facts, found: Vec::new() };
+    verdict.leadership();
+    for member in &facts.faulty_members {
+        verdict.found.push(of_member(member));
+    }
+    verdict.disk();
+    verdict.history();
+    verdict.backup();
+    verdict.limits();
+    verdict.certificates();
+    verdict.security();
+    verdict.clock();
+    verdict.way_back();
+    verdict.mirror();
+
+    verdict.found.sort_by_key(|condition| std::cmp::Reverse(condition.severity));
+    verdict.found
+}
+
+/// Returns a duration in the largest unit of which it has at least two.
+pub(crate) fn duration_text(seconds: u64) -> String {
+    let units = [(24 * 3600, 'd'), (3600, 'h'), (60, 'm')];
+    let (size, unit) = units.into_iter().find(|(size, _)| seconds >= 2 * size).unwrap_or((1, 's'));
+    format!("{}{unit}", seconds / size)
+}
+
+fn of_member(Member { name, peer_url, fault }: &Member) -> Condition {
+    match fault {
+        MemberFault::Unreachable => Code::MachineUnreachable.of(
+            name,
+            format!("unreachable at {peer_url}"),
+            "start it, or remove it if it cannot return",
+        ),
+        MemberFault::Undelivered => Code::MachineStuck.of(
+            name,
+            format!("responds to heartbeats at {peer_url}, but gets no entries"),
+            "check whether the network drops large packets (MTU)",
+        ),
+        MemberFault::SetBack => Code::MachineSetBack.of(
+            name,
+            "has lost entries that it had acknowledged: it runs on an older copy of its directory",
+            REPLACE,
+        ),
+    }
+}
+
+/// The conditions that were found so far.
+struct Verdict<'f> {
+    facts: &'f Facts,
+    found: Vec<Condition>,
+}
+
+impl Verdict<'_> {
+    fn add(&mut self, code: Code, facts: impl Into<String>, remedy: impl Into<String>) {
+        self.found.push(code.of(&self.facts.name, facts, remedy));
+    }
+
+    fn leadership(&mut self) {
+        let facts = self.facts;
+        let is_long = |time: Duration| time >= facts.election_timeout * ELECTIONS;
+        if facts.leaderless_for.is_some_and(is_long) {
+            self.add(
+                Code::NoLeader,
+                "reaches no leader with a majority; writes fail",
+                "start the machines that are down, and check the network between them",
+            );
+        } else if facts.is_founding {
+            self.add(
+                Code::NewCluster,
+                "the cluster is new, and a majority has not joined yet",
+                "start the other machines in -C",
+            );
+        }
+        if facts.is_undelivered {
+            self.add(
+                Code::WritesStuck,
+                "its heartbeats reach a majority, but its entries do not; writes fail",
+                "check whether the network drops large packets (MTU)",
+            );
+        }
+    }
+
+    fn disk(&mut self) {
+        let facts = self.facts;
+        if let Some(file) = &facts.vanished_file {
+            self.add(
+                Code::FilesVanished,
+                format!("{file} has vanished from its data directory: writes are refused"),
+                format!(
+                    "if no other machine has the data, save it before you stop this one (etcd snapshot FILE --stale -u URL); otherwise, {REPLACE}; if the others are no majority, run etcd recover --force-new-cluster -d DIR on one of them"
+                ),
+            );
+        }
+        if facts.is_disk_low {
+            self.add(
+                Code::DiskFull,
+                "disk nearly full: writes are refused",
+                "free some space, or restart the machine with a lower --retain",
+            );
+        }
+        if facts.is_disk_hanging {
+            self.add(
+                Code::DiskStalled,
+                "disk stalled: a write has not finished",
+                "check the disk, and the programs that share it",
+            );
+        }
+    }
+
+    fn history(&mut self) {
+        let facts = self.facts;
+        if facts.lacks_event_store {
+            self.add(
+                Code::EventsNotStored,
+                "the event store cannot be opened or written",
+                "remove the cause that its log names, and restart the machine",
+            );
+        }
+        if let Some(file) = &facts.damaged_file {
+            self.add(
+                Code::ArchiveDamaged,
+                format!("sealed file damaged: {file}"),
+                "start the machines that are down, from which it is fetched; if none has it, restore it from a copy",
+            );
+        }
+        if let Some(why) = &facts.erasure_failure {
+            self.add(
+                Code::NotErased,
+                format!("cannot remove erased values: {why}"),
+                "remove that cause, and the machine continues",
+            );
+        }
+        if let Some(shortfall) = &facts.retain_shortfall {
+            self.add_text(Code::RetainDoesNotFit, shortfall);
+        }
+    }
+
+    fn backup(&mut self) {
+        if let Some(why) = &self.facts.backup_obstacle {
+            self.add_text(Code::NotErased, &format!("its backup keeps erased values: {why}"));
+        }
+
+        let Some(backup) = &self.facts.backup else { return };
+        let age = duration_text(backup.age_seconds);
+        // The first one is due when the machine starts.
+        let due = if backup.pending { 0 } else { backup.interval_seconds };
+        if backup.age_seconds <= due.saturating_add(BACKUP_MARGIN_SECONDS) {
+            return;
+        }
+        let facts = if backup.pending {
+            format!("no backup has succeeded since the start {age} ago")
+        } else {
+            format!("backup is {age} old")
+        };
+        self.add(Code::BackupBehind, facts, "the machine's log names the reason");
+    }
+
+    fn limits(&mut self) {
+        let facts = self.facts;
+        if let Some(Limit { kind, used_bytes, max_bytes }) = facts.data_limit {
+            let found = of_data_limit(used_bytes, max_bytes, facts.has_vote);
+            self.found.extend(found.map(|(code, text)| code.of(&facts.name, text, remedy(kind))));
+        }
+        if let Some(AbsentLimit { machine, used_bytes, max_bytes }) = &facts.absent_limit {
+            let remedy = "delete keys, start it with a higher limit, or remove it";
+            let found = of_data_limit(*used_bytes, *max_bytes, true);
+            self.found.extend(found.map(|(code, text)| code.of(machine, text, remedy)));
+        }
+        if let Some(quota) = self.facts.root_quota
+            && quota.used_bytes > quota.max_bytes - quota.max_bytes / 10
+        {
+            let facts =
+                format!("quota nearly reached: {}", sizes(quota.used_bytes, quota.max_bytes));
+            self.add(Code::QuotaNear, facts, remedy(quota.kind));
+        }
+    }
+
+    fn certificates(&mut self) {
+        let facts = self.facts;
+        for (port, expiry) in &facts.certificates {
+            if let Some(when) = expiry_text(*expiry, facts.now) {
+                self.add(
+                    Code::CertificateExpires,
+                    format!("certificate for {port} {when}"),
+                    "replace it",
+                );
+            }
+        }
+        for (port, expiry) in &facts.authorities {
+            if let Some(when) = expiry_text(*expiry, facts.now) {
+                self.add(
+                    Code::CaExpires,
+                    format!("a CA for {port} {when}"),
+                    "replace or remove it",
+                );
+            }
+        }
+    }
+
+    fn security(&mut self) {
+        let facts = self.facts;
+        if facts.has_lost_root_password {
+            self.add(
+                Code::RootPasswordLost,
+                "authentication is disabled and root has no password, as after a restore of an older snapshot",
+                "run etcd user password root, and etcd auth enable",
+            );
+        }
+        if let Some(warning) = &facts.open_joins {
+            self.add_text(Code::JoinsOpen, warning);
+        }
+        match facts.passwords_without_bcrypt {
+            (0, _) => {}
+            (_, true) => self.add(
+                Code::PasswordsNotPortable,
+                "etcdutl would restore a snapshot with authentication disabled: the password of root has no bcrypt hash",
+                "set it again once all machines are upgraded",
+            ),
+            (count, false) => self.add(
+                Code::PasswordsNotPortable,
+                format!("etcdutl would restore a snapshot without the passwords that have no bcrypt hash ({count})"),
+                "set them again once all machines are upgraded",
+            ),
+        }
+    }
+
+    fn clock(&mut self) {
+        if self.facts.log_ahead > MAX_CLOCK_DIFFERENCE {
+            let ahead = duration_text(self.facts.log_ahead.as_secs());
+            self.add(
+                Code::ClockBehindLog,
+                format!("the logged time is {ahead} ahead of its clock, so the times of changes are wrong"),
+                "set the clocks of all machines, and name points in time by their index",
+            );
+        }
+    }
+
+    fn way_back(&mut self) {
+        let Facts { name, log_format, .. } = self.facts;
+        if let Some((release, reads)) = &self.facts.compatible_with
+            && log_format > reads
+        {
+            self.add(
+                Code::NoWayBack,
+                format!(
+                    "{name} cannot go back to release {release}: the log already has format {log_format}, and that release reads up to {reads}"
+                ),
+                "remove --compatible-with, or name a later release",
+            );
+        }
+    }
+
+    fn mirror(&mut self) {
+        const SEE_STATUS: &str = "for the reason, run etcd mirror status";
+        let Some(mirror) = &self.facts.mirror else {
+            if self.facts.has_mirror_flag {
+                let facts = "started with --mirror, but its cluster is not a mirror";
+                self.add(Code::MirrorInterrupted, facts, "remove that flag");
+            }
+            return;
+        };
+        if mirror.is_diverged {
+            let facts = "the mirror has stopped, because its source has another history";
+            return self.add(Code::MirrorDiverged, facts, SEE_STATUS);
+        }
+
+        match &mirror.interruption {
+            Some(facts) if !self.facts.has_mirror_flag => {
+                self.add(Code::MirrorInterrupted, facts, "restart it with that flag");
+            }
+            Some(facts) if mirror.lag.map_or(mirror.has_failed, |lag| lag > MAX_INTERRUPTION) => {
+                self.add(Code::MirrorInterrupted, facts, SEE_STATUS);
+            }
+            Some(_) | None if mirror.is_copying || mirror.lag > Some(MAX_MIRROR_LAG) => {
+                self.add(
+                    Code::MirrorLagging,
+                    "the mirror has not caught up with its source",
+                    SEE_STATUS,
+                );
+            }
+            Some(_) | None => {}
+        }
+        self.history_of_mirror(mirror);
+    }
+
+    fn history_of_mirror(&mut self, mirror: &MirrorFacts) {
+        if mirror.since_gap.is_some_and(|since| since < NEW_GAP) {
+            self.add(
+                Code::MirrorGap,
+                "the history of the mirror has a new gap",
+                "if this recurs, let the source compact later, or raise --mirror-backlog",
+            );
+        }
+        if let Some(since) = mirror.since_comparison.filter(|since| *since > MAX_COMPARISON_AGE) {
+            let since = duration_text(since.as_secs());
+            self.add(
+                Code::MirrorNotCompared,
+                format!("the mirror was not compared with its source for {since}"),
+                "run etcd mirror verify",
+            );
+        }
+    }
+
+    /// Adds a condition whose text has its remedy after a semicolon, as errors have.
+    fn add_text(&mut self, code: Code, text: &str) {
+        let (facts, remedy) = text.split_once("; ").unwrap_or((text, ""));
+        self.add(code, facts, remedy);
+    }
+}
+
+/// Returns the code and the facts for the use of a data limit. It refuses writes only if its machine has a vote.
+fn of_data_limit(used: u64, max: u64, has_vote: bool) -> Option<(Code, String)> {
+    let sizes = sizes(used, max);
+    match Usage::of(used, max) {
+        Usage::Normal => None,
+        Usage::High => Some((Code::DataLimitNear, format!("data limit nearly reached: {sizes}"))),
+        Usage::Full if !has_vote => {
+            Some((Code::DataLimitNear, format!("data limit reached: {sizes}")))
+        }
+        Usage::Full => {
+            let facts = format!("data limit reached: {sizes}, writes that add data are refused");
+            Some((Code::DataLimitReached, facts))
+        }
+    }
+}
+
+fn sizes(used: u64, max: u64) -> String {
+    format!("{} of {} used", ByteSize(used), ByteSize(max))
+}
+
+/// Returns what raises a limit. More memory does nothing for one that a setting has fixed.
+fn remedy(kind: LimitKind) -> &'static str {
+    match kind {
+        LimitKind::Memory => "delete keys, or add memory",
+        LimitKind::DataLimit => "delete keys, or restart the machine with a higher --data-limit",
+        LimitKind::QuotaBackendBytes => {
+            "delete keys, or restart the machine with a higher --quota-backend-bytes"
+        }
+        LimitKind::Quota => "delete keys, or raise it with etcd quota set",
+    }
+}
+
+/// Describes an expiry; `None` if it is far away.
+fn expiry_text(expiry: DateTime<Utc>, now: DateTime<Utc>) -> Option<String> {
+    let left = (expiry - now).num_seconds();
+    let time = duration_text(left.unsigned_abs());
+    if left <= 0 {
+        Some(format!("expired {time} ago"))
+    } else if left.unsigned_abs() < CERTIFICATE_MARGIN.as_secs() {
+        Some(format!("expires in {time}"))
+    } else {
+        None
+    }
+}

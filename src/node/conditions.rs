@@ -1,0 +1,229 @@
+//! The conditions of this machine: gathering the facts for the verdict, and logging what changes.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, SystemTime};
+
+use chrono::{DateTime, Utc};
+use etcd_log::{SecretHash, UserName};
+use etcd_projections::Access;
+use tokio::time::Instant;
+
+use super::Node;
+use crate::backup::BackupTask;
+use crate::health::{
+    self, AbsentLimit, BackupAge, Code, Condition, Facts, Limit, LimitKind, Member, MemberFault,
+    Severity,
+};
+use crate::storage::etcd_snapshot::passwords_without_bcrypt;
+use crate::util::lock::lock;
+
+/// The interval at which the conditions are compared with those in the log.
+const LOG_INTERVAL: Duration = Duration::from_secs(1);
+
+/// For how long a condition must be absent before its end is logged. One that comes and goes is logged once.
+const LOG_END_AFTER: Duration = Duration::from_secs(10);
+
+/// The conditions that `cluster_events` logs as they happen, beside the elections.
+const LOGGED_AS_EVENTS: [Code; 2] = [Code::NoLeader, Code::MachineUnreachable];
+
+/// The conditions that the log has reported, and not yet their end.
+#[derive(Debug, Default)]
+pub(super) struct LoggedConditions {
+    /// When each was last seen, by its code and its machine.
+    seen: BTreeMap<(String, String), Instant>,
+    /// Whether the machine has finished its start.
+    is_ready: bool,
+}
+
+impl Node {
+    /// Returns the conditions of this machine now, the most severe first.
+    pub fn conditions(&self) -> Vec<Condition> {
+        health::conditions(&self.facts())
+    }
+
+    /// Logs each condition when it begins, and when it has ended. Runs until the machine shuts down.
+    pub(crate) async fn log_conditions(self) {
+        let mut shutdown = self.shutdown();
+        while shutdown.sleep(LOG_INTERVAL).await {
+            self.log_changes();
+        }
+    }
+
+    /// Logs the conditions of a machine that has finished its start.
+    pub(crate) fn log_first_conditions(&self) {
+        lock(&self.inner.logged_conditions).is_ready = true;
+        self.log_changes();
+    }
+
+    fn log_changes(&self) {
+        let mut conditions = self.conditions();
+        let mut logged = lock(&self.inner.logged_conditions);
+        conditions.retain(|condition| !condition.is_any(&LOGGED_AS_EVENTS));
+        if !logged.is_ready {
+            // Most others depend on a state that is not current yet.
+            conditions.retain(|it| it.is_any(&[Code::DiskFull, Code::FilesVanished]));
+        }
+
+        let own_name = self.own_name();
+        let prefix = |machine: &str| {
+            if machine == own_name { String::new() } else { format!("machine {machine} ") }
+        };
+        for condition in &conditions {
+            let Condition { code, machine, .. } = condition;
+            if !logged.seen.contains_key(&(code.clone(), machine.clone())) {
+                tracing::warn!("{}{condition} [{code}]", prefix(machine));
+            }
+        }
+        for Condition { code, machine, .. } in conditions {
+            logged.seen.insert((code, machine), Instant::now());
+        }
+        let has_ended = |_: &_, seen: &mut Instant| seen.elapsed() >= LOG_END_AFTER;
+        for ((code, machine), _) in logged.seen.extract_if(.., has_ended) {
+            tracing::info!("machine {machine} no longer has the condition {code}");
+        }
+    }
+
+    /// Returns the facts of this machine. It waits for nothing, and reads no file.
+    pub(super) fn facts(&self) -> Facts {
+        let inner = &self.inner;
+        let consensus = &inner.consensus;
+        let access = self.access();
+        let vanished_file = inner
+            .log
+            .vanished_file()
+            .map(|path| path.file_name().unwrap_or_default().to_string_lossy().into_owned());
+        let cleanliness = inner.backup_task.as_ref().and_then(BackupTask::cleanliness);
+        let release = inner.members.identity.compatible_with;
+        Facts {
+            name: self.own_name().to_owned(),
+            now: SystemTime::now().into(),
+            leaderless_for: consensus.leaderless_for(),
+            election_timeout: consensus.timing.election.1,
+            is_founding: self.is_founding(),
+            is_undelivered: consensus.leads() && !consensus.delivers_to_majority(),
+            faulty_members: self.faulty_members(),
+            has_vote: consensus.is_voter(consensus.me()),
+            vanished_file,
+            is_disk_low: inner.disk.is_low(),
+            is_disk_hanging: inner.log.is_hanging(),
+            lacks_event_store: !inner.past.stores_events(),
+            damaged_file: inner.log.damaged_file(),
+            retain_shortfall: inner.past.history_status().shortfall,
+            erasure_failure: inner.past.erasure_failure(),
+            backup_obstacle: cleanliness.and_then(|backup| backup.obstacle),
+            backup: self.backup_age(),
+            data_limit: Some(inner.data_limits.binding(self.memory().plan())),
+            absent_limit: self.absent_limit(),
+            root_quota: self.root_quota(),
+            certificates: dates(inner.metrics.certificate_expiries()),
+            authorities: dates(inner.metrics.authority_expiries()),
+            log_ahead: inner.log_clock.ahead_of_wall(inner.published.logged()),
+            has_lost_root_password: has_lost_root_password(&access),
+            passwords_without_bcrypt: self.passwords_without_bcrypt(&access),
+            open_joins: inner.members.join_warning().map(str::to_owned),
+            compatible_with: release.map(|release| (release.to_string(), release.log_format)),
+            log_format: inner.published.format(),
+            has_mirror_flag: inner.recorder.get().is_some(),
+            mirror: self.mirror_facts(),
+        }
+    }
+
+    fn own_name(&self) -> &str {
+        &self.inner.members.identity.machine.name
+    }
+
+    /// Returns the members that fail this machine, if it leads.
+    fn faulty_members(&self) -> Vec<Member> {
+        let consensus = &self.inner.consensus;
+        if !consensus.leads() {
+            return Vec::new();
+        }
+        let mut faulty = Vec::new();
+        for machine in self.inner.published.machines().iter() {
+            let fault = if consensus.is_silent(machine.node) {
+                MemberFault::Unreachable
+            } else if consensus.has_lost_entries(machine.node) {
+                MemberFault::SetBack
+            } else if consensus.is_undelivered(machine.node) {
+                MemberFault::Undelivered
+            } else {
+                continue;
+            };
+            let name = machine.name.to_string();
+            faulty.push(Member { name, peer_url: machine.peer_url.to_string(), fault });
+        }
+        faulty
+    }
+
+    fn backup_age(&self) -> Option<BackupAge> {
+        let (_, interval) = self.inner.backup_task.as_ref()?.always.as_ref()?;
+        Some(BackupAge {
+            age_seconds: self.inner.metrics.backup_age().unwrap_or_default().as_secs(),
+            interval_seconds: interval.as_secs(),
+            pending: !self.inner.metrics.has_backed_up(),
+        })
+    }
+
+    fn absent_limit(&self) -> Option<AbsentLimit> {
+        let consensus = &self.inner.consensus;
+        let lowest = self.inner.data_limits.lowest();
+        if !consensus.leads() || !consensus.is_silent(lowest.machine) {
+            return None;
+        }
+        let machines = self.inner.published.machines();
+        let machine = machines.iter().find(|it| it.node == lowest.machine)?.name.to_string();
+        Some(AbsentLimit { machine, used_bytes: lowest.used, max_bytes: lowest.max })
+    }
+
+    fn root_quota(&self) -> Option<Limit> {
+        let now = self.current();
+        let quota = now.state.quotas().iter().find(|quota| quota.prefix.is_root())?;
+        Some(Limit { kind: LimitKind::Quota, used_bytes: quota.used, max_bytes: quota.most })
+    }
+
+    fn passwords_without_bcrypt(&self, access: &Access) -> (usize, bool) {
+        if !access.is_enabled() || !self.inner.logins.hashes_for_etcd() {
+            return (0, false);
+        }
+        let users: Vec<_> = passwords_without_bcrypt(access).map(UserName::as_str).collect();
+        (users.len(), users.contains(&UserName::ROOT))
+    }
+}
+
+/// Returns the texts of the conditions that earlier versions expect in `faults`, and those in `warnings`.
+pub(super) fn texts_for_earlier_versions(conditions: &[Condition]) -> (Vec<String>, Vec<String>) {
+    /// Their `etcd status` derives these from other fields.
+    const DERIVED: [Code; 6] = [
+        Code::NoLeader,
+        Code::NewCluster,
+        Code::MachineUnreachable,
+        Code::BackupBehind,
+        Code::CertificateExpires,
+        Code::RetainDoesNotFit,
+    ];
+    let mut faults = Vec::new();
+    let mut warnings = Vec::new();
+    for condition in conditions.iter().filter(|condition| !condition.is_any(&DERIVED)) {
+        let text = if condition.is_any(&[Code::MachineStuck, Code::MachineSetBack]) {
+            format!("machine {} {condition}", condition.machine)
+        } else {
+            condition.to_string()
+        };
+        if condition.severity == Severity::Warning {
+            warnings.push(text);
+        } else {
+            faults.push(text);
+        }
+    }
+    (faults, warnings)
+}
+
+/// Returns whether the state is as after a restore from a snapshot that lacked the password of `root`.
+fn has_lost_root_password(access: &Access) -> bool {
+    let password = access.user(UserName::ROOT).and_then(|root| root.password.as_ref());
+    password.is_some_and(SecretHash::is_locked) && !access.is_enabled()
+}
+
+fn dates(times: BTreeMap<String, SystemTime>) -> BTreeMap<String, DateTime<Utc>> {
+    times.into_iter().map(|(port, until)| (port, until.into())).collect()
+}
