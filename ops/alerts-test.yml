@@ -1,4 +1,4 @@
-# One alert for each fault: in each test the metrics begin healthy, and one of them goes wrong.
+# In each test the metrics begin healthy, and then go wrong. The thresholds of conditions are tested in src/health.
 rule_files: [alerts.yml]
 evaluation_interval: 1m
 tests:
@@ -6,34 +6,14 @@ tests:
     interval: 1m
     input_series:
       - {series: 'up{job="etcd", instance="a"}', values: '1x60'}
-      - {series: 'etcd_server_has_leader{instance="a"}', values: '1x60'}
+      - {series: 'etcd_server_has_leader{job="etcd", instance="a"}', values: '1x60'}
       - {series: 'etcd_server_leader_changes_seen_total{instance="a"}', values: '1x60'}
-      - {series: 'etcd_disk_is_short{instance="a"}', values: '0x60'}
       - {series: 'etcd_disk_wal_fsync_duration_seconds_bucket{instance="a", le="0.008"}', values: '0+600x60'}
       - {series: 'etcd_disk_wal_fsync_duration_seconds_bucket{instance="a", le="1"}', values: '0+600x60'}
       - {series: 'etcd_disk_wal_fsync_duration_seconds_bucket{instance="a", le="+Inf"}', values: '0+600x60'}
-      - {series: 'etcd_log_is_damaged{instance="a"}', values: '0x60'}
       - {series: 'etcd_auth_failures_total{instance="a"}', values: '0x60'}
     promql_expr_test:
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 1h, exp_samples: []}
-
-  - name: no leader
-    interval: 1m
-    input_series:
-      - {series: 'up{job="etcd", instance="a"}', values: '1x60'}
-      - {series: 'etcd_server_has_leader{instance="a"}', values: '1x9 0x50'}
-      - {series: 'etcd_server_leader_changes_seen_total{instance="a"}', values: '1x60'}
-      - {series: 'etcd_disk_is_short{instance="a"}', values: '0x60'}
-      - {series: 'etcd_disk_wal_fsync_duration_seconds_bucket{instance="a", le="0.008"}', values: '0+600x60'}
-      - {series: 'etcd_disk_wal_fsync_duration_seconds_bucket{instance="a", le="1"}', values: '0+600x60'}
-      - {series: 'etcd_disk_wal_fsync_duration_seconds_bucket{instance="a", le="+Inf"}', values: '0+600x60'}
-      - {series: 'etcd_log_is_damaged{instance="a"}', values: '0x60'}
-      - {series: 'etcd_auth_failures_total{instance="a"}', values: '0x60'}
-    promql_expr_test:
-      - expr: 'ALERTS{alertstate="firing"}'
-        eval_time: 1h
-        exp_samples:
-          - {labels: 'ALERTS{alertname="EtcdNoLeader", alertstate="firing", instance="a", severity="page"}', value: 1}
 
   - name: a machine does not respond, with any name of the scrape job
     interval: 1m
@@ -55,17 +35,160 @@ tests:
           - {labels: 'ALERTS{alertname="EtcdMachineAway", alertstate="firing", instance="a", job="etcd", severity="ticket"}', value: 1}
           - {labels: 'ALERTS{alertname="EtcdMachineAway", alertstate="firing", instance="b", job="kv store", severity="ticket"}', value: 1}
 
+  - name: all machines are down
+    interval: 1m
+    input_series:
+      - {series: 'up{job="etcd", instance="a"}', values: '1x9 0x50'}
+      - {series: 'etcd_server_has_leader{job="etcd", instance="a"}', values: '1x9 stale'}
+      - {series: 'etcd_server_is_learner{job="etcd", instance="a"}', values: '0x9 stale'}
+      - {series: 'up{job="etcd", instance="b"}', values: '1x9 0x50'}
+      - {series: 'etcd_server_has_leader{job="etcd", instance="b"}', values: '1x9 stale'}
+      - {series: 'etcd_server_is_learner{job="etcd", instance="b"}', values: '0x9 stale'}
+      - {series: 'up{job="etcd", instance="c"}', values: '1x9 0x50'}
+      - {series: 'etcd_server_has_leader{job="etcd", instance="c"}', values: '1x9 stale'}
+      - {series: 'etcd_server_is_learner{job="etcd", instance="c"}', values: '0x9 stale'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 9m, exp_samples: []}
+      - expr: 'ALERTS{alertstate="firing"}'
+        eval_time: 15m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="EtcdMachineAway", alertstate="firing", instance="a", job="etcd", severity="ticket"}', value: 1}
+          - {labels: 'ALERTS{alertname="EtcdMachineAway", alertstate="firing", instance="b", job="etcd", severity="ticket"}', value: 1}
+          - {labels: 'ALERTS{alertname="EtcdMachineAway", alertstate="firing", instance="c", job="etcd", severity="ticket"}', value: 1}
+          - {labels: 'ALERTS{alertname="EtcdNoMajorityUp", alertstate="firing", job="etcd", severity="page"}', value: 1}
+
+  - name: a voter and two replicas are down, which leaves a majority
+    interval: 1m
+    input_series:
+      - {series: 'up{job="etcd", instance="a"}', values: '1x60'}
+      - {series: 'etcd_server_has_leader{job="etcd", instance="a"}', values: '1x60'}
+      - {series: 'etcd_server_is_learner{job="etcd", instance="a"}', values: '0x60'}
+      - {series: 'up{job="etcd", instance="b"}', values: '1x60'}
+      - {series: 'etcd_server_has_leader{job="etcd", instance="b"}', values: '1x60'}
+      - {series: 'etcd_server_is_learner{job="etcd", instance="b"}', values: '0x60'}
+      - {series: 'up{job="etcd", instance="c"}', values: '1x9 0x50'}
+      - {series: 'etcd_server_has_leader{job="etcd", instance="c"}', values: '1x9 stale'}
+      - {series: 'etcd_server_is_learner{job="etcd", instance="c"}', values: '0x9 stale'}
+      - {series: 'up{job="etcd", instance="d"}', values: '1x9 0x50'}
+      - {series: 'etcd_server_has_leader{job="etcd", instance="d"}', values: '1x9 stale'}
+      - {series: 'etcd_server_is_learner{job="etcd", instance="d"}', values: '1x9 stale'}
+      - {series: 'up{job="etcd", instance="e"}', values: '1x9 0x50'}
+      - {series: 'etcd_server_has_leader{job="etcd", instance="e"}', values: '1x9 stale'}
+      - {series: 'etcd_server_is_learner{job="etcd", instance="e"}', values: '1x9 stale'}
+    promql_expr_test:
+      - expr: 'ALERTS{alertstate="firing"}'
+        eval_time: 15m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="EtcdMachineAway", alertstate="firing", instance="c", job="etcd", severity="ticket"}', value: 1}
+          - {labels: 'ALERTS{alertname="EtcdMachineAway", alertstate="firing", instance="d", job="etcd", severity="ticket"}', value: 1}
+          - {labels: 'ALERTS{alertname="EtcdMachineAway", alertstate="firing", instance="e", job="etcd", severity="ticket"}', value: 1}
+
+  - name: the targets vanish
+    interval: 1m
+    input_series:
+      - {series: 'up{job="etcd", instance="a"}', values: '1x9 stale'}
+      - {series: 'etcd_server_has_leader{job="etcd", instance="a"}', values: '1x9 stale'}
+      - {series: 'etcd_server_is_learner{job="etcd", instance="a"}', values: '0x9 stale'}
+      - {series: 'up{job="etcd", instance="b"}', values: '1x9 stale'}
+      - {series: 'etcd_server_has_leader{job="etcd", instance="b"}', values: '1x9 stale'}
+      - {series: 'etcd_server_is_learner{job="etcd", instance="b"}', values: '0x9 stale'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 12m, exp_samples: []}
+      - expr: 'ALERTS{alertstate="firing"}'
+        eval_time: 20m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="EtcdTargetsVanished", alertstate="firing", job="etcd", severity="page"}', value: 1}
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 25h, exp_samples: []}
+
+  - name: one target of several is removed
+    interval: 1m
+    input_series:
+      - {series: 'up{job="etcd", instance="a"}', values: '1x60'}
+      - {series: 'etcd_server_has_leader{job="etcd", instance="a"}', values: '1x60'}
+      - {series: 'etcd_server_is_learner{job="etcd", instance="a"}', values: '0x60'}
+      - {series: 'up{job="etcd", instance="b"}', values: '1x9 stale'}
+      - {series: 'etcd_server_has_leader{job="etcd", instance="b"}', values: '1x9 stale'}
+      - {series: 'etcd_server_is_learner{job="etcd", instance="b"}', values: '0x9 stale'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 30m, exp_samples: []}
+
+  - name: each condition has its alert, until it is over
+    interval: 1m
+    input_series:
+      - {series: 'etcd_condition{instance="no-leader", code="no-leader", severity="any"}', values: '0x9 1x29 0x20'}
+      - {series: 'etcd_condition{instance="new-cluster", code="new-cluster", severity="any"}', values: '0x9 1x29 0x20'}
+      - {series: 'etcd_condition{instance="writes-stuck", code="writes-stuck", severity="any"}', values: '0x9 1x29 0x20'}
+      - {series: 'etcd_condition{instance="machine-stuck", code="machine-stuck", severity="any"}', values: '0x9 1x29 0x20'}
+      - {series: 'etcd_condition{instance="machine-set-back", code="machine-set-back", severity="any"}', values: '0x9 1x29 0x20'}
+      - {series: 'etcd_condition{instance="machine-unreachable", code="machine-unreachable", severity="any"}', values: '0x9 1x29 0x20'}
+      - {series: 'etcd_condition{instance="files-vanished", code="files-vanished", severity="any"}', values: '0x9 1x29 0x20'}
+      - {series: 'etcd_condition{instance="disk-full", code="disk-full", severity="any"}', values: '0x9 1x29 0x20'}
+      - {series: 'etcd_condition{instance="disk-stalled", code="disk-stalled", severity="any"}', values: '0x9 1x29 0x20'}
+      - {series: 'etcd_condition{instance="retain-does-not-fit", code="retain-does-not-fit", severity="any"}', values: '0x9 1x29 0x20'}
+      - {series: 'etcd_condition{instance="archive-damaged", code="archive-damaged", severity="any"}', values: '0x9 1x29 0x20'}
+      - {series: 'etcd_condition{instance="events-not-stored", code="events-not-stored", severity="any"}', values: '0x9 1x29 0x20'}
+      - {series: 'etcd_condition{instance="not-erased", code="not-erased", severity="any"}', values: '0x9 1x29 0x20'}
+      - {series: 'etcd_condition{instance="quota-near", code="quota-near", severity="any"}', values: '0x9 1x29 0x20'}
+      - {series: 'etcd_condition{instance="data-limit-near", code="data-limit-near", severity="any"}', values: '0x9 1x29 0x20'}
+      - {series: 'etcd_condition{instance="data-limit-reached", code="data-limit-reached", severity="any"}', values: '0x9 1x29 0x20'}
+      - {series: 'etcd_tls_not_after_seconds{instance="certificate-expires", port="peers"}', values: '86400x60'}
+      - {series: 'etcd_condition{instance="certificate-expires", code="certificate-expires", severity="any"}', values: '0x9 1x29 0x20'}
+      - {series: 'etcd_condition{instance="ca-expires", code="ca-expires", severity="any"}', values: '0x9 1x29 0x20'}
+      - {series: 'etcd_condition{instance="backup-behind", code="backup-behind", severity="any"}', values: '0x9 1x29 0x20'}
+      - {series: 'etcd_condition{instance="clock-behind-log", code="clock-behind-log", severity="any"}', values: '0x9 1x29 0x20'}
+      - {series: 'etcd_condition{instance="mirror-diverged", code="mirror-diverged", severity="any"}', values: '0x9 1x29 0x20'}
+      - {series: 'etcd_condition{instance="mirror-interrupted", code="mirror-interrupted", severity="any"}', values: '0x9 1x29 0x20'}
+      - {series: 'etcd_condition{instance="mirror-lagging", code="mirror-lagging", severity="any"}', values: '0x9 1x29 0x20'}
+      - {series: 'etcd_condition{instance="mirror-gap", code="mirror-gap", severity="any"}', values: '0x9 1x29 0x20'}
+      - {series: 'etcd_condition{instance="mirror-not-compared", code="mirror-not-compared", severity="any"}', values: '0x9 1x29 0x20'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 5m, exp_samples: []}
+      - expr: 'ALERTS{alertstate="firing"}'
+        eval_time: 30m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="EtcdNoLeader", alertstate="firing", instance="no-leader", severity="page"}', value: 1}
+          - {labels: 'ALERTS{alertname="EtcdNoLeader", alertstate="firing", instance="new-cluster", severity="page"}', value: 1}
+          - {labels: 'ALERTS{alertname="EtcdWritesStuck", alertstate="firing", instance="writes-stuck", severity="page"}', value: 1}
+          - {labels: 'ALERTS{alertname="EtcdMachineStuck", alertstate="firing", instance="machine-stuck", severity="ticket"}', value: 1}
+          - {labels: 'ALERTS{alertname="EtcdMachineStuck", alertstate="firing", instance="machine-set-back", severity="ticket"}', value: 1}
+          - {labels: 'ALERTS{alertname="EtcdMachineUnreachable", alertstate="firing", instance="machine-unreachable", severity="ticket"}', value: 1}
+          - {labels: 'ALERTS{alertname="EtcdFilesVanished", alertstate="firing", instance="files-vanished", severity="page"}', value: 1}
+          - {labels: 'ALERTS{alertname="EtcdDiskFull", alertstate="firing", instance="disk-full", severity="page"}', value: 1}
+          - {labels: 'ALERTS{alertname="EtcdDiskStalled", alertstate="firing", instance="disk-stalled", severity="page"}', value: 1}
+          - {labels: 'ALERTS{alertname="EtcdRetainDoesNotFit", alertstate="firing", instance="retain-does-not-fit", severity="ticket"}', value: 1}
+          - {labels: 'ALERTS{alertname="EtcdArchiveDamaged", alertstate="firing", instance="archive-damaged", severity="ticket"}', value: 1}
+          - {labels: 'ALERTS{alertname="EtcdEventsNotStored", alertstate="firing", instance="events-not-stored", severity="ticket"}', value: 1}
+          - {labels: 'ALERTS{alertname="EtcdNotErased", alertstate="firing", instance="not-erased", severity="ticket"}', value: 1}
+          - {labels: 'ALERTS{alertname="EtcdQuotaFull", alertstate="firing", instance="quota-near", severity="ticket"}', value: 1}
+          - {labels: 'ALERTS{alertname="EtcdDataLimitNear", alertstate="firing", instance="data-limit-near", severity="ticket"}', value: 1}
+          - {labels: 'ALERTS{alertname="EtcdDataLimitReached", alertstate="firing", instance="data-limit-reached", severity="page"}', value: 1}
+          - {labels: 'ALERTS{alertname="EtcdCertificateEnds", alertstate="firing", instance="certificate-expires", port="peers", severity="ticket"}', value: 1}
+          - {labels: 'ALERTS{alertname="EtcdCaEnds", alertstate="firing", instance="ca-expires", severity="ticket"}', value: 1}
+          - {labels: 'ALERTS{alertname="EtcdBackupBehind", alertstate="firing", instance="backup-behind", severity="ticket"}', value: 1}
+          - {labels: 'ALERTS{alertname="EtcdClockBehindLog", alertstate="firing", instance="clock-behind-log", severity="ticket"}', value: 1}
+          - {labels: 'ALERTS{alertname="EtcdMirrorDiverged", alertstate="firing", instance="mirror-diverged", severity="page"}', value: 1}
+          - {labels: 'ALERTS{alertname="EtcdMirrorBehind", alertstate="firing", instance="mirror-interrupted", severity="ticket"}', value: 1}
+          - {labels: 'ALERTS{alertname="EtcdMirrorBehind", alertstate="firing", instance="mirror-lagging", severity="ticket"}', value: 1}
+          - {labels: 'ALERTS{alertname="EtcdMirrorGap", alertstate="firing", instance="mirror-gap", severity="ticket"}', value: 1}
+          - {labels: 'ALERTS{alertname="EtcdMirrorNotCompared", alertstate="firing", instance="mirror-not-compared", severity="ticket"}', value: 1}
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 45m, exp_samples: []}
+
+  - name: a damaged sealed file that is fetched again
+    interval: 1m
+    input_series:
+      - {series: 'etcd_condition{instance="a", code="archive-damaged", severity="problem"}', values: '0x9 1x4 0x20'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 13m, exp_samples: []}
+
   - name: frequent leader changes
     interval: 1m
     input_series:
       - {series: 'up{job="etcd", instance="a"}', values: '1x60'}
-      - {series: 'etcd_server_has_leader{instance="a"}', values: '1x60'}
+      - {series: 'etcd_server_has_leader{job="etcd", instance="a"}', values: '1x60'}
       - {series: 'etcd_server_leader_changes_seen_total{instance="a"}', values: '1+1x60'}
-      - {series: 'etcd_disk_is_short{instance="a"}', values: '0x60'}
       - {series: 'etcd_disk_wal_fsync_duration_seconds_bucket{instance="a", le="0.008"}', values: '0+600x60'}
       - {series: 'etcd_disk_wal_fsync_duration_seconds_bucket{instance="a", le="1"}', values: '0+600x60'}
       - {series: 'etcd_disk_wal_fsync_duration_seconds_bucket{instance="a", le="+Inf"}', values: '0+600x60'}
-      - {series: 'etcd_log_is_damaged{instance="a"}', values: '0x60'}
       - {series: 'etcd_auth_failures_total{instance="a"}', values: '0x60'}
     promql_expr_test:
       - expr: 'ALERTS{alertstate="firing"}'
@@ -73,54 +196,15 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="EtcdLeaderChanges", alertstate="firing", instance="a", severity="ticket"}', value: 1}
 
-  - name: a full disk
-    interval: 1m
-    input_series:
-      - {series: 'up{job="etcd", instance="a"}', values: '1x60'}
-      - {series: 'etcd_server_has_leader{instance="a"}', values: '1x60'}
-      - {series: 'etcd_server_leader_changes_seen_total{instance="a"}', values: '1x60'}
-      - {series: 'etcd_disk_is_short{instance="a"}', values: '0x9 1x50'}
-      - {series: 'etcd_disk_wal_fsync_duration_seconds_bucket{instance="a", le="0.008"}', values: '0+600x60'}
-      - {series: 'etcd_disk_wal_fsync_duration_seconds_bucket{instance="a", le="1"}', values: '0+600x60'}
-      - {series: 'etcd_disk_wal_fsync_duration_seconds_bucket{instance="a", le="+Inf"}', values: '0+600x60'}
-      - {series: 'etcd_log_is_damaged{instance="a"}', values: '0x60'}
-      - {series: 'etcd_auth_failures_total{instance="a"}', values: '0x60'}
-    promql_expr_test:
-      - expr: 'ALERTS{alertstate="firing"}'
-        eval_time: 1h
-        exp_samples:
-          - {labels: 'ALERTS{alertname="EtcdDiskFull", alertstate="firing", instance="a", severity="page"}', value: 1}
-
-  - name: a retention that does not fit, until the volume is enlarged
-    interval: 1m
-    input_series:
-      - {series: 'etcd_log_retain_fits{instance="a"}', values: '1x9 0x29 1x20'}
-    promql_expr_test:
-      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 15m, exp_samples: []}
-      - expr: 'ALERTS{alertstate="firing"}'
-        eval_time: 30m
-        exp_samples:
-          - {labels: 'ALERTS{alertname="EtcdRetainDoesNotFit", alertstate="firing", instance="a", severity="ticket"}', value: 1}
-      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 45m, exp_samples: []}
-
-  - name: a damaged sealed file that is fetched again
-    interval: 1m
-    input_series:
-      - {series: 'etcd_log_is_damaged{instance="a"}', values: '0x9 1x4 0x20'}
-    promql_expr_test:
-      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 13m, exp_samples: []}
-
   - name: a slow disk
     interval: 1m
     input_series:
       - {series: 'up{job="etcd", instance="a"}', values: '1x60'}
-      - {series: 'etcd_server_has_leader{instance="a"}', values: '1x60'}
+      - {series: 'etcd_server_has_leader{job="etcd", instance="a"}', values: '1x60'}
       - {series: 'etcd_server_leader_changes_seen_total{instance="a"}', values: '1x60'}
-      - {series: 'etcd_disk_is_short{instance="a"}', values: '0x60'}
       - {series: 'etcd_disk_wal_fsync_duration_seconds_bucket{instance="a", le="0.008"}', values: '0+500x60'}
       - {series: 'etcd_disk_wal_fsync_duration_seconds_bucket{instance="a", le="1"}', values: '0+600x60'}
       - {series: 'etcd_disk_wal_fsync_duration_seconds_bucket{instance="a", le="+Inf"}', values: '0+600x60'}
-      - {series: 'etcd_log_is_damaged{instance="a"}', values: '0x60'}
       - {series: 'etcd_auth_failures_total{instance="a"}', values: '0x60'}
     promql_expr_test:
       - expr: 'ALERTS{alertstate="firing"}'
@@ -128,35 +212,15 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="EtcdDiskSlow", alertstate="firing", instance="a", severity="ticket"}', value: 1}
 
-  - name: a damaged sealed file
-    interval: 1m
-    input_series:
-      - {series: 'up{job="etcd", instance="a"}', values: '1x60'}
-      - {series: 'etcd_server_has_leader{instance="a"}', values: '1x60'}
-      - {series: 'etcd_server_leader_changes_seen_total{instance="a"}', values: '1x60'}
-      - {series: 'etcd_disk_is_short{instance="a"}', values: '0x60'}
-      - {series: 'etcd_disk_wal_fsync_duration_seconds_bucket{instance="a", le="0.008"}', values: '0+600x60'}
-      - {series: 'etcd_disk_wal_fsync_duration_seconds_bucket{instance="a", le="1"}', values: '0+600x60'}
-      - {series: 'etcd_disk_wal_fsync_duration_seconds_bucket{instance="a", le="+Inf"}', values: '0+600x60'}
-      - {series: 'etcd_log_is_damaged{instance="a"}', values: '0x9 1x50'}
-      - {series: 'etcd_auth_failures_total{instance="a"}', values: '0x60'}
-    promql_expr_test:
-      - expr: 'ALERTS{alertstate="firing"}'
-        eval_time: 1h
-        exp_samples:
-          - {labels: 'ALERTS{alertname="EtcdArchiveDamaged", alertstate="firing", instance="a", severity="ticket"}', value: 1}
-
   - name: failed authentications
     interval: 1m
     input_series:
       - {series: 'up{job="etcd", instance="a"}', values: '1x60'}
-      - {series: 'etcd_server_has_leader{instance="a"}', values: '1x60'}
+      - {series: 'etcd_server_has_leader{job="etcd", instance="a"}', values: '1x60'}
       - {series: 'etcd_server_leader_changes_seen_total{instance="a"}', values: '1x60'}
-      - {series: 'etcd_disk_is_short{instance="a"}', values: '0x60'}
       - {series: 'etcd_disk_wal_fsync_duration_seconds_bucket{instance="a", le="0.008"}', values: '0+600x60'}
       - {series: 'etcd_disk_wal_fsync_duration_seconds_bucket{instance="a", le="1"}', values: '0+600x60'}
       - {series: 'etcd_disk_wal_fsync_duration_seconds_bucket{instance="a", le="+Inf"}', values: '0+600x60'}
-      - {series: 'etcd_log_is_damaged{instance="a"}', values: '0x60'}
       - {series: 'etcd_auth_failures_total{instance="a"}', values: '0+600x60'}
     promql_expr_test:
       - expr: 'ALERTS{alertstate="firing"}'
@@ -168,10 +232,8 @@ tests:
     interval: 1m
     input_series:
       - {series: 'up{job="etcd", instance="a"}', values: '1x60'}
-      - {series: 'etcd_server_has_leader{instance="a"}', values: '1x60'}
+      - {series: 'etcd_server_has_leader{job="etcd", instance="a"}', values: '1x60'}
       - {series: 'etcd_server_leader_changes_seen_total{instance="a"}', values: '1x60'}
-      - {series: 'etcd_disk_is_short{instance="a"}', values: '0x60'}
-      - {series: 'etcd_log_is_damaged{instance="a"}', values: '0x60'}
       - {series: 'etcd_auth_failures_total{instance="a"}', values: '0x60'}
       - {series: 'etcd_shed_total{instance="a", why="overloaded"}', values: '0+600x60'}
     promql_expr_test:
@@ -179,126 +241,3 @@ tests:
         eval_time: 1h
         exp_samples:
           - {labels: 'ALERTS{alertname="EtcdOverloaded", alertstate="firing", instance="a", severity="ticket", why="overloaded"}', value: 1}
-
-  - name: a nearly full quota
-    interval: 1m
-    input_series:
-      - {series: 'up{job="etcd", instance="a"}', values: '1x60'}
-      - {series: 'etcd_server_has_leader{instance="a"}', values: '1x60'}
-      - {series: 'etcd_server_leader_changes_seen_total{instance="a"}', values: '1x60'}
-      - {series: 'etcd_disk_is_short{instance="a"}', values: '0x60'}
-      - {series: 'etcd_log_is_damaged{instance="a"}', values: '0x60'}
-      - {series: 'etcd_auth_failures_total{instance="a"}', values: '0x60'}
-      - {series: 'etcd_mvcc_db_total_size_in_bytes{instance="a"}', values: '95x60'}
-      - {series: 'etcd_server_quota_backend_bytes{instance="a"}', values: '100x60'}
-    promql_expr_test:
-      - expr: 'ALERTS{alertstate="firing"}'
-        eval_time: 1h
-        exp_samples:
-          - {labels: 'ALERTS{alertname="EtcdQuotaFull", alertstate="firing", instance="a", severity="ticket"}', value: 1}
-
-  - name: data grows to its limit, and is deleted
-    interval: 1m
-    input_series:
-      - {series: 'etcd_data_footprint_bytes{instance="a"}', values: '79x9 80x9 100x9 10x9'}
-      - {series: 'etcd_data_limit_bytes{instance="a"}', values: '100x40'}
-      - {series: 'etcd_mvcc_db_total_size_in_bytes{instance="a"}', values: '79x9 80x9 100x9 10x9'}
-      - {series: 'etcd_server_quota_backend_bytes{instance="a"}', values: '100x40'}
-    promql_expr_test:
-      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 5m, exp_samples: []}
-      - expr: 'ALERTS{alertstate="firing"}'
-        eval_time: 15m
-        exp_samples:
-          - {labels: 'ALERTS{alertname="EtcdDataLimitNear", alertstate="firing", instance="a", severity="ticket"}', value: 1}
-      - expr: 'ALERTS{alertstate="firing"}'
-        eval_time: 25m
-        exp_samples:
-          - {labels: 'ALERTS{alertname="EtcdDataLimitReached", alertstate="firing", instance="a", severity="page"}', value: 1}
-      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 35m, exp_samples: []}
-
-  - name: an old backup
-    interval: 1m
-    input_series:
-      - {series: 'up{job="etcd", instance="a"}', values: '1x60'}
-      - {series: 'etcd_server_has_leader{instance="a"}', values: '1x60'}
-      - {series: 'etcd_server_leader_changes_seen_total{instance="a"}', values: '1x60'}
-      - {series: 'etcd_disk_is_short{instance="a"}', values: '0x60'}
-      - {series: 'etcd_log_is_damaged{instance="a"}', values: '0x60'}
-      - {series: 'etcd_auth_failures_total{instance="a"}', values: '0x60'}
-      - {series: 'etcd_backup_lag_seconds{instance="a"}', values: '0+60x60'}
-    promql_expr_test:
-      - expr: 'ALERTS{alertstate="firing"}'
-        eval_time: 1h
-        exp_samples:
-          - {labels: 'ALERTS{alertname="EtcdBackupBehind", alertstate="firing", instance="a", severity="ticket"}', value: 1}
-
-  - name: an expiring certificate
-    interval: 1m
-    input_series:
-      - {series: 'up{job="etcd", instance="a"}', values: '1x60'}
-      - {series: 'etcd_server_has_leader{instance="a"}', values: '1x60'}
-      - {series: 'etcd_server_leader_changes_seen_total{instance="a"}', values: '1x60'}
-      - {series: 'etcd_disk_is_short{instance="a"}', values: '0x60'}
-      - {series: 'etcd_log_is_damaged{instance="a"}', values: '0x60'}
-      - {series: 'etcd_auth_failures_total{instance="a"}', values: '0x60'}
-      - {series: 'etcd_tls_not_after_seconds{instance="a", port="clients"}', values: '608000x60'}
-    promql_expr_test:
-      - expr: 'ALERTS{alertstate="firing"}'
-        eval_time: 1h
-        exp_samples:
-          - {labels: 'ALERTS{alertname="EtcdCertificateEnds", alertstate="firing", instance="a", port="clients", severity="ticket"}', value: 1}
-
-  - name: a mirror diverges, which is its only alert
-    interval: 1m
-    input_series:
-      - {series: 'etcd_mirror_is_diverged{instance="a"}', values: '0x9 1x50'}
-      - {series: 'etcd_mirror_is_following{instance="a"}', values: '1x9 0x50'}
-      - {series: 'etcd_mirror_compared_time_seconds{instance="a"}', values: '0x9 -200000x50'}
-    promql_expr_test:
-      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 5m, exp_samples: []}
-      - expr: 'ALERTS{alertstate="firing"}'
-        eval_time: 1h
-        exp_samples:
-          - {labels: 'ALERTS{alertname="EtcdMirrorDiverged", alertstate="firing", instance="a", severity="page"}', value: 1}
-
-  - name: a mirror is interrupted, catches up, and is current again
-    interval: 1m
-    input_series:
-      - {series: 'etcd_mirror_is_diverged{instance="a"}', values: '0x60'}
-      - {series: 'etcd_mirror_is_following{instance="a"}', values: '1x9 0x9 1x40'}
-      - {series: 'etcd_mirror_lag_seconds{instance="a"}', values: '1x19 600x9 1x30'}
-    promql_expr_test:
-      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 12m, exp_samples: []}
-      - expr: 'ALERTS{alertstate="firing"}'
-        eval_time: 18m
-        exp_samples:
-          - {labels: 'ALERTS{alertname="EtcdMirrorBehind", alertstate="firing", instance="a", severity="ticket"}', value: 1}
-      - expr: 'ALERTS{alertstate="firing"}'
-        eval_time: 28m
-        exp_samples:
-          - {labels: 'ALERTS{alertname="EtcdMirrorBehind", alertstate="firing", instance="a", severity="ticket"}', value: 1}
-      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 35m, exp_samples: []}
-
-  - name: a mirror returns with a gap
-    interval: 1m
-    input_series:
-      - {series: 'etcd_mirror_last_gap_time_seconds{instance="a"}', values: '_x10 600x80'}
-    promql_expr_test:
-      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 5m, exp_samples: []}
-      - expr: 'ALERTS{alertstate="firing"}'
-        eval_time: 15m
-        exp_samples:
-          - {labels: 'ALERTS{alertname="EtcdMirrorGap", alertstate="firing", instance="a", severity="ticket"}', value: 1}
-      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 80m, exp_samples: []}
-
-  - name: a mirror is not compared
-    interval: 1m
-    input_series:
-      - {series: 'etcd_mirror_is_diverged{instance="a"}', values: '0x60'}
-      - {series: 'etcd_mirror_compared_time_seconds{instance="a"}', values: '-171000x60'}
-    promql_expr_test:
-      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 20m, exp_samples: []}
-      - expr: 'ALERTS{alertstate="firing"}'
-        eval_time: 1h
-        exp_samples:
-          - {labels: 'ALERTS{alertname="EtcdMirrorNotCompared", alertstate="firing", instance="a", severity="ticket"}', value: 1}

@@ -6,6 +6,8 @@
 mod advice;
 #[path = "support/advised.rs"]
 mod advised;
+#[path = "tidy/conditions.rs"]
+mod conditions;
 #[path = "tidy/dependencies.rs"]
 mod dependencies;
 #[path = "support/pages.rs"]

@@ -162,7 +162,7 @@ fn without_code(page: &str) -> String {
 }
 
 /// Returns the anchors of a page, as GitHub generates them from its headings.
-fn anchors(page: &str) -> BTreeSet<String> {
+pub(crate) fn anchors(page: &str) -> BTreeSet<String> {
     let mut anchors = BTreeSet::new();
     let text = without_blocks(page);
     for heading in text.lines().filter(|line| line.starts_with('#')) {

@@ -1,0 +1,43 @@
+//! Checks that the manual and the alerts have the conditions that the program has.
+
+use etcd::health::{Code, Severity};
+
+use crate::pages::{anchors, read};
+
+#[test]
+fn manual_lists_each_condition_with_its_severity() {
+    let page = read("docs/runbooks.md");
+    let (_, section) = page.split_once("\n## Conditions\n").unwrap();
+    let rows: Vec<_> = section.lines().filter(|line| line.starts_with("| `")).collect();
+    assert_eq!(rows.len(), Code::ALL.len());
+    for (row, code) in rows.iter().zip(Code::ALL) {
+        let start = format!("| `{}` | {} |", code.name(), code.severity().name());
+        assert!(row.starts_with(&start), "expected {start}: {row}");
+    }
+}
+
+#[test]
+fn each_condition_that_makes_a_cluster_unhealthy_has_an_alert() {
+    let alerts = read("ops/alerts.yml");
+    let selectors = alerts.split("etcd_condition{").skip(1);
+    let alerted: Vec<_> =
+        selectors.flat_map(|it| it.split('"').nth(1).unwrap().split('|')).collect();
+    for name in &alerted {
+        assert!(Code::ALL.iter().any(|code| code.name() == *name), "there is no condition {name}");
+    }
+    // Only `etcd status` makes that one, for a release without the metric.
+    for code in Code::ALL.iter().filter(|code| **code != Code::OtherProblem) {
+        assert!(code.severity() == Severity::Warning || alerted.contains(&code.name()), "{code:?}");
+    }
+}
+
+#[test]
+fn each_alert_links_its_runbook() {
+    let alerts = read("ops/alerts.yml");
+    let sections = anchors(&read("docs/runbooks.md"));
+    for alert in alerts.split("- alert: ").skip(1) {
+        let link =
+            alert.lines().find_map(|line| line.trim().strip_prefix("runbook: docs/runbooks.md#"));
+        assert!(link.is_some_and(|section| sections.contains(section)), "{alert}");
+    }
+}
