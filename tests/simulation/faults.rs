@@ -31,6 +31,8 @@ pub(crate) enum Fault {
     ReceivesNothing(String),
     /// Requests of a machine, or the responses to them, are lost on open connections.
     Loses(Lost, String),
+    /// Packets of a machine that exceed the MTU are lost, which silences their connection.
+    DropsLarge(String),
     /// The commands that a machine forwards arrive this much later.
     LateProposals(String, Duration),
     /// The bandwidth of all links, in bytes per second.
@@ -39,6 +41,8 @@ pub(crate) enum Fault {
     SlowDisk(String, Duration),
     DiskHangs(String),
     DiskFull(String),
+    /// The directory of a machine is moved away while it runs. At the end, it restarts with it.
+    FilesVanish(String),
     /// A wall clock is this many seconds ahead, or behind if negative.
     ClockJumps(String, i64),
     /// No task of a machine runs.
@@ -71,7 +75,7 @@ impl Fault {
     /// Whether it keeps any messages of one machine from another.
     pub(crate) fn blocks(&self, from: &str, to: &str) -> bool {
         match self {
-            Self::Loses(_, name) => name == from || name == to,
+            Self::Loses(_, name) | Self::DropsLarge(name) => name == from || name == to,
             Self::LoseMessages(_) => true,
             _ => self.cuts(from, to),
         }
@@ -83,6 +87,7 @@ impl Fault {
             Self::SlowDisk(name, _)
             | Self::DiskHangs(name)
             | Self::DiskFull(name)
+            | Self::FilesVanish(name)
             | Self::Pause(name)
             | Self::MachineCopy(name) => name == machine,
             _ => false,
@@ -175,6 +180,7 @@ impl Simulation {
                     if is_on { *max } else { self.world.config().max_sync };
             }
             Fault::DiskHangs(name) => stored(name).disk().hangs = is_on,
+            Fault::FilesVanish(name) => stored(name).disk().has_vanished = is_on,
             Fault::DiskFull(name) => {
                 stored(name).disk().space.simulate_full(is_on);
                 stored(name).disk().was_full = Some(self.sim.elapsed());
@@ -194,6 +200,11 @@ impl Simulation {
                 self.restart(name);
             }
             Fault::DamagesEvents(name) | Fault::LosesKey(name) | Fault::ForgedLeader(name, _) => {
+                self.restart(name);
+            }
+            Fault::FilesVanish(name) => {
+                self.crash(name);
+                self.switch(fault, false);
                 self.restart(name);
             }
             Fault::MachineCopy(name) => self.stop_copy(name),

@@ -30,6 +30,9 @@ use super::faults::Fault;
 /// The size of a packet on a link with limited bandwidth.
 const PACKET_BYTES: usize = 16 << 10;
 
+/// The largest packet that passes a link which drops large ones.
+const MTU: usize = 1450;
+
 /// The interval at which an attempt to connect is retransmitted.
 const RETRY: Duration = Duration::from_millis(50);
 
@@ -128,7 +131,10 @@ impl Links {
                 if is_unlucky && self.dice.one_in(2) {
                     // The connection is reset.
                     let _closed = route.reader.send(Bytes::new());
-                } else if is_unlucky || (is_cut && !self.config.retransmits) {
+                } else if is_unlucky
+                    || (is_cut && !self.config.retransmits)
+                    || inner.drops(&route, &packet)
+                {
                     route.is_silent.store(true, Ordering::Relaxed);
                 } else if is_cut || inner.loses(&route) {
                     inner.lost.push((route, packet));
@@ -170,6 +176,12 @@ impl Inner {
             Fault::Loses(Lost::Responses, name) => !route.has_requests && route.to == *name,
             _ => false,
         })
+    }
+
+    fn drops(&self, route: &Route, packet: &[u8]) -> bool {
+        let is_of_sender =
+            |fault: &Fault| matches!(fault, Fault::DropsLarge(name) if *name == route.from);
+        packet.len() > MTU && self.faults.iter().any(is_of_sender)
     }
 
     /// Returns the delay of a packet, if it has forwarded commands that are to arrive late.

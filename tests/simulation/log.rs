@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
 
@@ -36,6 +37,8 @@ pub(crate) struct Disk {
     pub(crate) slowest: Duration,
     /// Whether syncs hang.
     pub(crate) hangs: bool,
+    /// Whether its files are gone, so that no write is acknowledged.
+    pub(crate) has_vanished: bool,
     /// Whether missing history is not fetched yet, as if there were very much of it.
     pub(crate) holds_backfill: bool,
     /// The disk under the real log, if that is used. All other contents are then empty.
@@ -54,6 +57,7 @@ impl Disk {
             slowest: config.max_sync,
             was_full: None,
             hangs: false,
+            has_vanished: false,
             holds_backfill: false,
             real: config.segment_bytes.map(RealDisk::new),
         }
@@ -95,7 +99,7 @@ pub(crate) struct SimLog {
 #[derive(Clone)]
 enum Store {
     Memory(MemoryLog),
-    Real(Wal),
+    Real(Box<Wal>),
 }
 
 impl SimLog {
@@ -145,7 +149,7 @@ impl SimLog {
             let Disk { latency, slowest, .. } = *self.disk.lock().unwrap();
             let max = u64::try_from(slowest.as_millis()).unwrap();
             tokio::time::sleep(dice.millis(0, max) + latency).await;
-            while self.disk.lock().unwrap().hangs {
+            while self.is_hanging() || self.vanished_file().is_some() {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
             self.disk.lock().unwrap().synced = written;
@@ -163,7 +167,7 @@ impl Disk {
     /// Opens the contents of the disk.
     fn open(&mut self, node: NodeId) -> Store {
         if let Some(real) = &mut self.real {
-            return Store::Real(real.open(node));
+            return Store::Real(Box::new(real.open(node)));
         }
         let memory = MemoryLog::new();
         for write in &self.written {
@@ -210,6 +214,14 @@ impl Disk {
 }
 
 impl LogStorage for SimLog {
+    fn is_hanging(&self) -> bool {
+        self.disk.lock().unwrap().hangs
+    }
+
+    fn vanished_file(&self) -> Option<PathBuf> {
+        self.disk.lock().unwrap().has_vanished.then(|| PathBuf::from("wal"))
+    }
+
     fn state(&self) -> LogState {
         let state = match &self.store {
             Store::Memory(memory) => memory.state(),

@@ -55,6 +55,7 @@ mod seeds;
 mod timeout;
 mod users;
 mod v3;
+mod verdict;
 mod world;
 mod year;
 
@@ -95,6 +96,7 @@ struct Simulation {
     /// The machines that were up at the last liveness check, and the members that each knew.
     known: Vec<MachineView>,
     liveness_checked: Duration,
+    verdict_checked: Duration,
 }
 
 impl Simulation {
@@ -118,6 +120,7 @@ impl Simulation {
             announced: None,
             known: Vec::new(),
             liveness_checked: Duration::ZERO,
+            verdict_checked: Duration::ZERO,
         };
         for number in 1..=machines {
             let name = format!("m{number}");
@@ -212,6 +215,7 @@ impl Simulation {
         self.world.check(now)?;
         self.world.note_leader(is_paused);
         self.replace_stopped_machine();
+        self.check_verdict()?;
         if now < self.liveness_checked + LIVENESS_INTERVAL || self.world.is_quiet() {
             return Ok(());
         }

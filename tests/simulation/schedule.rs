@@ -77,6 +77,8 @@ pub(crate) const KINDS: &[Kind] = &[
     lasting(1, |_, _| Some(Fault::Forger)),
     lasting(0, |it, name| it.world.vote_of(&name).map(|vote| Fault::ForgedLeader(name, vote))),
     lasting(0, |it, _| Some(Fault::NarrowLinks(*it.world.dice().pick(&NARROW)))),
+    lasting(1, |_, name| Some(Fault::DropsLarge(name))),
+    lasting(1, |_, name| Some(Fault::FilesVanish(name))),
 ];
 
 /// The steps of a wall clock, in seconds.

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use super::LONG;
+use etcd_log::{Command, KeyPath};
+
+use super::{LONG, TIMEOUT};
 use crate::faults::{Fault, VERY_SLOW, YEAR};
 use crate::links::Lost;
 use crate::{Simulation, in_own_process};
@@ -89,6 +91,31 @@ fn writes_continue_with_large_values_on_slow_links() {
 #[ignore = "slow"]
 fn writes_continue_with_large_values_on_the_slowest_links() {
     with_lasting_fault(|_, _| Fault::NarrowLinks(NARROWEST));
+}
+
+#[test]
+fn writes_continue_while_the_leaders_large_packets_are_lost() {
+    in_own_process(|| {
+        let mut simulation = Simulation::at_rest();
+        let (leader, _) = simulation.leader_and_follower();
+        let until = simulation.sim.elapsed() + LONG;
+        simulation.begin(Fault::DropsLarge(leader.clone()), until);
+
+        let value = "x".repeat(4000).as_str().into();
+        let set = Command::Set { key: KeyPath::clean("/large").unwrap(), value, ttl: None };
+        let written =
+            simulation.call(&leader, async |client| client.propose(set, TIMEOUT).await.is_ok());
+        assert!(!written);
+        simulation.run_for(LONG / 4);
+        assert!(simulation.world.leader().is_some_and(|now| now != leader));
+        simulation.finish_and_check();
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn writes_continue_when_the_leaders_files_have_vanished() {
+    with_lasting_fault(|leader, _| Fault::FilesVanish(leader));
 }
 
 /// After a crash of all machines, the one with the slow disk starts first.

@@ -1,0 +1,108 @@
+//! The verdict against the truth, in both directions: a lasting fault is reported, and nothing else is.
+
+use std::time::Duration;
+
+use etcd::health::{Code, Condition, Severity};
+
+use super::Simulation;
+use super::faults::Fault;
+
+/// The interval of the check.
+const INTERVAL: Duration = Duration::from_millis(500);
+
+/// The conditions that follow from what the clients write, and not from a fault.
+const OF_THE_DATA: [Code; 2] = [Code::DataLimitNear, Code::DataLimitReached];
+
+impl Simulation {
+    /// Compares what the running machines report with the faults, once those have not changed for some time.
+    pub(crate) fn check_verdict(&mut self) -> Result<(), String> {
+        let now = self.sim.elapsed();
+        if now < self.verdict_checked + INTERVAL || !self.world.probes().is_long() {
+            return Ok(());
+        }
+        self.verdict_checked = now;
+
+        let faults: Vec<_> = self.faults.iter().map(|(_, fault)| fault).collect();
+        let reported = self.reported_problems();
+        if let Some(fault) = faults.iter().find(|fault| !self.is_reported(fault, &reported)) {
+            return Err(format!("no machine reports {fault:?}, but only {reported:?}"));
+        }
+        if let Some(condition) =
+            reported.iter().find(|condition| !self.has_cause(condition, &faults))
+        {
+            return Err(format!("{condition:?} is reported under {faults:?}"));
+        }
+        self.world.count(
+            if faults.is_empty() { "verdicts without a fault" } else { "verdicts under a fault" },
+            1,
+        );
+        Ok(())
+    }
+
+    /// Returns the conditions that make a cluster unhealthy, of all machines that run.
+    fn reported_problems(&self) -> Vec<Condition> {
+        let mut reported = Vec::new();
+        for (name, ..) in self.world.machines_up() {
+            if !self.faults.iter().any(|(_, fault)| *fault == Fault::Pause(name.clone())) {
+                let (node, runtime) = self.world.machine(&name);
+                let _on_its_clock = runtime.enter();
+                reported.extend(node.conditions());
+            }
+        }
+        reported.retain(|it| it.severity > Severity::Warning && !it.is_any(&OF_THE_DATA));
+        reported
+    }
+
+    /// Returns whether a fault is reported, or breaks no promise.
+    fn is_reported(&self, fault: &Fault, reported: &[Condition]) -> bool {
+        let has =
+            |name: &str, code| reported.iter().any(|it| it.machine == name && it.is_any(&[code]));
+        match fault {
+            Fault::DiskFull(name) if self.runs(name) => has(name, Code::DiskFull),
+            Fault::DiskHangs(name) if self.runs(name) => has(name, Code::DiskStalled),
+            Fault::FilesVanish(name) if self.runs(name) => has(name, Code::FilesVanished),
+            Fault::Pause(name) | Fault::SendsNothing(name) | Fault::ReceivesNothing(name)
+                if self.runs(name) && self.world.machines_up().len() > 1 =>
+            {
+                // Without it, the others may have no majority.
+                has(name, Code::MachineUnreachable)
+                    || reported.iter().any(|it| it.is_any(&[Code::NoLeader]))
+            }
+            _ => true,
+        }
+    }
+
+    /// Returns whether the truth explains a condition.
+    fn has_cause(&self, condition: &Condition, faults: &[&Fault]) -> bool {
+        let stored = || self.world.stored(&condition.machine);
+        if condition.is_any(&[Code::DiskFull]) {
+            stored().disk().space.is_low()
+        } else if condition.is_any(&[Code::DiskStalled]) {
+            stored().disk().hangs
+        } else if condition.is_any(&[Code::FilesVanished]) {
+            stored().disk().has_vanished
+        } else if condition.is_any(&[Code::MachineStuck, Code::WritesStuck]) {
+            faults.iter().any(|fault| !is_harmless(fault))
+        } else if condition.is_any(&[Code::NoLeader, Code::MachineUnreachable]) {
+            faults.iter().any(|fault| !is_harmless(fault))
+                || self.names.iter().any(|it| !self.runs(it))
+        } else if condition.is_any(&[Code::NotErased]) {
+            // It outlasts its fault until the next attempt has succeeded. The end of a run waits for that.
+            self.world.config().has_erasures
+        } else {
+            false
+        }
+    }
+
+    fn runs(&self, name: &str) -> bool {
+        self.world.is_ready(name) && self.world.machines_up().iter().any(|(up, ..)| up == name)
+    }
+}
+
+/// Returns whether all machines can keep their part in Raft under a fault.
+fn is_harmless(fault: &Fault) -> bool {
+    matches!(
+        fault,
+        Fault::NarrowLinks(_) | Fault::DiskFull(_) | Fault::LateProposals(..) | Fault::Forger
+    )
+}
