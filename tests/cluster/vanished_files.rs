@@ -93,16 +93,19 @@ fn follower_without_its_log_does_not_count_for_a_majority() {
 fn deleted_checkpoints_are_written_again() {
     let dir = TempDir::new().unwrap();
     let flags = [&SMALL[..], &["-c", "0", "-s", "0", "--retain", "100KiB"]].concat();
-    let mut server = Server::start_with(dir.path(), &flags);
+    let server = Server::start_with(dir.path(), &flags);
     write_history(&server);
     server.stop("-TERM");
 
-    server = Server::start_with(dir.path(), &flags);
-    shell(dir.path(), "rm -r checkpoints");
-    eventually("there is a checkpoint", || {
-        let mut files = fs::read_dir(dir.path().join("checkpoints")).into_iter().flatten();
-        files.any(|file| file.unwrap().path().extension().is_some_and(|it| it == "checkpoint"))
-    });
+    let server = Server::start(dir.path());
+    // The second time, no entry has been applied since the last checkpoint.
+    for _ in 0..2 {
+        shell(dir.path(), "rm -r checkpoints");
+        eventually("there is a checkpoint", || {
+            let mut files = fs::read_dir(dir.path().join("checkpoints")).into_iter().flatten();
+            files.any(|file| file.unwrap().path().extension().is_some_and(|it| it == "checkpoint"))
+        });
+    }
     server.kill();
     assert_eq!(Server::start(dir.path()).get("/v1/keys/secret?raw=true").body, "rotated");
 }
