@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use etcd::health::{Code, Condition, Severity};
 
-use super::Simulation;
 use super::faults::Fault;
+use super::{Simulation, erasures};
 
 /// The interval of the check.
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -88,7 +88,7 @@ impl Simulation {
                 || self.names.iter().any(|it| !self.runs(it))
         } else if condition.is_any(&[Code::NotErased]) {
             // It outlasts its fault until the next attempt has succeeded. The end of a run waits for that.
-            self.world.config().has_erasures
+            !erasures::are_done(&self.world)
         } else {
             false
         }
