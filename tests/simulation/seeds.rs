@@ -17,7 +17,7 @@ use super::config::Config;
 use super::{Simulation, marks, trace_text};
 
 /// The seeds of every run of the tests.
-const FIXED: &[u64] = &[2, 8, 9, 15, 22, 29, 38, 88, 1_812_142_200];
+const FIXED: &[u64] = &[1, 2, 4, 8, 9, 15, 22, 29, 38, 88, 1_812_142_200];
 
 /// The seed that runs twice.
 const TWICE: u64 = 14;
