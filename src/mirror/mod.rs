@@ -153,6 +153,17 @@ impl Recorder {
                 () = self.verify_when_due() => {}
             }
             *lock(&self.0.tracker) = Tracker::default();
+            self.log_divergence();
+        }
+    }
+
+    /// Logs why the recording has ended for good, if it has. The task that has found it cannot: that is cancelled
+    /// as soon as its command is applied.
+    fn log_divergence(&self) {
+        if let Some(evidence) = self.read(|tree| tree.mirror()?.diverged.clone()) {
+            tracing::error!(
+                "the mirror has stopped, because etcd has another history: {evidence}; keep this directory, which may have the only copy of lost writes, and start a new mirror in another one"
+            );
         }
     }
 
@@ -203,11 +214,7 @@ impl Recorder {
         let _may_fail = self.mark_late().await;
         self.offer(MirrorStep::Diverged(evidence.into())).await.inspect_err(|why| {
             tracing::error!("cannot record that etcd has another history ({evidence}): {why}");
-        })?;
-        tracing::error!(
-            "the mirror has stopped, because etcd has another history: {evidence}; keep this directory, which may have the only copy of lost writes, and start a new mirror in another one"
-        );
-        Ok(())
+        })
     }
 
     /// Reads the current keys.
