@@ -5,8 +5,8 @@
 //! entries, 4 kB ────────╳                  a link drops large packets, and no write completes
 //! ```
 //!
-//! Load does not look like this. A follower that is busy with entries signals that, and a request has no timeout
-//! while the kernel takes more of it. So an append times out only if nothing at all comes back for it. It counts
+//! Load does not look like this. A follower signals that entries keep arriving, and then that it is busy with
+//! them. So an append times out only if nothing at all comes back for it. It counts
 //! if the follower has meanwhile responded to a later message, which a follower that is paused or down has not.
 
 use std::collections::BTreeMap;

@@ -20,13 +20,14 @@ use tokio::time::Instant;
 use super::conversation::{Conversation, Part};
 use super::encoding;
 use super::error::CallError;
-use super::frame::{Envelope, FrameKind, with_timeout};
+use super::frame::{Envelope, FrameKind};
 use super::hints::UnconfirmedHints;
 use super::message::{LeaderHint, Request, Response};
 use super::network::{self, Connect, Stream};
 use super::progress::ProgressTimeout;
 use super::protocol;
 use super::refusal::PeerRefusal;
+use super::transfer::with_timeout;
 use crate::metrics::Metrics;
 use crate::util::blocking::{LARGE_BYTES, busy};
 use crate::util::lock::lock;
@@ -383,6 +384,7 @@ impl Peers {
 
     /// Returns whether another process with this machine's identity responds at an address.
     pub async fn has_duplicate_at(&self, address: &str) -> bool {
+        self.inner.network.look_up(address).await;
         let result = self.ask_at(address, &Request::Process, DUPLICATE_TIMEOUT).await;
         matches!(result, Ok((node, Response::Process { number }))
             if node == self.inner.me && number != self.inner.process)

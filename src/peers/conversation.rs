@@ -10,11 +10,10 @@ use etcd_log::NodeId;
 
 use super::encoding;
 use super::error::CallError;
-use super::frame::{self, Envelope, Frame, FrameError, FrameKind, MAX_BYTES};
+use super::frame::{self, Envelope, Frame, FrameError, FrameKind};
 use super::message::Response;
 use super::network::Stream;
 use super::refusal::PeerRefusal;
-use super::transfer::Transfer;
 
 /// One request on one connection, with its response.
 pub struct Conversation {
@@ -113,13 +112,7 @@ impl Conversation {
 
     async fn receive(&mut self) -> Result<Frame, CallError> {
         let lost = |source: FrameError| CallError::Lost { to: Arc::clone(&self.to), source };
-        let transfer = Transfer::default();
-        let mut stream = transfer.watch(&mut self.stream);
-        match transfer.run(self.timeout, frame::read(&mut stream, None, |_| MAX_BYTES)).await {
-            Ok(Some(frame)) => Ok(frame),
-            Ok(None) => Err(lost(io::Error::from(io::ErrorKind::UnexpectedEof).into())),
-            Err(error) => Err(lost(error)),
-        }
+        frame::read_within(self.timeout, &mut self.stream).await.map_err(lost)
     }
 
     fn decoded<T: for<'de> serde::Deserialize<'de>>(&self, body: &[u8]) -> Result<T, CallError> {
@@ -146,3 +139,6 @@ pub enum Part {
     /// The response, or the end of a streamed one.
     Response(Response),
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,13 +1,14 @@
 //! Frames: the unit of transmission between machines, with its sender and receiver.
 //!
 //! ```text
-//!  0        4         5      6     8        12        20     28   36     44
-//!  │ "etcd" │ version │ kind │ 0   │ length │ cluster │ from │ to │ hash │ body …
+//!  0        4         5      6         7   8        12        20     28   36     44
+//!  │ "etcd" │ version │ kind │ signals │ 0 │ length │ cluster │ from │ to │ hash │ body …
 //! ```
 //!
 //! All numbers are little-endian. The hash is XXH3 of the body, seeded with the hash of the header
 //! before it: data that is corrupted on the network or by a faulty machine must not enter the log.
-//! The length is checked before the body is allocated.
+//! The length is checked before the body is allocated. The byte `signals` is 1 in a request that
+//! asks for [signals](super::signals) of its progress; release 0.7.0 ignores it.
 //!
 //! A long request is sent in portions, and the receiver acknowledges each with an empty piece
 //! before the next one is sent. So a heartbeat on the same link never waits for more than one
@@ -26,7 +27,8 @@ use etcd_log::{ClusterId, NodeId};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use super::transfer::Transfer;
+use super::signals::{self, Unsignalled};
+use super::transfer::{PORTION, PROGRESS_BYTES, Transfer, with_timeout};
 use crate::util::blocking::{LARGE_BYTES, busy};
 
 /// The first bytes of every frame.
@@ -38,6 +40,9 @@ pub const VERSION: u8 = 2;
 
 /// The size of the header, including the hash.
 pub(super) const HEADER: usize = 44;
+
+/// The offset of the byte in the header that asks for signals.
+pub(super) const WANTS_SIGNALS: usize = 6;
 
 /// The offset of the hash in the header. The hash covers all bytes before it.
 const HASH: usize = 36;
@@ -56,10 +61,7 @@ const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The rate in bytes per second from which the timeout for a portion follows. Progress extends that timeout.
 const MIN_BYTES_PER_SECOND: usize = 100_000;
 
-/// The size of a portion of a request: one second on a slow link.
-pub(super) const PORTION: usize = 256 << 10;
-
-/// How long the receiver may take to acknowledge a portion. Then the connection is closed, and
+/// How long the receiver of a portion may be silent. Then the connection is closed, and
 /// the request is sent again on a new one. Until then, a connection that has died silently delays
 /// all writes behind a large one.
 const ACKNOWLEDGEMENT_TIMEOUT: Duration = Duration::from_secs(4);
@@ -156,20 +158,35 @@ pub(super) async fn write(
     let (first, rest) = body.split_at(portion(kind, body.len()));
     let mut bytes = Vec::with_capacity(HEADER + first.len().min(COPIED_BYTES));
     write_header(&mut bytes, VERSION, kind, envelope, body);
-    if first.len() <= COPIED_BYTES {
-        bytes.extend(first);
-        stream.write_all(&bytes).await?;
-    } else {
-        stream.write_all(&bytes).await?;
-        stream.write_all(first).await?;
+    let (copied, uncopied) =
+        first.split_at(if first.len() <= COPIED_BYTES { first.len() } else { 0 });
+    bytes.extend(copied);
+    if !wants_signals(kind, body) {
+        return write_parts(stream, [&bytes, uncopied]).await;
     }
-    stream.flush().await?;
+
+    let (mut reader, mut writer) = tokio::io::split(stream);
+    signals::skip_during(write_parts(&mut writer, [&bytes, uncopied]), &mut reader).await?;
     for next in rest.chunks(PORTION) {
-        acknowledged(stream).await?;
-        stream.write_all(next).await?;
-        stream.flush().await?;
+        acknowledged(&mut reader).await?;
+        signals::skip_during(write_parts(&mut writer, [next]), &mut reader).await?;
     }
     Ok(())
+}
+
+/// Returns whether a frame is a request that may take long to arrive.
+fn wants_signals(kind: FrameKind, body: &[u8]) -> bool {
+    kind == FrameKind::Request && body.len() > PROGRESS_BYTES
+}
+
+async fn write_parts<const N: usize>(
+    stream: &mut (impl AsyncWrite + Unpin + ?Sized),
+    parts: [&[u8]; N],
+) -> io::Result<()> {
+    for part in parts {
+        stream.write_all(part).await?;
+    }
+    stream.flush().await
 }
 
 /// Writes a frame, unless that makes no progress for `timeout`.
@@ -181,7 +198,7 @@ pub(super) async fn write_within(
     body: &[u8],
 ) -> io::Result<()> {
     let transfer = Transfer::default();
-    transfer.run(timeout, write(&mut transfer.watch(stream), kind, envelope, body)).await
+    transfer.run(timeout, write(&mut transfer.watch_sending(stream), kind, envelope, body)).await
 }
 
 /// Returns how much of a body is sent before the receiver must acknowledge it.
@@ -190,9 +207,10 @@ fn portion(kind: FrameKind, length: usize) -> usize {
 }
 
 /// Waits until the receiver acknowledges a portion.
-async fn acknowledged(stream: &mut (impl Link + ?Sized)) -> io::Result<()> {
+async fn acknowledged(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<()> {
     let mut header = [0; HEADER];
-    with_timeout(ACKNOWLEDGEMENT_TIMEOUT, stream.read_exact(&mut header)).await?;
+    header[0] = signals::skip(stream, ACKNOWLEDGEMENT_TIMEOUT).await?;
+    with_timeout(ACKNOWLEDGEMENT_TIMEOUT, stream.read_exact(&mut header[1..])).await?;
     match read_header(&header) {
         Ok((FrameKind::Piece, _, 0)) => Ok(()),
         Ok(_) | Err(_) => {
@@ -215,8 +233,8 @@ pub(super) async fn read(
     idle_timeout: Option<Duration>,
     max: impl FnOnce(&Envelope) -> usize,
 ) -> Result<Option<Frame>, FrameError> {
-    let mut header = [0; HEADER];
-    let beginning = stream.read(&mut header[..1]);
+    let mut first = [0];
+    let beginning = stream.read(&mut first);
     let begun = match idle_timeout {
         Some(timeout) => with_timeout(timeout, beginning).await?,
         None => beginning.await?,
@@ -224,6 +242,27 @@ pub(super) async fn read(
     if begun == 0 {
         return Ok(None);
     }
+    read_after(first[0], stream, max).await.map(Some)
+}
+
+/// Reads the next frame of a response, unless that makes no progress for `timeout`.
+pub(super) async fn read_within(
+    timeout: Duration,
+    stream: &mut (impl Link + ?Sized),
+) -> Result<Frame, FrameError> {
+    let first = signals::skip(stream, timeout).await?;
+    let transfer = Transfer::default();
+    transfer.run(timeout, read_after(first, &mut transfer.watch(stream), |_| MAX_BYTES)).await
+}
+
+/// Reads the rest of a frame after its first byte.
+async fn read_after(
+    first: u8,
+    stream: &mut (impl Link + ?Sized),
+    max: impl FnOnce(&Envelope) -> usize,
+) -> Result<Frame, FrameError> {
+    let mut header = [0; HEADER];
+    header[0] = first;
     with_timeout(HEADER_TIMEOUT, stream.read_exact(&mut header[1..])).await?;
     let (kind, envelope, length) = read_header(&header)?;
     let max = max(&envelope);
@@ -231,14 +270,13 @@ pub(super) async fn read(
         return Err(FrameError::Length { found: length, max });
     }
     let mut body = Vec::with_capacity(length.min(COPIED_BYTES));
+    let wants_signals = kind == FrameKind::Request && header[WANTS_SIGNALS] == 1;
     loop {
-        // The buffer grows with the received data, not with the announced length.
         let portion = portion(kind, length - body.len());
         let transfer = Transfer::default();
-        let mut next = transfer.watch(&mut *stream).take(portion as u64);
-        if transfer.run(portion_timeout(portion), next.read_to_end(&mut body)).await? < portion {
-            return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
-        }
+        let mut watched = transfer.watch(&mut *stream);
+        let reading = read_portion(&mut watched, &mut body, portion, wants_signals);
+        transfer.run(portion_timeout(portion), reading).await?;
         if body.len() == length {
             break;
         }
@@ -250,16 +288,28 @@ pub(super) async fn read(
     if found != expected {
         return Err(FrameError::Hash { found, expected });
     }
-    Ok(Some(Frame { kind, envelope, body: body.into() }))
+    Ok(Frame { kind, envelope, body: body.into() })
 }
 
-/// Waits for an operation up to a timeout.
-pub(super) async fn with_timeout<T>(
-    timeout: Duration,
-    operation: impl Future<Output = io::Result<T>>,
-) -> io::Result<T> {
-    let result = tokio::time::timeout(timeout, operation).await;
-    result.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+/// Appends so many bytes to a body. The buffer grows with the received data, not with the announced length.
+async fn read_portion(
+    stream: &mut impl Link,
+    body: &mut Vec<u8>,
+    mut left: usize,
+    wants_signals: bool,
+) -> io::Result<()> {
+    let mut unsignalled = wants_signals.then(Unsignalled::new);
+    while left > 0 {
+        let read = (&mut *stream).take(left as u64).read_buf(body).await?;
+        if read == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        left -= read;
+        if let Some(unsignalled) = &mut unsignalled {
+            unsignalled.add(read, stream).await?;
+        }
+    }
+    Ok(())
 }
 
 /// Writes a frame without a body.
@@ -284,7 +334,7 @@ pub(super) fn write_header(
 ) {
     let length = u32::try_from(body.len()).expect("bounded");
     bytes.extend(MAGIC);
-    bytes.extend([version, kind as u8, 0, 0]);
+    bytes.extend([version, kind as u8, u8::from(wants_signals(kind, body)), 0]);
     bytes.extend(length.to_le_bytes());
     for number in [envelope.cluster.0, envelope.from.0, envelope.to.0] {
         bytes.extend(number.to_le_bytes());

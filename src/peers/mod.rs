@@ -28,6 +28,7 @@ mod progress;
 mod protocol;
 mod refusal;
 mod server;
+mod signals;
 #[cfg(test)]
 pub mod testing;
 mod transfer;

@@ -7,6 +7,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use etcd_follow::dial;
+use futures_util::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite, BufReader};
 
 use crate::tls::{ClientTls, ReloadableTls, peer_tls_flags};
@@ -25,13 +26,20 @@ pub trait Connect: fmt::Debug + Send + Sync {
     /// Connects to `host:port`. If `name` is given and the other machine presents a certificate
     /// that names a machine, the two must match.
     fn connect<'a>(&'a self, address: &'a str, name: Option<&'a str>) -> Connecting<'a>;
+
+    /// Waits until the host of an address is known, however long that takes. A check that asks only once does this
+    /// first, or it would take a slow name server for a silent machine.
+    fn look_up<'a>(&'a self, _address: &'a str) -> BoxFuture<'a, ()> {
+        Box::pin(async {})
+    }
 }
 
 /// How long sent data may stay unacknowledged before the connection breaks.
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How much the kernel may buffer that it has not sent yet. With more, a frame would count as sent long before
-/// it is on a slow link, and its response as late.
+/// it is on a slow link, and its response as late. This is for what gets no `signals`: the pieces of a stream, and
+/// requests to release 0.7.0.
 const MAX_UNSENT_BYTES: u32 = 32 << 10;
 
 /// The bandwidth that timeouts allow for, in bytes per second, where a sender sees no progress.
@@ -99,6 +107,12 @@ impl Sockets {
 }
 
 impl Connect for Sockets {
+    fn look_up<'a>(&'a self, address: &'a str) -> BoxFuture<'a, ()> {
+        let address = address.strip_prefix(TLS_SCHEME).unwrap_or(address);
+        // The connection reports a failure.
+        Box::pin(async move { drop(dial::resolve(address, Duration::MAX).await) })
+    }
+
     fn connect<'a>(&'a self, address: &'a str, name: Option<&'a str>) -> Connecting<'a> {
         Box::pin(async move {
             let (tls, address) = self.tls_for(address)?;

@@ -15,7 +15,10 @@ use tokio::time::Instant;
 use crate::util::lock::lock;
 
 /// The bytes that count as progress. With fewer, a sender could occupy a connection almost for free.
-const PROGRESS_BYTES: usize = 4 << 10;
+pub(super) const PROGRESS_BYTES: usize = 4 << 10;
+
+/// The size of a portion of a request: one second on a slow link.
+pub(super) const PORTION: usize = 256 << 10;
 
 /// The transfer of one frame, or of a part of one.
 #[derive(Debug, Default)]
@@ -29,12 +32,19 @@ pub(super) struct Watched<'t, S: ?Sized> {
     transfer: &'t Transfer,
     /// The bytes since the last progress.
     moved: usize,
+    /// Whether the frame is being sent. Every byte from its receiver then shows progress (`signals`).
+    is_sending: bool,
 }
 
 impl Transfer {
     /// Returns a stream that reports its progress to this transfer.
     pub(super) fn watch<'t, S: ?Sized>(&'t self, stream: &'t mut S) -> Watched<'t, S> {
-        Watched { stream, transfer: self, moved: 0 }
+        Watched { stream, transfer: self, moved: 0, is_sending: false }
+    }
+
+    /// Returns such a stream for the sender of the frame.
+    pub(super) fn watch_sending<'t, S: ?Sized>(&'t self, stream: &'t mut S) -> Watched<'t, S> {
+        Watched { is_sending: true, ..self.watch(stream) }
     }
 
     /// Runs the work on the watched stream, until it has made no progress for `timeout`.
@@ -58,6 +68,15 @@ impl Transfer {
     }
 }
 
+/// Waits for an operation up to a timeout.
+pub(super) async fn with_timeout<T>(
+    timeout: Duration,
+    operation: impl Future<Output = io::Result<T>>,
+) -> io::Result<T> {
+    let result = tokio::time::timeout(timeout, operation).await;
+    result.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+}
+
 impl<S: ?Sized> Watched<'_, S> {
     fn count(&mut self, bytes: usize) {
         self.moved += bytes;
@@ -76,7 +95,9 @@ impl<S: AsyncRead + Unpin + ?Sized> AsyncRead for Watched<'_, S> {
     ) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
         ready!(Pin::new(&mut *self.stream).poll_read(cx, buffer))?;
-        self.count(buffer.filled().len() - before);
+        let read = buffer.filled().len() - before;
+        let progress = if self.is_sending && read > 0 { PROGRESS_BYTES } else { read };
+        self.count(progress);
         Poll::Ready(Ok(()))
     }
 }

@@ -46,6 +46,7 @@ pub(super) async fn find_responder(
 }
 
 async fn ask(address: &str, network: &Arc<dyn Connect>) -> Option<Responder> {
+    network.look_up(address).await;
     let peers = Peers::new(NodeId::random(), ClusterId(0), Arc::clone(network));
     // A member refuses any request of another cluster with the id of its own.
     match peers.ask_at(address, &Request::Status, TIMEOUT).await.err()? {

@@ -45,7 +45,7 @@ fn fuzzed_frames_are_valid_or_refused() {
             Ok(Some(frame)) => {
                 let mut again = Vec::new();
                 write_header(&mut again, VERSION, frame.kind, frame.envelope, &frame.body);
-                // Bytes 6 and 7 are reserved.
+                // Bytes 6 and 7 may have any value.
                 assert_eq!(&again[..6], &bytes[..6]);
                 assert_eq!(&again[8..HASH], &bytes[8..HASH]);
                 assert!(frame.body.len() <= MAX_NON_MEMBER_BYTES);
