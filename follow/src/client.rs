@@ -21,18 +21,19 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use etcd_log::ClusterId;
-use http_body_util::{BodyExt as _, Full, Limited};
+use http_body_util::Full;
 use hyper::header::{AUTHORIZATION, CONNECTION, HeaderValue, InvalidHeaderValue};
 use hyper::{Method, StatusCode, Uri};
 use rustls::ClientConfig;
 use tokio::time::Instant;
 
 use crate::addresses::Addresses;
-use crate::connection::{Connection, Connector, within};
+use crate::connection::{Connection, Connector};
 use crate::error::{ClientError, Fault};
 use crate::lines::Unread;
 use crate::request::Request;
 use crate::response::Response;
+use crate::silence::Silence;
 
 /// The timeout for connecting to a port.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -370,27 +371,25 @@ impl Client {
         http: hyper::Request<Full<Bytes>>,
         &Request { timeout, max_bytes, is_streamed, has_prefix, .. }: &Request,
     ) -> Result<Response, Fault> {
-        within(timeout, async {
-            let (parts, body) = connection.send(http).await?.into_parts();
-            let (status, headers, url) = (parts.status, parts.headers, self.url().to_owned());
-            if has_prefix && status.is_success() && !headers.contains_key("x-etcd-prefix") {
-                let why = "runs an earlier version, which cannot read a prefix: upgrade it";
-                let (status, body) = (StatusCode::NOT_IMPLEMENTED, format!("{url} {why}").into());
-                return Ok(Response { status, headers, body, url, unread: None });
-            }
-            if is_streamed && status == StatusCode::OK {
-                let unread = Some(Unread { body, timeout, _connection: connection });
-                return Ok(Response { status, headers, body: Bytes::new(), url, unread });
-            }
-            let body = Limited::new(body, max_bytes).collect().await.map_err(|error| {
-                error.downcast().map_or(Fault::TooLong { max_bytes }, |error| Fault::Http(*error))
-            })?;
-            if headers.get(CONNECTION).is_none_or(|value| value != "close") {
-                self.connection = Some(connection);
-            }
-            Ok(Response { status, headers, body: body.to_bytes(), url, unread: None })
-        })
-        .await
+        let mut silence = Silence::begin(timeout);
+        let head = silence.wait(connection.send(http)).await?;
+        let (parts, body) = head.into_parts();
+        let (status, headers, url) = (parts.status, parts.headers, self.url().to_owned());
+        if has_prefix && status.is_success() && !headers.contains_key("x-etcd-prefix") {
+            let why = "runs an earlier version, which cannot read a prefix: upgrade it";
+            let (status, body) = (StatusCode::NOT_IMPLEMENTED, format!("{url} {why}").into());
+            return Ok(Response { status, headers, body, url, unread: None });
+        }
+        if is_streamed && status == StatusCode::OK {
+            let unread = Some(Unread { body, timeout, _connection: connection });
+            return Ok(Response { status, headers, body: Bytes::new(), url, unread });
+        }
+
+        let body = silence.read_body(body, max_bytes).await?;
+        if headers.get(CONNECTION).is_none_or(|value| value != "close") {
+            self.connection = Some(connection);
+        }
+        Ok(Response { status, headers, body, url, unread: None })
     }
 }
 

@@ -82,6 +82,7 @@ mod messages;
 mod addresses;
 
 mod request;
+mod silence;
 
 #[doc(hidden)]
 pub mod dial;

@@ -125,7 +125,7 @@ impl Request {
     }
 
     /// Sets the timeout for the response of each machine. The default of 8 seconds is longer than the
-    /// default `timeout=` of a machine, so that its own error arrives.
+    /// default `timeout=` of a machine, so that its own error arrives. It begins again with each 4 kB of the response.
     pub fn timeout(self, timeout: Duration) -> Self {
         Self { timeout, ..self }
     }
