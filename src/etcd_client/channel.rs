@@ -3,7 +3,7 @@
 //! The JSON gateway would not do: etcd may have it disabled, and does not take a certificate for a user there.
 
 use std::error::Error;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -18,7 +18,7 @@ use percent_encoding::percent_decode;
 use prost::Message;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixStream;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::tls::ClientTls;
 use crate::util::error_chain::ErrorChain;
@@ -87,6 +87,29 @@ pub(super) struct Channel {
     origin: String,
     /// What authenticates the calls.
     token: Mutex<Option<HeaderValue>>,
+    /// When a piece of any response has arrived last.
+    pub(super) last_piece: LastPiece,
+}
+
+/// The time at which a piece of a response has arrived last. Clones share it.
+#[derive(Clone, Debug, Default)]
+pub(super) struct LastPiece(Arc<Mutex<Option<Instant>>>);
+
+impl LastPiece {
+    pub(super) fn note(&self) {
+        *lock(&self.0) = Some(Instant::now());
+    }
+
+    pub(super) fn time(&self) -> Option<Instant> {
+        *lock(&self.0)
+    }
+}
+
+/// Waits until the host of a URL is known, however long that takes. The connection reports a failure.
+pub(crate) async fn look_up(url: &str) {
+    if let Some(("http" | "https", address)) = url.split_once("://") {
+        drop(dial::resolve(address, dial::RECENT).await);
+    }
 }
 
 impl Channel {
@@ -133,7 +156,12 @@ impl Channel {
         let (sender, connection) = started.map_err(transport)?;
         // It ends with the sender. Calls get its error.
         task::spawn(connection);
-        Ok(Self { sender, origin: origin.to_owned(), token: Mutex::default() })
+        Ok(Self {
+            sender,
+            origin: origin.to_owned(),
+            token: Mutex::default(),
+            last_piece: LastPiece::default(),
+        })
     }
 
     pub(super) fn set_token(&self, token: Option<String>) -> Result<(), CallError> {
@@ -203,6 +231,7 @@ impl Channel {
         let mut bytes = Vec::new();
         while let Some(frame) = timeout(CALL_TIMEOUT, body.frame()).await.map_err(transport)? {
             let frame = frame.map_err(|error| transport(&*error))?;
+            self.last_piece.note();
             bytes.extend_from_slice(frame.data_ref().map_or(&[], |data| data));
             parts.headers.extend(frame.into_trailers().unwrap_or_default());
         }

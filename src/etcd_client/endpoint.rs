@@ -44,6 +44,11 @@ impl Endpoint {
         Ok(endpoint)
     }
 
+    /// Returns when a piece of any response has arrived last.
+    pub(crate) fn last_piece(&self) -> Option<tokio::time::Instant> {
+        self.channel.last_piece.time()
+    }
+
     async fn log_in(&self) -> Result<(), CallError> {
         self.channel.set_token(None)?;
         self.channel.set_token(match &self.login {

@@ -7,7 +7,7 @@ mod pages;
 mod txn;
 mod watch;
 
-pub(crate) use channel::{CallError, code};
+pub(crate) use channel::{CallError, code, look_up};
 pub(crate) use connection::socket_of;
 pub use connection::{Connection, Login};
 pub(crate) use endpoint::{Endpoint, Member};

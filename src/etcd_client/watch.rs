@@ -8,7 +8,7 @@ use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use prost::{Message, decode_length_delimiter};
 
-use super::channel::{CallError, PREFIX_BYTES, check_status, code, transport};
+use super::channel::{CallError, LastPiece, PREFIX_BYTES, check_status, code, transport};
 use super::endpoint::{Endpoint, ZERO};
 use crate::storage::etcd_snapshot::KeyRecord;
 
@@ -33,6 +33,8 @@ pub(crate) enum WatchItem {
 pub(crate) struct Watch {
     body: Incoming,
     decoder: Decoder,
+    /// That of its connection.
+    last_piece: LastPiece,
 }
 
 impl Endpoint {
@@ -41,11 +43,16 @@ impl Endpoint {
         let create = CreateRequest { key: ZERO.into(), end: ZERO.into(), revision };
         let body =
             self.channel.stream("Watch/Watch", &WatchRequest { create: Some(create) }).await?;
-        Ok(Watch { body, decoder: Decoder::default() })
+        Ok(Watch { body, decoder: Decoder::default(), last_piece: self.channel.last_piece.clone() })
     }
 }
 
 impl Watch {
+    /// Returns how much of the next item has arrived.
+    pub(crate) fn pending_bytes(&self) -> usize {
+        self.decoder.received.len()
+    }
+
     /// Waits for the next item. Cancelling this call loses nothing.
     pub(crate) async fn next(&mut self) -> Result<WatchItem, CallError> {
         loop {
@@ -54,7 +61,10 @@ impl Watch {
             }
             let ended = || CallError::Transport("the watch has ended".to_owned());
             match self.body.frame().await.ok_or_else(ended)?.map_err(transport)?.into_data() {
-                Ok(data) => self.decoder.received.extend_from_slice(&data),
+                Ok(data) => {
+                    self.last_piece.note();
+                    self.decoder.received.extend_from_slice(&data);
+                }
                 Err(frame) => frame.trailers_ref().map_or(Ok(()), check_status)?,
             }
         }

@@ -49,7 +49,7 @@ impl Halt {
 
 fn remedy(error: &WriteError) -> &'static str {
     match error {
-        WriteError::DataLimit => "; start the mirror with more memory, or a higher --data-limit",
+        WriteError::DataLimit => "; raise the limit that etcd status names",
         _ => "",
     }
 }

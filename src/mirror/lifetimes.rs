@@ -12,7 +12,6 @@ use tokio::time::sleep;
 use super::Recorder;
 use super::halt::Halt;
 use super::session::Session;
-use super::source::in_time;
 use crate::util::lock::lock;
 
 /// In each interval, the source gets at most so many requests.
@@ -67,7 +66,8 @@ impl Session<'_> {
                     break;
                 };
                 // The next connection asks again. If this one has failed, the watch reports that.
-                let seconds = in_time(self.member.endpoint.lifetime(id.0)).await.unwrap_or(0);
+                let asking = self.member.endpoint.lifetime(id.0);
+                let seconds = self.member.behind_others(asking).await.unwrap_or(0);
                 lifetimes.extend(Ttl::new(seconds).map(|ttl| (id, ttl)));
             }
             if !lifetimes.is_empty() {

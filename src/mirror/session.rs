@@ -179,6 +179,7 @@ impl Session<'_> {
     pub(super) async fn next(&self, watch: &mut Watch) -> Result<WatchItem, Halt> {
         loop {
             let due = lock(&self.recorder.0.tracker).source_revision();
+            let pending = watch.pending_bytes();
             match timeout(SILENCE, watch.next()).await {
                 Ok(item) => {
                     if let Ok(WatchItem::Event(event)) = &item {
@@ -186,6 +187,8 @@ impl Session<'_> {
                     }
                     return Ok(item?);
                 }
+                // A large event on a slow link.
+                Err(_) if watch.pending_bytes() != pending => {}
                 Err(_) if due.0 > self.received.load(Ordering::Relaxed) => {
                     return Err(Halt::Source(format!("the watch does not deliver {due}")));
                 }

@@ -5,11 +5,11 @@ use std::time::Duration;
 use etcd_log::{ClusterId, Revision};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::Recorder;
 use super::halt::Halt;
-use crate::etcd_client::{CallError, Endpoint};
+use crate::etcd_client::{CallError, Endpoint, look_up};
 use crate::replica::Unavailable;
 use crate::state::published::Published;
 use crate::tls::ClientTls;
@@ -28,9 +28,25 @@ pub(super) struct Member {
 impl Member {
     /// Returns the revision of the cluster, from a linearizable read.
     pub(super) async fn revision(&self) -> Result<Revision, Halt> {
-        let header = in_time(self.endpoint.header()).await?;
+        let header = self.behind_others(self.endpoint.header()).await?;
         check_cluster(Some(self.cluster), ClusterId(header.cluster))?;
         Ok(Revision(header.revision))
+    }
+
+    /// Waits for a call as [`in_time`] does, but also for as long as other responses keep arriving. On a slow link,
+    /// it waits behind those.
+    pub(super) async fn behind_others<T>(
+        &self,
+        call: impl Future<Output = Result<T, CallError>>,
+    ) -> Result<T, Halt> {
+        let mut call = Box::pin(call);
+        let mut since = Instant::now();
+        loop {
+            if let Ok(result) = timeout_at(since + TIMEOUT, &mut call).await {
+                return Ok(result?);
+            }
+            since = self.endpoint.last_piece().filter(|last| *last > since).ok_or_else(late)?;
+        }
     }
 }
 
@@ -65,6 +81,7 @@ impl Recorder {
 
     /// Connects to a member, and returns whether it leads. A learner fails, since it refuses the read.
     async fn try_member(&self, url: &str, tls: Option<&ClientTls>) -> Result<(Member, bool), Halt> {
+        look_up(url).await;
         let endpoint =
             in_time(Endpoint::connect(url, tls, self.options.source.login.as_ref())).await?;
         let header = in_time(endpoint.header()).await?;
@@ -119,6 +136,9 @@ fn check_cluster(expected: Option<ClusterId>, found: ClusterId) -> Result<(), Ha
 pub(super) async fn in_time<T>(
     call: impl Future<Output = Result<T, CallError>>,
 ) -> Result<T, Halt> {
-    let late = |_| Halt::Source(format!("no response within {} s", TIMEOUT.as_secs()));
-    Ok(timeout(TIMEOUT, Box::pin(call)).await.map_err(late)??)
+    Ok(timeout(TIMEOUT, Box::pin(call)).await.map_err(|_| late())??)
+}
+
+fn late() -> Halt {
+    Halt::Source(format!("no response within {} s", TIMEOUT.as_secs()))
 }
