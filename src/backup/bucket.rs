@@ -11,6 +11,7 @@ use std::io::Write as _;
 use std::path::Path as FilePath;
 use std::sync::{Arc, Once};
 use std::thread;
+use std::time::Duration;
 
 use etcd_log::IoError;
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey};
@@ -28,9 +29,18 @@ use super::store::{BackupStore, Sink, StoredFile};
 /// The maximum length of an error message of a bucket, in characters. It may be a page of XML.
 const MAX_MESSAGE_CHARS: usize = 200;
 
-/// The timeout of a request, long enough for one part of a file. Requests without any response are
-/// retried within it.
-const TIMEOUT: &str = "2 minutes";
+/// How long connecting may take. That includes the lookup, which is slow while a name server is down.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How long a bucket may be silent. Requests without any response are retried within it.
+const SILENCE: Duration = Duration::from_mins(2);
+
+/// How long a request may take in all. The library does not show the progress of an upload, so only this ends a large
+/// one to a server that hangs. TCP ends one on a link that delivers nothing.
+const REQUEST_TIMEOUT: Duration = Duration::from_mins(30);
+
+/// The largest upload that takes less than [`SILENCE`] on any usable link.
+const SMALL_UPLOAD_BYTES: u64 = 512 << 10;
 
 /// The values that mean "false" in an environment variable.
 const FALSE: [&str; 5] = ["false", "0", "no", "n", "off"];
@@ -52,7 +62,7 @@ impl Bucket {
     pub(super) fn open(url: &str) -> Result<Self, BackupError> {
         // Fails if a provider is installed already, which is fine.
         let _chosen = rustls::crypto::ring::default_provider().install_default();
-        let store = client(url, AmazonS3Builder::new())?;
+        let store = client(url, AmazonS3Builder::new(), options(SILENCE))?;
         let path = url.trim_start_matches("s3://").split_once('/').map_or("", |(_, path)| path);
         Ok(Self { url: url.to_owned(), store, prefix: Path::from(path) })
     }
@@ -62,10 +72,20 @@ impl Bucket {
     pub(super) fn only_new(&self) -> Result<AmazonS3, BackupError> {
         let mut headers = HeaderMap::new();
         headers.insert("if-none-match", HeaderValue::from_static("*"));
-        let builder = AmazonS3Builder::new()
-            .with_client_options(ClientOptions::new().with_default_headers(headers))
-            .with_credentials(Arc::clone(self.store.credentials()));
-        client(&self.url, builder)
+        self.client_with(options(SILENCE).with_default_headers(headers))
+    }
+
+    /// Returns a client for uploads of this size. The bucket is silent until it has all of one.
+    pub(super) fn for_upload(&self, bytes: u64) -> Result<AmazonS3, BackupError> {
+        if bytes <= SMALL_UPLOAD_BYTES {
+            return Ok(self.store.clone());
+        }
+        self.client_with(options(REQUEST_TIMEOUT))
+    }
+
+    fn client_with(&self, options: ClientOptions) -> Result<AmazonS3, BackupError> {
+        let credentials = Arc::clone(self.store.credentials());
+        client(&self.url, AmazonS3Builder::new().with_credentials(credentials), options)
     }
 
     fn path(&self, name: &str) -> Path {
@@ -94,10 +114,21 @@ impl Bucket {
     }
 }
 
-fn client(url: &str, builder: AmazonS3Builder) -> Result<AmazonS3, BackupError> {
+/// Returns the options of a client that waits so long for each piece of a response.
+fn options(silence: Duration) -> ClientOptions {
+    ClientOptions::new().with_connect_timeout(CONNECT_TIMEOUT).with_read_timeout(silence)
+}
+
+fn client(
+    url: &str,
+    builder: AmazonS3Builder,
+    options: ClientOptions,
+) -> Result<AmazonS3, BackupError> {
+    // After the environment, whose `AWS_TIMEOUT` is meant for other programs.
     let timeout = AmazonS3ConfigKey::Client(ClientConfigKey::Timeout);
-    configured(builder, std::env::vars_os())
-        .and_then(|builder| builder.with_url(url).with_config(timeout, TIMEOUT).build())
+    let limit = format!("{}s", REQUEST_TIMEOUT.as_secs());
+    configured(builder.with_client_options(options), std::env::vars_os())
+        .and_then(|builder| builder.with_url(url).with_config(timeout, limit).build())
         .map_err(|error| BackupError::Bucket { url: url.to_owned(), error })
 }
 

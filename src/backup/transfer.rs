@@ -56,7 +56,9 @@ impl Bucket {
     ) -> Result<(), BackupError> {
         let parts = Parts::open(file).map_err(IoError::at("read", file))?;
         if parts.count <= 1 {
-            return self.wait(self.store.put_opts(path, parts.read()?, mode.into())).map(drop);
+            let payload = parts.read()?;
+            let store = self.for_upload(payload.content_length() as u64)?;
+            return self.wait(store.put_opts(path, payload, mode.into())).map(drop);
         }
         let id = self.wait(async {
             // Some stores ignore the condition at the end of an upload in parts.
@@ -80,9 +82,10 @@ impl Bucket {
         parts: &Parts<'_>,
         mode: &PutMode,
     ) -> Result<(), BackupError> {
+        let uploader = self.for_upload(parts.part_bytes)?;
         let mut sent = Vec::new();
         for _ in 0..parts.count {
-            sent.push(self.wait(self.store.put_part(path, id, sent.len(), parts.read()?))?);
+            sent.push(self.wait(uploader.put_part(path, id, sent.len(), parts.read()?))?);
         }
         let store = if *mode == PutMode::Create { &self.only_new()? } else { &self.store };
         self.wait(store.complete_multipart(path, id, sent)).map(drop)
