@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 
 use super::erasing::{MARKER, assert_clean, files_with_marker, run, set, until_status, v3};
 use crate::support::cluster::Cluster;
+use crate::support::conditions::{until_condition, until_healthy};
 use crate::support::require::{RELEASE_0_6, require};
 use crate::support::{Server, eventually};
 
@@ -196,6 +197,45 @@ fn damaged_files_are_fetched_from_another_machine() {
     cluster.wait_for_log(1, "fetched the checkpoint");
     until_reads(cluster.server(1), kept);
     verify(&mut cluster, 1);
+}
+
+/// No read needs the file, and the check of all contents returns to it only after an hour.
+#[test]
+#[ignore = "slow"]
+fn file_that_is_deleted_under_a_machine_is_fetched() {
+    let (mut cluster, kept) = old_cluster(2);
+    let sealed = files(&cluster, 1, "archive", "sealed");
+    fs::remove_file(&sealed[1]).unwrap();
+    eventually("the deleted file is back", || sealed[1].exists());
+    until_reads(cluster.server(1), kept);
+    verify(&mut cluster, 1);
+}
+
+#[test]
+#[ignore = "slow"]
+fn lone_machine_reports_a_deleted_file_until_it_is_put_back() {
+    let (cluster, _) = old_cluster(1);
+    let (server, sealed) = (cluster.server(0), files(&cluster, 0, "archive", "sealed"));
+    let aside = cluster.dir(0).with_extension("sealed");
+    fs::rename(&sealed[1], &aside).unwrap();
+    until_condition(server, "node1", "archive-damaged");
+    fs::rename(&aside, &sealed[1]).unwrap();
+    until_healthy(server);
+}
+
+#[test]
+#[ignore = "slow"]
+fn retention_passes_a_deleted_file() {
+    let cluster = Cluster::start_each(1, |_| retain("100KiB"), None);
+    let server = cluster.server(0);
+    write_history(server);
+    eventually("the newest sealed file is deleted", || {
+        files(&cluster, 0, "archive", "sealed").last().is_some_and(|it| fs::remove_file(it).is_ok())
+    });
+    until_condition(server, "node1", "archive-damaged");
+    write_history(server);
+    write_history(server);
+    until_healthy(server);
 }
 
 #[test]

@@ -4,8 +4,10 @@
 //! machines learn where the intact part of history begins, and request nothing before it.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::fs;
+use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::SystemTime;
 
 use super::sealed::Sealed;
 use crate::types::{Index, RaftIndex};
@@ -23,6 +25,16 @@ struct DamagedFile {
     index: Index,
     /// Whether the damage was reported. The archiver does this for files that readers found.
     is_reported: bool,
+    /// What the file looked like then; `None` if it was absent.
+    stamp: Option<Stamp>,
+}
+
+/// The length of a file, and when it was last written.
+type Stamp = (u64, SystemTime);
+
+fn stamp_of(path: &Path) -> Option<Stamp> {
+    let metadata = fs::metadata(path).ok()?;
+    Some((metadata.len(), metadata.modified().ok()?))
 }
 
 impl DamagedFiles {
@@ -49,6 +61,16 @@ impl DamagedFiles {
         files.get(&file.footer.last.index).is_some_and(|file| !file.is_reported)
     }
 
+    /// Returns whether a file no longer looks as this list has it: an intact one is absent, or a damaged one has
+    /// changed.
+    pub(crate) fn is_outdated(&self, file: &Sealed) -> bool {
+        let stamp = stamp_of(&file.path);
+        match self.lock().get(&file.footer.last.index) {
+            Some(damaged) => damaged.stamp != stamp,
+            None => stamp.is_none(),
+        }
+    }
+
     /// Returns the newest damaged file that contains an entry at or after `first`.
     pub(crate) fn newest(&self, first: RaftIndex) -> Option<PathBuf> {
         let files = self.lock();
@@ -68,6 +90,11 @@ impl DamagedFiles {
 
 impl DamagedFile {
     fn new(file: &Sealed, is_reported: bool) -> Self {
-        Self { path: file.path.clone(), index: file.footer.index, is_reported }
+        Self {
+            path: file.path.clone(),
+            index: file.footer.index,
+            is_reported,
+            stamp: stamp_of(&file.path),
+        }
     }
 }

@@ -11,7 +11,8 @@
 //! full: the entries are still in the segments.
 //!
 //! It also verifies the archive, one file per second, and starts again an hour after the last file.
-//! So damage to old history is noticed while other copies may still be intact.
+//! So damage to old history is noticed while other copies may still be intact. Whether the files
+//! exist at all is cheap to know, and is checked every ten seconds.
 
 use std::io;
 use std::sync::Arc;
@@ -32,6 +33,9 @@ const INTERVAL: Duration = Duration::from_secs(1);
 
 /// The pause after the whole archive has been verified.
 const REST: Duration = Duration::from_hours(1);
+
+/// The interval at which the sealed files are looked up.
+const PRESENCE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The state of the archiver's thread.
 pub(crate) struct Archiver {
@@ -64,6 +68,7 @@ impl Archiver {
     /// Runs until the log is closed or fails.
     pub(crate) fn run(self) {
         let (mut inspection, mut waits_for_room) = (Inspection::default(), false);
+        let mut looked_up = Instant::now();
         while !self.full_segments.is_stopped() {
             match self.work() {
                 Ok(()) => waits_for_room = false,
@@ -81,6 +86,10 @@ impl Archiver {
             }
             self.full_segments.wait_for_change(INTERVAL);
             self.verify_suspects();
+            if looked_up.elapsed() >= PRESENCE_INTERVAL {
+                self.look_up_files();
+                looked_up = Instant::now();
+            }
             if inspection.next.is_none_or(|next| next <= Instant::now()) {
                 self.inspect(&mut inspection);
             }
@@ -120,6 +129,24 @@ impl Archiver {
         let files = self.reader.archive().sealed();
         let suspects = files.iter().filter(|file| self.reader.damaged().is_suspect(file));
         suspects.for_each(|file| self.verify(file));
+    }
+
+    /// Verifies the files that were deleted, and the damaged ones that were put back. A whole archive that is gone
+    /// is a matter of `presence`.
+    fn look_up_files(&self) {
+        if self.presence.check_others() {
+            return;
+        }
+        let archive = self.reader.archive();
+        // Meanwhile, no file is renamed.
+        let sealing = archive.sealing();
+        let mut files = archive.sealed();
+        files.retain(|file| self.reader.damaged().is_outdated(file));
+        drop(sealing);
+
+        for file in &files {
+            self.verify(file);
+        }
     }
 
     /// Does all pending work, starting with what frees disk space.

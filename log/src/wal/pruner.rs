@@ -8,6 +8,7 @@
 //! files that a crash left.
 
 use std::fs;
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
@@ -55,7 +56,11 @@ impl Pruner {
         let forgotten = archive.forget(upto);
         for file in &forgotten {
             self.reader.damaged().note(file, false);
-            self.disk.remove(&file.path).map_err(IoError::at("remove", &file.path))?;
+            match self.disk.remove(&file.path) {
+                // It was deleted by hand.
+                Err(error) if error.kind() == ErrorKind::NotFound => {}
+                removed => removed.map_err(IoError::at("remove", &file.path))?,
+            }
         }
         let dir = archive.dir();
         self.disk.sync_dir(dir).map_err(IoError::at("sync", dir))?;
