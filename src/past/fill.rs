@@ -137,7 +137,7 @@ impl Past {
                     // Original entries cannot be replayed after redacted ones, however right the checkpoint is.
                     Err(_) if was_mixed || self.is_mixed() => {
                         has_met_mixed_log = true;
-                        Unfillable::Store
+                        Unfillable::Erasing
                     }
                     Ok(Filled::GivenUp) => continue,
                     Ok(Filled::AsFarAsPossible) => Unfillable::Store,

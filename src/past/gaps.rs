@@ -86,13 +86,15 @@ pub(super) enum Unfillable {
     Log(Arc<ReplayError>),
     /// The event store cannot be written, or no checkpoint leads there.
     Store,
+    /// An erasure has rewritten only a part of the log so far.
+    Erasing,
 }
 
 impl UnfillablePart {
     fn is_current(&self) -> bool {
         let retry = match self.why {
             Unfillable::Log(_) => RETRY.0,
-            Unfillable::Store => RETRY.1,
+            Unfillable::Store | Unfillable::Erasing => RETRY.1,
         };
         self.since.elapsed() < retry
     }

@@ -132,7 +132,9 @@ impl Past {
                 None => Err(Unfillable::Store),
             };
             match stored {
-                Err(Unfillable::Store) if self.others.exist() => tokio::time::sleep(RETRY).await,
+                Err(Unfillable::Store | Unfillable::Erasing) if self.others.exist() => {
+                    tokio::time::sleep(RETRY).await;
+                }
                 stored => return stored,
             }
         }
@@ -240,7 +242,10 @@ impl EventSource {
             };
             match stored {
                 Ok(()) => tokio::time::sleep(PAUSE).await,
-                Err(Unfillable::Store) => return Err(WatchError::NoStore),
+                Err(Unfillable::Erasing) if past.erasure_failure().is_none() => {
+                    tokio::time::sleep(RETRY).await;
+                }
+                Err(Unfillable::Store | Unfillable::Erasing) => return Err(WatchError::NoStore),
                 Err(Unfillable::Log(error)) if past.others.exist() => {
                     let in_time = tokio::time::timeout(OTHER_MACHINES_TIMEOUT, elsewhere).await;
                     return in_time.unwrap_or(Err(WatchError::Log(error)));
@@ -257,7 +262,10 @@ impl EventSource {
             Ok(()) => tokio::time::sleep(PAUSE).await,
             // The log of that time is still being fetched from another machine.
             Err(_) if self.past.is_fetching() => tokio::time::sleep(RETRY).await,
-            Err(Unfillable::Store) => return Err(WatchError::NoStore),
+            Err(Unfillable::Erasing) if self.past.erasure_failure().is_none() => {
+                tokio::time::sleep(RETRY).await;
+            }
+            Err(Unfillable::Store | Unfillable::Erasing) => return Err(WatchError::NoStore),
             Err(Unfillable::Log(error)) => return Err(WatchError::Log(error)),
         }
         Ok(())
