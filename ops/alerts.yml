@@ -15,7 +15,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.instance }} does not respond"
-          todo: "The cluster continues while a majority runs. Start the machine again, or remove it: etcd machine remove NAME -u URL, with the URL of a running machine."
+          todo: "The cluster continues while a majority runs. Start the machine again, or remove it: etcd machine remove NAME -d DIR, on a running machine."
           runbook: docs/runbooks.md#a-member-is-down
 
       - alert: EtcdNoMajorityUp
@@ -82,7 +82,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "files of the data directory of {{ $labels.instance }} have vanished"
-          todo: "Do not stop this machine before you know that another one has the data. Otherwise save it first: etcd snapshot FILE --stale -u URL."
+          todo: "Do not stop this machine before you know that another one has the data. Otherwise save it first: etcd snapshot FILE --stale -u URL, with the CA and the credentials of root if clients need those."
           runbook: docs/runbooks.md#the-data-directory-was-deleted
 
       - alert: EtcdDiskFull

@@ -18,6 +18,7 @@ use std::path::Path;
 
 use etcd_log::LogError;
 
+use crate::health::remedy::REPLACE;
 use crate::members::taken_name;
 use crate::server::ServeError;
 use crate::server::join::JoinRefused;
@@ -45,24 +46,29 @@ impl Advised {
 /// How to keep the data of an etcd 3.
 const TAKE_OVER: &str = "; to keep its keys, run etcdctl snapshot save on the previous cluster, stop it, move this directory away, run etcd restore SNAPSHOT -d DIR --name NAME --initial-cluster MEMBERS on each member, and start again";
 
-/// The remedy if no single file can be restored.
-const REPLACE_MACHINE: &str = "in a cluster, remove this machine (etcd machine remove NAME -u URL, with the URL of a running machine), and start it with -i and -C; if it is the only machine, use an intact copy of its directory (etcd log verify -d COPY), or restore a backup into a new directory (etcd restore BACKUPS -d DIR)";
+/// The remedy for a machine without a cluster, if no single file can be restored.
+const RESTORE_ALONE: &str = "if it is the only machine, use an intact copy of its directory (etcd log verify -d COPY), or restore a backup into a new directory (etcd restore BACKUPS -d DIR)";
 
 /// The last resort for a damaged segment.
 const KEEP_INTACT_PART: &str = "if this is all that is left, keep what precedes the damage as a new cluster (etcd recover --force-new-cluster --intact-part -d DIR)";
 
-/// The remedy for a directory that is an older copy, or a second one.
-const EXCLUDED: &str = "if this machine runs on its current directory elsewhere, delete this copy; otherwise, remove the machine (etcd machine remove NAME -u URL, with the URL of a running machine), and start it as before, with -C and an empty directory; if the others are no majority without it, run etcd recover --force-new-cluster -d DIR on the one with the newest data";
+/// The remedy for a member without which the others cannot remove it.
+const RECOVER: &str = "if the others are no majority without it, run etcd recover --force-new-cluster -d DIR on the one with the newest data";
+
+/// Returns the remedy if no single file can be restored.
+fn replace_machine() -> String {
+    format!("in a cluster, {REPLACE}; {RESTORE_ALONE}")
+}
 
 /// Returns the remedy for an error that prevents a start; `None` if none is known.
 pub(crate) fn advice(error: &ServeError) -> Option<String> {
     match error {
         ServeError::DataDir(DataDirError::Unreadable { path, .. }) => {
             let path = path.display();
-            Some(format!("restore {path} from a copy; otherwise, {REPLACE_MACHINE}"))
+            Some(format!("restore {path} from a copy; otherwise, {}", replace_machine()))
         }
         ServeError::DataDir(DataDirError::OtherEtcd { dir, .. }) => Some(format!(
-            "choose another directory with -d; or start with -i, which moves that data into a subdirectory{}",
+            "choose another directory with -d; or start once with -i, which moves that data into a subdirectory{}",
             if dir.join("member").is_dir() { TAKE_OVER } else { "" }
         )),
         ServeError::DataDir(DataDirError::MemberReplaced(dir)) => Some(format!(
@@ -79,17 +85,20 @@ pub(crate) fn advice(error: &ServeError) -> Option<String> {
         )),
         ServeError::Join(JoinRefused::Refused { why, .. }) => taken_name(why).map(|name| {
             format!(
-                "if this machine replaces {name}, whose disk was lost, run etcd machine remove {name} -u URL with the URL of a running machine, and then start this one again with the same command line; otherwise, choose another name with -n"
+                "if this machine replaces {name}, whose disk was lost, run etcd machine remove {name} -d DIR on a running machine, and then start this one again with the same command line; otherwise, choose another name with -n"
             )
         }),
-        ServeError::Excluded(_) | ServeError::WasExcluded { .. } => Some(EXCLUDED.to_owned()),
+        ServeError::Excluded(_) | ServeError::WasExcluded { .. } => Some(format!(
+            "if this machine runs on its current directory elsewhere, delete this copy; otherwise, {REPLACE}; {RECOVER}"
+        )),
         ServeError::Ownerless(_) => Some(format!(
-            "restore node.json from a copy; or start anew with -i, which moves the data into a subdirectory; otherwise, {REPLACE_MACHINE}"
+            "restore node.json from a copy; to start anew, move the data away; otherwise, {}",
+            replace_machine()
         )),
         ServeError::Log(error) | ServeError::Recovery(RecoveryError::Log(error)) => of_log(error),
         ServeError::Recovery(RecoveryError::NoStart { dir, .. }) => {
             let dir = dir.display();
-            Some(format!("restore the files of {dir} from a copy; otherwise, {REPLACE_MACHINE}"))
+            Some(format!("restore the files of {dir} from a copy; otherwise, {}", replace_machine()))
         }
         ServeError::Recovery(RecoveryError::Checkpoint(CheckpointError::Io(error))) => {
             let is_obstacle = error.source.kind() == io::ErrorKind::NotADirectory;
@@ -99,7 +108,7 @@ pub(crate) fn advice(error: &ServeError) -> Option<String> {
             RecoveryError::Checkpoint(CheckpointError::NewerFormat { .. })
             | RecoveryError::NewerLogFormat { .. },
         ) => None,
-        ServeError::Recovery(_) | ServeError::Vanished(_) => Some(REPLACE_MACHINE.to_owned()),
+        ServeError::Recovery(_) | ServeError::Vanished(_) => Some(replace_machine()),
         _ => None,
     }
 }
@@ -110,10 +119,11 @@ fn of_log(error: &LogError) -> Option<String> {
         LogError::Gap(gap) => {
             let path = gap.path.display();
             Some(format!(
-                "restore the file before {path} from a copy, if it is in archive/; otherwise, {REPLACE_MACHINE}"
+                "restore the file before {path} from a copy, if it is in archive/; otherwise, {}",
+                replace_machine()
             ))
         }
-        LogError::Missing(_) | LogError::Foreign { .. } => Some(REPLACE_MACHINE.to_owned()),
+        LogError::Missing(_) | LogError::Foreign { .. } => Some(replace_machine()),
         LogError::Stray(path) => Some(format!("move {} to another directory", path.display())),
         _ => None,
     }
@@ -122,11 +132,12 @@ fn of_log(error: &LogError) -> Option<String> {
 fn of_file(path: &Path) -> String {
     if path.extension().is_some_and(|end| end == "sealed") {
         return format!(
-            "restore {} from a copy of the archive, whose files never change; otherwise, {REPLACE_MACHINE}",
-            path.display()
+            "restore {} from a copy of the archive, whose files never change; otherwise, {}",
+            path.display(),
+            replace_machine()
         );
     }
-    format!("{REPLACE_MACHINE}; {KEEP_INTACT_PART}")
+    format!("{}; {KEEP_INTACT_PART}", replace_machine())
 }
 
 #[cfg(test)]
@@ -140,7 +151,7 @@ mod tests {
         assert!(what.starts_with("restore d/archive/0") && what.contains(" from a copy"), "{what}");
         assert_eq!(
             of_file(Path::new("d/wal/wal-1")),
-            format!("{REPLACE_MACHINE}; {KEEP_INTACT_PART}")
+            format!("{}; {KEEP_INTACT_PART}", replace_machine())
         );
     }
 }

@@ -23,9 +23,9 @@ const MAX_BUMP: u64 = 1 << 61;
 #[derive(Debug, Args)]
 #[command(args_override_self = true)]
 #[command(after_help = "\
-After the loss of all machines, restore one, and let new ones join it:
-  etcd restore /mnt/backups -d node1 && etcd -d node1
-  etcd -d node2 -c 4002 -s 7002 -C 127.0.0.1:7001
+After the loss of all machines, restore one, and start it as before.
+The others then join it, with empty directories:
+  etcd restore /mnt/backups -d node1
 
 Replace etcd, on each of its members:
   etcd restore snapshot.db -d /var/lib/etcd --name a \\

@@ -257,7 +257,7 @@ impl Consensus {
                 false
             }
             Err(CallError::Refused { refusal: PeerRefusal::DuplicateMember(address), .. }) => {
-                self.liveness.exclude(Exclusion::Duplicate(address));
+                self.liveness.exclude(Exclusion::ReportedDuplicate(address));
                 false
             }
             Ok(_) | Err(_) => false,

@@ -7,7 +7,7 @@
 //!
 //! ```text
 //! start, before any vote ──┐
-//!                          ├─▶ "what have I acknowledged to you?" ─▶ the log lacks it: excluded
+//! until all have responded ┼─▶ "what have I acknowledged to you?" ─▶ the log lacks it: excluded
 //! an append does not fit ──┘
 //! ```
 //!
@@ -18,6 +18,7 @@
 //!
 //! *Limit*: only a running process that has led knows what was acknowledged to it.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,11 +26,14 @@ use etcd_log::{LogId, LogState, NodeId};
 use futures_util::future::join_all;
 
 use super::engine::Consensus;
-use crate::peers::{Acknowledgement, CallError, Request, Response};
+use crate::peers::{Acknowledgement, CallError, Request, Response, is_from_expected};
 use crate::util::task;
 
 /// How long a member may take to respond. A silent one keeps a starting machine out of Raft for this time.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// The interval at which the voters are asked that have not responded since the start.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Why a machine must not take part in its cluster again.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -42,6 +46,9 @@ pub enum Exclusion {
     /// Another process with its id takes precedence.
     #[error("another process of this machine runs at {0}, on a copy of this directory")]
     Duplicate(Arc<str>),
+    /// The log or a member says so. That process may have ended, and may even have run on this very directory.
+    #[error("another process of this machine runs at {0}, on a copy of this directory")]
+    ReportedDuplicate(Arc<str>),
 }
 
 impl Consensus {
@@ -58,17 +65,50 @@ impl Consensus {
         }
     }
 
-    /// Checks at the start that this machine has forgotten nothing.
-    pub(super) async fn check_at_start(self) {
-        let asking = self.other_voters().into_iter().map(async |node| {
-            let response = self.peers.ask(node, &Request::Acknowledged, &[], RESPONSE_TIMEOUT);
-            self.check_acknowledged(&response.await);
-        });
-        join_all(asking).await;
-        self.is_checked.send_replace(true);
+    /// Returns whether an exclusion is certain enough to outlast this process.
+    pub(crate) async fn confirms(&self, exclusion: &Exclusion) -> bool {
+        match exclusion {
+            Exclusion::SetBack(_) | Exclusion::Duplicate(_) => true,
+            Exclusion::ReportedDuplicate(address) => self.peers.has_duplicate_at(address).await,
+        }
     }
 
-    /// Waits for the end of that check. Until then, this machine must not vote, campaign or follow.
+    /// Checks that this machine had forgotten nothing at its start, by asking each voter until it has responded once.
+    /// The machine takes part after the first round, since a voter may be down for good. An old log also lacks the
+    /// voters that have joined since. Ends with the engine.
+    pub(super) async fn check_at_start(self) {
+        let at_start = (self.log_state)();
+        let mut timer = self.idle_timer();
+        let mut responded = BTreeSet::new();
+        loop {
+            let mut unasked = self.other_voters();
+            unasked.retain(|node| !responded.contains(node));
+            responded.extend(self.ask_witnesses(unasked, &at_start).await);
+            self.is_checked.send_replace(true);
+            timer.next(RETRY_INTERVAL).await;
+            if self.has_stopped() {
+                return;
+            }
+        }
+    }
+
+    /// Asks members what this machine has acknowledged, and excludes it if it lacks that. Returns those that respond.
+    async fn ask_witnesses(&self, nodes: Vec<NodeId>, at_start: &LogState) -> Vec<NodeId> {
+        let asking = nodes.into_iter().map(async |node| {
+            let response =
+                self.peers.ask(node, &Request::Acknowledged, &[], RESPONSE_TIMEOUT).await;
+            if let Ok(Response::Acknowledged(Some(acknowledged))) = response {
+                // What an earlier process has acknowledged was due at the start. Catching up would hide the loss.
+                let is_of_earlier_process = self.liveness.has_heard_only_after(acknowledged.leader);
+                let now = self.log_now();
+                self.compare(if is_of_earlier_process { at_start } else { &now }, acknowledged);
+            }
+            is_from_expected(&response).then_some(node)
+        });
+        join_all(asking).await.into_iter().flatten().collect()
+    }
+
+    /// Waits for the first round of that check. Until then, this machine must not vote, campaign or follow.
     pub(super) async fn until_checked(&self) {
         // `self` holds the sender, so this only ends with the value.
         drop(self.is_checked.subscribe().wait_for(|is_checked| *is_checked).await);
@@ -88,7 +128,9 @@ impl Consensus {
         let this = self.clone();
         task::spawn(async move {
             let _one_at_a_time = permit;
-            this.check_acknowledged(&this.ask_leader(leader).await);
+            if let Ok(Response::Acknowledged(Some(acknowledged))) = this.ask_leader(leader).await {
+                this.compare(&this.log_now(), acknowledged);
+            }
         });
     }
 
@@ -111,17 +153,21 @@ impl Consensus {
         direct
     }
 
-    /// Excludes this machine if the response of a member contradicts its log. Silence proves nothing.
-    fn check_acknowledged(&self, response: &Result<Response, CallError>) {
-        if let Ok(Response::Acknowledged(Some(acknowledged))) = response
-            && has_forgotten(&(self.log_state)(), *acknowledged)
-        {
+    /// Returns the state of the log. A checkpoint is acknowledged just before that shows it, so it is counted here.
+    fn log_now(&self) -> LogState {
+        let log = (self.log_state)();
+        LogState { last: log.last.max(self.published.applied()), ..log }
+    }
+
+    /// Excludes this machine if its log contradicts an acknowledgement.
+    fn compare(&self, log: &LogState, acknowledged: Acknowledgement) {
+        if has_forgotten(log, acknowledged) {
             self.liveness.exclude(Exclusion::SetBack(acknowledged.entry));
         }
     }
 
     /// Returns what a machine has last acknowledged to this process.
-    pub(crate) fn acknowledged_by(&self, node: NodeId) -> Option<Acknowledgement> {
+    pub fn acknowledged_by(&self, node: NodeId) -> Option<Acknowledgement> {
         self.network.acknowledged.last_of(node)
     }
 

@@ -79,6 +79,9 @@ pub(super) async fn run(consensus: Consensus) {
         if consensus.published.applied() >= consensus.last_entry() {
             consensus.liveness.end_resuming();
         }
+        if consensus.leads() {
+            consensus.liveness.note_majority();
+        }
         match consensus.leads_by() {
             None => {
                 state = HeartbeatState::default();

@@ -31,6 +31,8 @@ pub(crate) struct Liveness {
 struct Contacts {
     /// The leader that was heard from last: its vote, and when.
     leader: Option<(Vote, Instant)>,
+    /// The term and the id of the earliest leader that this process has heard from.
+    earliest_leader: Option<(Term, NodeId)>,
     /// Whether a request to the leader has failed or taken long since it was last probed.
     suspects_leader: bool,
     /// The last leader that was heard and could not be reached, and when.
@@ -45,6 +47,8 @@ struct Contacts {
     awaited: BTreeMap<NodeId, Instant>,
     /// When each machine was last heard from.
     reached: BTreeMap<NodeId, Instant>,
+    /// When this machine was last seen to lead with a majority.
+    with_majority: Option<Instant>,
     /// The latest term in which this machine has stepped down, and when.
     stepped_down: Option<(Term, Instant)>,
     /// The term that it has resumed, until it has applied what it proposed before.
@@ -58,7 +62,17 @@ struct Contacts {
 impl Liveness {
     /// Notes a valid message from a leader.
     pub(crate) fn heard_leader(&self, vote: Vote) {
-        lock(&self.heard).leader = Some((vote, Instant::now()));
+        let mut contacts = lock(&self.heard);
+        contacts.leader = Some((vote, Instant::now()));
+        let earliest = contacts.earliest_leader.get_or_insert((vote.term, vote.node));
+        *earliest = (vote.term, vote.node).min(*earliest);
+    }
+
+    /// Returns whether all leaders that this process has heard from were elected after this one. It then has
+    /// acknowledged nothing to that one.
+    pub(super) fn has_heard_only_after(&self, leader: Vote) -> bool {
+        let earliest = lock(&self.heard).earliest_leader;
+        earliest.is_none_or(|earliest| earliest > (leader.term, leader.node))
     }
 
     /// Returns the leader that was heard from within this time.
@@ -78,6 +92,16 @@ impl Liveness {
     pub(crate) fn last_led(&self) -> Option<Instant> {
         let contacts = lock(&self.heard);
         contacts.leader.map(|(_, at)| at).max(contacts.stepped_down.map(|(_, at)| at))
+    }
+
+    /// Notes that this machine leads with a majority.
+    pub(super) fn note_majority(&self) {
+        lock(&self.heard).with_majority = Some(Instant::now());
+    }
+
+    /// Returns when that was last noted.
+    pub(super) fn last_with_majority(&self) -> Option<Instant> {
+        lock(&self.heard).with_majority
     }
 
     /// Notes that a request to the leader has failed or takes long.

@@ -78,7 +78,7 @@ pub(super) struct ImplausibleTerm {
 /// A stored vote with an implausible term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the stored Raft term is implausibly high; remove this machine from its cluster, and start it with -i and -C"
+    "the stored Raft term is implausibly high; remove this machine from its cluster, and start it as before, with -C and an empty directory"
 )]
 pub(super) struct ImplausibleStoredTerm(#[from] ImplausibleTerm);
 

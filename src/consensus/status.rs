@@ -103,13 +103,18 @@ impl Consensus {
     /// Returns whether a member of the group has not answered the heartbeats of this leader for long.
     pub(crate) fn is_silent(&self, node: NodeId) -> bool {
         let within = MISSING_AFTER.max(2 * self.timing.election.1);
-        node != self.me && self.liveness.silence_of(node).is_some_and(|silence| silence >= within)
+        node != self.me && self.silence_of(node).is_some_and(|silence| silence >= within)
+    }
+
+    /// Returns for how long a member has owed this leader a response; `None` if it owes none.
+    pub(crate) fn silence_of(&self, node: NodeId) -> Option<Duration> {
+        self.liveness.silence_of(node)
     }
 
     /// Returns for how long this machine has known no leader; `None` if it knows one.
     pub(crate) fn leaderless_for(&self) -> Option<Duration> {
-        let since = self.liveness.last_led().unwrap_or(self.begun);
-        self.leader().is_none().then(|| since.elapsed())
+        let since = self.liveness.last_led().max(self.liveness.last_with_majority());
+        self.leader().is_none().then(|| since.unwrap_or(self.begun).elapsed())
     }
 
     /// Returns the current leader, as far as this machine knows.

@@ -15,6 +15,7 @@
 
 mod condition;
 mod facts;
+pub(crate) mod remedy;
 #[cfg(test)]
 mod tests;
 mod verdict;

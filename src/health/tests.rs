@@ -25,12 +25,22 @@ fn election_is_no_condition_until_it_takes_long() {
         let leaderless_for = Some(Duration::from_millis(millis));
         codes(&Facts {
             leaderless_for,
-            election_timeout: Duration::from_secs(1),
+            election_timeout: Duration::from_secs(2),
             ..Facts::default()
         })
     };
-    assert_eq!(after(1999), [""; 0]);
-    assert_eq!(after(2000), ["no-leader"]);
+    assert_eq!(after(3999), [""; 0]);
+    assert_eq!(after(4000), ["no-leader"]);
+}
+
+#[test]
+fn machine_without_its_files_does_not_blame_the_others() {
+    let facts = Facts {
+        leaderless_for: Some(Duration::from_mins(1)),
+        vanished_file: Some("wal".to_owned()),
+        ..Facts::default()
+    };
+    assert_eq!(codes(&facts), ["files-vanished"]);
 }
 
 #[test]

@@ -7,9 +7,13 @@ use chrono::{DateTime, Utc};
 
 use super::condition::{Code, Condition};
 use super::facts::{AbsentLimit, Facts, Limit, LimitKind, Member, MemberFault, MirrorFacts, Usage};
+use super::remedy::{REPLACE, START_EMPTY};
 
 /// For how many election timeouts there may be no leader. Usually one is elected before.
 const ELECTIONS: u32 = 2;
+
+/// The shortest such time. After it, the machines that are missing are known.
+const MIN_LEADERLESS: Duration = Duration::from_secs(3);
 
 /// How long before its expiry a certificate or a CA is reported.
 const CERTIFICATE_MARGIN: Duration = Duration::from_hours(7 * 24);
@@ -31,9 +35,6 @@ const NEW_GAP: Duration = Duration::from_hours(1);
 
 /// The age of a mirror's last comparison from which it has missed its daily one.
 const MAX_COMPARISON_AGE: Duration = Duration::from_hours(2 * 24);
-
-/// The remedy for a member that cannot return with its directory.
-const REPLACE: &str = "remove it (etcd machine remove NAME -u URL, with the URL of a running machine), and start it as before, with -C and an empty directory";
 
 /// Returns the conditions of a machine, the most severe first.
 pub(crate) fn conditions(facts: &Facts) -> Vec<Condition> {
@@ -78,7 +79,7 @@ fn of_member(Member { name, peer_url, fault }: &Member) -> Condition {
         MemberFault::SetBack => Code::MachineSetBack.of(
             name,
             "has lost entries that it had acknowledged: it runs on an older copy of its directory",
-            REPLACE,
+            format!("remove it (etcd machine remove NAME -d DIR, on a running machine), and {START_EMPTY}"),
         ),
     }
 }
@@ -96,8 +97,11 @@ impl Verdict<'_> {
 
     fn leadership(&mut self) {
         let facts = self.facts;
-        let is_long = |time: Duration| time >= facts.election_timeout * ELECTIONS;
-        if facts.leaderless_for.is_some_and(is_long) {
+        let is_long =
+            |time: Duration| time >= MIN_LEADERLESS.max(facts.election_timeout * ELECTIONS);
+        // A machine without its files listens to no leader, so it cannot know whether there is one.
+        let listens = facts.vanished_file.is_none();
+        if listens && facts.leaderless_for.is_some_and(is_long) {
             self.add(
                 Code::NoLeader,
                 "reaches no leader with a majority; writes fail",
@@ -126,7 +130,7 @@ impl Verdict<'_> {
                 Code::FilesVanished,
                 format!("{file} has vanished from its data directory: writes are refused"),
                 format!(
-                    "if no other machine has the data, save it before you stop this one (etcd snapshot FILE --stale -u URL); otherwise, {REPLACE}; if the others are no majority, run etcd recover --force-new-cluster -d DIR on one of them"
+                    "if no other machine has the data, save it before you stop this one (etcd snapshot FILE --stale -u URL, with --ca-file and --user root if clients need those); otherwise, {REPLACE}; if the others are no majority, run etcd recover --force-new-cluster -d DIR on one of them"
                 ),
             );
         }

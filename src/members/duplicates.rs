@@ -36,9 +36,9 @@ const INTERVAL: Duration = Duration::from_millis(200);
 
 impl Members {
     /// Gives way to another process of this machine, unless the registration has advanced since.
-    pub(super) fn yield_to(&self, address: Arc<str>, from: Registration) {
+    pub(super) fn yield_to(&self, other: Exclusion, from: Registration) {
         if self.advance_registration(from, Registration::Superseded) {
-            self.consensus.liveness.exclude(Exclusion::Duplicate(address));
+            self.consensus.liveness.exclude(other);
         }
     }
 
@@ -46,7 +46,7 @@ impl Members {
     /// address.
     pub(super) async fn yield_to_process_at(&self, address: &str) {
         if self.peers.has_duplicate_at(address).await {
-            self.yield_to(Arc::from(address), Registration::Pending);
+            self.yield_to(Exclusion::Duplicate(address.into()), Registration::Pending);
         }
     }
 
@@ -79,7 +79,7 @@ impl Members {
                         found = self.ask_for_other_address().await;
                     }
                     if let Some(address) = found {
-                        self.yield_to(address, Registration::Done);
+                        self.yield_to(Exclusion::ReportedDuplicate(address), Registration::Done);
                     }
                 }
                 Registration::Superseded => return,

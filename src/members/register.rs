@@ -13,6 +13,7 @@ use etcd_log::{Command, Index, Machine, NodeId};
 use tokio::time::Instant;
 
 use super::{JoinError, Members};
+use crate::consensus::Exclusion;
 use crate::peers::{CallError, PeerRefusal, Request};
 use crate::replica::{Proposed, Unavailable};
 use crate::util::error_chain::ErrorChain;
@@ -157,7 +158,7 @@ impl Members {
             Some(PeerRefusal::DuplicateMember(address)) => {
                 // Two processes would share one vote. The one that was registered first continues.
                 let why = format!("another process of this machine runs at {address}");
-                self.yield_to(address, Registration::InProgress);
+                self.yield_to(Exclusion::Duplicate(address), Registration::InProgress);
                 JoinError::Refused(why)
             }
             Some(PeerRefusal::Impossible(why) | PeerRefusal::Implausible(why)) => {

@@ -1,59 +1,56 @@
-//! Cluster events in the log output: a new leader, a lost leader, members that stop or resume
-//! responding.
+//! Cluster events: a new leader in the log output, and the counters of elections and lost connections.
 //!
-//! Only the leader hears all members, so only it reports members that do not respond.
+//! Not here: a leader or a member that stays away, which is a condition (`condition_log`).
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use etcd_log::NodeId;
 use tokio::time::Instant;
 
 use super::handle::{Inner, Node};
 
-/// What has been logged so far.
+/// What has been noted so far.
 #[derive(Default)]
-struct Logged {
+struct Noted {
     leader: Option<NodeId>,
     /// Since when no leader is heard.
     leaderless: Option<Instant>,
-    /// Since when each silent member has not responded, and whether that was logged.
+    /// Since when each silent member has not responded, and whether that was counted.
     silent: BTreeMap<NodeId, (Instant, bool)>,
 }
 
 impl Node {
-    /// Logs cluster events until the machine shuts down.
+    /// Notes cluster events until the machine shuts down.
     pub(super) async fn log_cluster_events(self) {
-        let (mut logged, mut shutdown) = (Logged::default(), self.shutdown());
+        let (mut noted, mut shutdown) = (Noted::default(), self.shutdown());
         let (mut timer, interval) =
             (self.inner.consensus.idle_timer(), self.inner.consensus.timing.heartbeat);
         while shutdown.allows(timer.next(interval)).await {
-            self.log_leader(&mut logged);
+            self.log_leader(&mut noted);
             if self.inner.consensus.leads() {
-                self.log_members(&mut logged);
+                self.count_disconnections(&mut noted);
             } else {
-                logged.silent.clear();
+                noted.silent.clear();
             }
         }
     }
 
-    fn log_leader(&self, logged: &mut Logged) {
+    fn log_leader(&self, noted: &mut Noted) {
         let Inner { consensus, members, metrics, .. } = &*self.inner;
         let Some(leader) = consensus.leader() else {
-            let since = *logged.leaderless.get_or_insert_with(Instant::now);
-            // Usually another leader is elected before this.
-            if logged.leader.is_some() && since.elapsed() >= 2 * consensus.timing.election.1 {
-                logged.leader = None;
-                tracing::warn!("no leader{}", describe(&members.missing()));
+            let since = *noted.leaderless.get_or_insert_with(Instant::now);
+            // After a long time without one, the same leader is news again.
+            if since.elapsed() >= 2 * consensus.timing.election.1 {
+                noted.leader = None;
             }
             return;
         };
-        logged.leaderless = None;
+        noted.leaderless = None;
         // A machine that joins learns the names with its first entries.
-        if logged.leader == Some(leader) || members.known_name(leader).is_none() {
+        if noted.leader == Some(leader) || members.known_name(leader).is_none() {
             return;
         }
-        logged.leader = Some(leader);
+        noted.leader = Some(leader);
         metrics.leader_changed();
         let term = consensus.term().0;
         if leader == consensus.me() {
@@ -63,33 +60,18 @@ impl Node {
         }
     }
 
-    fn log_members(&self, logged: &mut Logged) {
-        let Inner { consensus, members, metrics, .. } = &*self.inner;
+    /// Counts the members that have stopped responding. Only the leader hears all of them.
+    fn count_disconnections(&self, noted: &mut Noted) {
+        let Inner { consensus, metrics, .. } = &*self.inner;
         let nodes = consensus.membership().nodes;
-        logged.silent.retain(|node, _| nodes.contains_key(node));
-        for node in nodes.into_keys().filter(|node| *node != consensus.me()) {
-            if !consensus.hears(node) {
-                let (since, is_logged) =
-                    logged.silent.entry(node).or_insert((Instant::now(), false));
-                if !*is_logged && since.elapsed() >= consensus.timing.election.1 {
-                    *is_logged = true;
-                    metrics.raft.disconnected(consensus.me(), node);
-                    tracing::warn!("machine {} is unreachable", members.name_of(node));
-                }
-            } else if let Some((since, true)) = logged.silent.remove(&node) {
-                let seconds = since.elapsed().as_secs();
-                let name = members.name_of(node);
-                tracing::info!("machine {name} is reachable again after {seconds} s");
+        let is_silent = |node: &NodeId| *node != consensus.me() && !consensus.hears(*node);
+        noted.silent.retain(|node, _| nodes.contains_key(node) && is_silent(node));
+        for node in nodes.into_keys().filter(is_silent) {
+            let (since, is_counted) = noted.silent.entry(node).or_insert((Instant::now(), false));
+            if !*is_counted && since.elapsed() >= consensus.timing.election.1 {
+                *is_counted = true;
+                metrics.raft.disconnected(consensus.me(), node);
             }
         }
-    }
-}
-
-/// Describes the missing machines for the end of a log line; empty if there are none.
-fn describe(missing: &[Arc<str>]) -> String {
-    match missing {
-        [] => String::new(),
-        [one] => format!(": {one} is unreachable"),
-        many => format!(": {} are unreachable", many.join(", ")),
     }
 }

@@ -1,12 +1,11 @@
-//! The conditions of this machine: gathering the facts for the verdict, and logging what changes.
+//! The conditions of this machine: gathering the facts for the verdict.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use chrono::{DateTime, Utc};
 use etcd_log::{SecretHash, UserName};
 use etcd_projections::Access;
-use tokio::time::Instant;
 
 use super::Node;
 use crate::backup::BackupTask;
@@ -15,25 +14,6 @@ use crate::health::{
     Severity,
 };
 use crate::storage::etcd_snapshot::passwords_without_bcrypt;
-use crate::util::lock::lock;
-
-/// The interval at which the conditions are compared with those in the log.
-const LOG_INTERVAL: Duration = Duration::from_secs(1);
-
-/// For how long a condition must be absent before its end is logged. One that comes and goes is logged once.
-const LOG_END_AFTER: Duration = Duration::from_secs(10);
-
-/// The conditions that `cluster_events` logs as they happen, beside the elections.
-const LOGGED_AS_EVENTS: [Code; 2] = [Code::NoLeader, Code::MachineUnreachable];
-
-/// The conditions that the log has reported, and not yet their end.
-#[derive(Debug, Default)]
-pub(super) struct LoggedConditions {
-    /// When each was last seen, by its code and its machine.
-    seen: BTreeMap<(String, String), Instant>,
-    /// Whether the machine has finished its start.
-    is_ready: bool,
-}
 
 impl Node {
     /// Returns the conditions of this machine now, the most severe first.
@@ -41,46 +21,9 @@ impl Node {
         health::conditions(&self.facts())
     }
 
-    /// Logs each condition when it begins, and when it has ended. Runs until the machine shuts down.
-    pub(crate) async fn log_conditions(self) {
-        let mut shutdown = self.shutdown();
-        while shutdown.sleep(LOG_INTERVAL).await {
-            self.log_changes();
-        }
-    }
-
-    /// Logs the conditions of a machine that has finished its start.
-    pub(crate) fn log_first_conditions(&self) {
-        lock(&self.inner.logged_conditions).is_ready = true;
-        self.log_changes();
-    }
-
-    fn log_changes(&self) {
-        let mut conditions = self.conditions();
-        let mut logged = lock(&self.inner.logged_conditions);
-        conditions.retain(|condition| !condition.is_any(&LOGGED_AS_EVENTS));
-        if !logged.is_ready {
-            // Most others depend on a state that is not current yet.
-            conditions.retain(|it| it.is_any(&[Code::DiskFull, Code::FilesVanished]));
-        }
-
-        let own_name = self.own_name();
-        let prefix = |machine: &str| {
-            if machine == own_name { String::new() } else { format!("machine {machine} ") }
-        };
-        for condition in &conditions {
-            let Condition { code, machine, .. } = condition;
-            if !logged.seen.contains_key(&(code.clone(), machine.clone())) {
-                tracing::warn!("{}{condition} [{code}]", prefix(machine));
-            }
-        }
-        for Condition { code, machine, .. } in conditions {
-            logged.seen.insert((code, machine), Instant::now());
-        }
-        let has_ended = |_: &_, seen: &mut Instant| seen.elapsed() >= LOG_END_AFTER;
-        for ((code, machine), _) in logged.seen.extract_if(.., has_ended) {
-            tracing::info!("machine {machine} no longer has the condition {code}");
-        }
+    /// Returns what sets the data limit of the cluster.
+    pub(crate) fn kind_of_data_limit(&self) -> LimitKind {
+        self.inner.data_limits.kind_of_lowest(self.memory().plan())
     }
 
     /// Returns the facts of this machine. It waits for nothing, and reads no file.
@@ -128,7 +71,7 @@ impl Node {
         }
     }
 
-    fn own_name(&self) -> &str {
+    pub(super) fn own_name(&self) -> &str {
         &self.inner.members.identity.machine.name
     }
 

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::assemble::NodeParts;
 use super::certificate_authority::PeerAutoTls;
-use super::conditions::LoggedConditions;
+use super::condition_log::LoggedConditions;
 use super::reads::Reads;
 use crate::backup::BackupTask;
 use crate::consensus::{Consensus, Environment};

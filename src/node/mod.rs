@@ -10,6 +10,7 @@ mod backup;
 mod certificate_authority;
 mod client;
 mod cluster_events;
+mod condition_log;
 mod conditions;
 mod details;
 mod erase;

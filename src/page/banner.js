@@ -9,12 +9,10 @@ let announced = "";
 
 /**
  * Shows the conditions of these machines, the critical ones first.
- * @param {{status?: {mirror?: object, conditions?: {code: string, severity: string, machine: string, facts: string, remedy: string}[]}}[]} machines
+ * @param {{status?: {conditions?: {code: string, severity: string, machine: string, facts: string, remedy: string}[]}}[]} machines
  */
 export function showConditions(machines) {
-  // A mirror has a line of its own for its state.
-  const all = machines.flatMap(({ status }) =>
-    (status?.conditions ?? []).filter(({ code }) => !(status?.mirror && code.startsWith("mirror-"))));
+  const all = machines.flatMap(({ status }) => status?.conditions ?? []);
   const conditions = ["critical", "problem"].flatMap((level) => all.filter(({ severity }) => severity === level));
 
   // Screen readers announce each replacement.

@@ -21,13 +21,7 @@ const CAUSES = {
   late: "changes arrived late, so their times are unknown",
 };
 
-const ALERTS = {
-  interrupted: "The mirror cannot follow etcd, so its keys may be outdated.",
-  diverged: "The history of etcd differs. The mirror has stopped, and keeps its past.",
-};
-
 let isOtherCluster = false;
-let announced = "";
 
 /** Loads and shows the state. After a failure, the last one stays. */
 export async function loadMirror() {
@@ -42,16 +36,11 @@ export async function loadMirror() {
 
 function draw({ source, state, problem, revision, sourceRevision, lagSeconds, verified, gaps }) {
   const lag = lagSeconds === null ? "unknown" : `${lagSeconds.toLocaleString(undefined, { maximumFractionDigits: 1 })} s`;
-  const [summary, alert] = byId("source").children;
-  const warning = state in ALERTS ? `${ALERTS[state]} ${problem ?? ""}` : "";
   mark("mirror", true);
-  fill(summary, "Read-only mirror of ", el("b", shown(source)), ` · ${state} · lag ${lag}`);
-  // Screen readers announce each replacement.
-  if (warning !== announced) fill(alert, shown(warning, 1000));
-  announced = warning;
+  fill(byId("source").firstElementChild, "Read-only mirror of ", el("b", shown(source)), ` · ${state} · lag ${lag}`);
   const row = (gap) => [cause(gap), gap.since ? [`rev:${gap.from.revision}, `, time(gap.since)] : "–", gap.to ? [`rev:${gap.to.revision}, `, time(gap.to.time)] : "not ended"];
   fill(overview, facts("progress", {
-    Mirror: state, Lag: lag, Revision: `${revision} of ${sourceRevision ?? "?"}`,
+    Mirror: problem ? [`${state}: `, shown(problem, 1000)] : state, Lag: lag, Revision: `${revision} of ${sourceRevision ?? "?"}`,
     "Last comparison": verified ? [`equal at rev:${verified.revision}, `, time(verified.time)] : "none yet",
   }), list("gaps", ["Gap", "From", "To"], gaps.slice(-LISTED).reverse().map(row)),
   gaps.length > LISTED ? faint("p", `and ${gaps.length - LISTED} older gaps`) : null);

@@ -139,6 +139,29 @@ impl DataLimits {
         Limit { kind, used_bytes: used, max_bytes: max }
     }
 
+    /// Returns the setting behind the limit of the cluster. This machine has this memory.
+    pub(crate) fn kind_of_lowest(&self, plan: &MemoryPlan) -> LimitKind {
+        let state = &self.published.now().state;
+        let me = self.consensus.me();
+        let bytes_of =
+            |&(machine, limits): &(NodeId, Limits)| limits.applied_to(state, machine).bytes;
+        let lowest = self.of_voters().min_by_key(bytes_of).unwrap_or((me, self.own));
+        let (machine, Limits { footprint, capacity, .. }) = lowest;
+        // Of another machine, a setting is recognized only if it is below the default.
+        let is_set = if machine == me {
+            footprint != plan.share(Pool::Data)
+        } else {
+            capacity > Some(footprint)
+        };
+        if bytes_of(&lowest) < footprint {
+            LimitKind::QuotaBackendBytes
+        } else if is_set {
+            LimitKind::DataLimit
+        } else {
+            LimitKind::Memory
+        }
+    }
+
     /// Returns the response to another machine. Earlier versions know no quota.
     pub(crate) fn response(&self) -> Response {
         if self.published.format() < QUOTAS {

@@ -13,7 +13,8 @@ use etcd_log::LogError;
 
 use super::join::JoinRefused;
 use super::plan::PlanError;
-use crate::consensus::{ConsensusError, Exclusion};
+use crate::consensus::{Consensus, ConsensusError, Exclusion};
+use crate::health::remedy::START_EMPTY;
 use crate::storage::data_dir::{DataDir, DataDirError};
 use crate::storage::excluded;
 use crate::storage::recovery::RecoveryError;
@@ -107,7 +108,7 @@ pub enum ServeError {
     NoCluster,
     /// A machine was restored as a cluster of its own, and its settings list other members.
     #[error(
-        "this machine was restored as the only member, but its settings list others; restore each member with the same --initial-cluster, or start this one alone first"
+        "this machine was restored as the only member, but its settings list others; restore each member with the same --initial-cluster, or start this one alone first, with --force-new-cluster"
     )]
     RestoredAlone,
     /// `--mirror` names the directory of a cluster with keys of its own.
@@ -135,7 +136,7 @@ pub enum ServeError {
     #[error(transparent)]
     Join(#[from] JoinRefused),
     /// The machine was removed from its cluster while it ran.
-    #[error("this machine was removed from its cluster; to join again, start it with -i and -C")]
+    #[error("this machine was removed from its cluster; to join again, {START_EMPTY}")]
     Removed,
     /// The data directory is an older copy, or a second one.
     #[error("{0}; this process stops")]
@@ -149,7 +150,7 @@ pub enum ServeError {
         reason: String,
     },
     /// The machine was removed from its cluster before this start.
-    #[error("{}: this machine was removed from its cluster; to join again, start it with -i and -C", .0.display())]
+    #[error("{}: this machine was removed from its cluster; to join again, {START_EMPTY}", .0.display())]
     WasRemoved(PathBuf),
     /// Another system call failed.
     #[error("cannot {action}")]
@@ -162,11 +163,24 @@ pub enum ServeError {
 }
 
 /// Records an exclusion, so that it also prevents later starts. Returns the error that ends this one.
-pub(super) fn exclude(data_dir: &DataDir, exclusion: Exclusion) -> ServeError {
+fn exclude(data_dir: &DataDir, exclusion: Exclusion) -> ServeError {
     if let Err(error) = excluded::record(data_dir.path(), &exclusion) {
         tracing::error!("cannot record that this machine must stay out: {}", ErrorChain(&error));
     }
     ServeError::Excluded(exclusion)
+}
+
+/// Returns the error for an exclusion that a running machine has found, and records it unless it is in doubt.
+pub(super) async fn exclude_running(
+    data_dir: &DataDir,
+    consensus: &Consensus,
+    exclusion: Exclusion,
+) -> ServeError {
+    if consensus.confirms(&exclusion).await {
+        exclude(data_dir, exclusion)
+    } else {
+        ServeError::Excluded(exclusion)
+    }
 }
 
 /// Converts a failure of consensus to start, and records it if it is an exclusion.

@@ -73,7 +73,7 @@ use crate::util::error_chain::ErrorChain;
 use crate::util::{stderr, task};
 
 use admin_socket::AdminSocket;
-use error::{exclude, failed_start, system};
+use error::{exclude_running, failed_start, system};
 use join::warn_of_other_cluster;
 use listen::{Listeners, Ports, describe};
 use local_parts::LocalParts;
@@ -340,7 +340,7 @@ impl Server {
             }
             failure = consensus.failure() => return Err(failure.into()),
             () = consensus.until_removed() => Err(ServeError::Removed),
-            exclusion = consensus.until_excluded() => Err(exclude(data_dir, exclusion)),
+            found = consensus.until_excluded() => Err(exclude_running(data_dir, &consensus, found).await),
             Err(error) = serve => Err(error),
         };
         if matches!(ended, Err(ServeError::Removed)) {
@@ -352,8 +352,10 @@ impl Server {
             tracing::warn!("consensus did not stop in time");
         }
         // One that is found during the stop counts, too.
-        let late = ended.is_ok().then(|| consensus.exclusion()).flatten();
-        let ended = late.map_or(ended, |exclusion| Err(exclude(data_dir, exclusion)));
+        let ended = match (ended, consensus.exclusion()) {
+            (Ok(()), Some(late)) => Err(exclude_running(data_dir, &consensus, late).await),
+            (ended, _) => ended,
+        };
         close(wal).await?;
         ended?;
         tracing::info!("stopped; the log is complete on disk");

@@ -58,12 +58,12 @@ pub enum PlanError {
     EarlierCluster(String),
     /// Another member responds at this address.
     #[error(
-        "cannot force a new cluster: another member still runs at {0}; stop it, or start without --force-new-cluster; if it is of an unrelated cluster, run etcd recover"
+        "cannot force a new cluster: another member still runs at {0}; stop it, or start without --force-new-cluster; if it is of an unrelated cluster, run etcd recover --force-new-cluster -d DIR"
     )]
     Survivor(String),
     /// Other members use TLS, so this machine cannot ask whether they run.
     #[error(
-        "cannot force a new cluster: its members use TLS between each other, and these settings do not; start with the previous settings, or run etcd recover"
+        "cannot force a new cluster: its members use TLS between each other, and these settings do not; start with the previous settings, or run etcd recover --force-new-cluster -d DIR"
     )]
     WithoutTls,
     /// The flag may be left over on all restored members, which would each become a cluster.

@@ -60,7 +60,7 @@ impl Preparation<'_> {
         let is_forced = forces_new_cluster(options);
         if options.force_new_cluster && !is_forced {
             tracing::warn!(
-                "ignoring --force-new-cluster, since the last start had it too; remove it from the settings; to drop the other members again, run etcd recover"
+                "ignoring --force-new-cluster, since the last start had it too; remove it from the settings; to drop the other members again, run etcd recover --force-new-cluster -d DIR"
             );
         }
         match plan {

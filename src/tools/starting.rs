@@ -28,7 +28,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 #[derive(Debug, thiserror::Error)]
 pub enum NotRunning {
     /// No process uses the directory.
-    #[error("no machine runs in {}; start it as before, by its service or with all its flags", .0.display())]
+    #[error("no machine runs in {}; {}", .0.display(), remedy(.0))]
     Stopped(PathBuf),
     /// The machine does not accept connections yet.
     #[error("the machine in {} is still starting, or joining its cluster", .0.display())]
@@ -41,6 +41,16 @@ pub enum NotRunning {
         /// The error.
         source: io::Error,
     },
+}
+
+/// Returns what to do about a directory in which no machine seems to run.
+fn remedy(dir: &Path) -> &'static str {
+    if matches!(dir.join("node.json").try_exists(), Ok(false)) {
+        // A restart would lose what only its memory still has.
+        "it has no data: check the path; if it was deleted under a running machine, do not stop that one, and ask it with -u"
+    } else {
+        "start it as before, by its service or with all its flags"
+    }
 }
 
 /// Returns whether a directory has a machine that this user could ask: it runs or starts there, or is

@@ -28,6 +28,9 @@ const REFUSING: [Code; 4] =
 /// The conditions of which the command makes its own check.
 const OUTAGES: [Code; 2] = [Code::NoLeader, Code::NewCluster];
 
+/// How long a leader may take to notice that a machine has returned.
+const RECONNECTION: Duration = Duration::from_secs(2);
+
 /// The reason why a cluster is not healthy.
 #[derive(Debug, thiserror::Error)]
 pub enum Unhealthy {
@@ -105,6 +108,11 @@ impl ClusterStatus {
 
     async fn read_once(client: &mut Client) -> Result<Self, KeyError> {
         let (mut response, mut machines) = list(client).await?;
+        if leader_misses_a_listed_machine(&machines) {
+            // It may have returned just now. Otherwise, only the link to the leader is broken.
+            tokio::time::sleep(RECONNECTION).await;
+            (response, machines) = list(client).await?;
+        }
         let mut probed = readiness(client).await;
         if !is_outage(&probed) && !machines.iter().any(is_leader) {
             // The list is from before an election, or from the start of a new cluster.
@@ -255,13 +263,28 @@ async fn readiness(client: &mut Client) -> Vec<Condition> {
     [outages, faults].concat()
 }
 
-/// Returns the conditions of all machines, after those that a probe has found.
-fn conditions_of_cluster(mut probed: Vec<Condition>, machines: &[MachineRow]) -> Vec<Condition> {
-    let mut reported: Vec<_> = machines.iter().flat_map(conditions_of).collect();
-    // The list of machines is newer than what the leader has noticed.
+/// Returns whether the leader calls a machine unreachable that has responded to the one in use.
+fn leader_misses_a_listed_machine(machines: &[MachineRow]) -> bool {
     let responds =
         |name: &str| machines.iter().any(|it| it.name == name && it.role != "unreachable");
-    reported.retain(|it| !(it.is_any(&[Code::MachineUnreachable]) && responds(&it.machine)));
+    let reported = reported_by(machines);
+    reported.iter().any(|it| it.is_any(&[Code::MachineUnreachable]) && responds(&it.machine))
+}
+
+/// Returns what the listed machines report. One without its files refuses its leader, and that is no second fault.
+fn reported_by(machines: &[MachineRow]) -> Vec<Condition> {
+    let mut reported: Vec<_> = machines.iter().flat_map(conditions_of).collect();
+    let without_files = reported.iter().filter(|it| it.is_any(&[Code::FilesVanished]));
+    let without_files: BTreeSet<_> = without_files.map(|it| it.machine.clone()).collect();
+    reported.retain(|it| {
+        !(it.is_any(&[Code::MachineUnreachable]) && without_files.contains(&it.machine))
+    });
+    reported
+}
+
+/// Returns the conditions of all machines, after those that a probe has found.
+fn conditions_of_cluster(mut probed: Vec<Condition>, machines: &[MachineRow]) -> Vec<Condition> {
+    let mut reported = reported_by(machines);
     // The probe has waited for a new cluster, and an outage stands once for all machines.
     let is_unavailable = is_outage(&probed);
     reported

@@ -94,6 +94,8 @@ fn full_store_refuses_restarts_and_can_be_emptied() {
     let data = Metrics::of(&server).sum("etcd_memory_pool_used_bytes", &[("pool", "data")]);
     assert_eq!(data, footprint);
     server.wait_for_log("WARN data limit reached: ");
+    let refused = server.post("/v1/keys/new", &[("value", "1")]).body;
+    assert_eq!(refused, "Data Limit Reached: Delete Keys, Or Give The Machines More Memory\n");
     assert!(keys.iter().all(|key| set_large(&server, key)), "overwrites add nothing");
     server.kill();
     let server = start_with_memory(dir.path(), 320);
@@ -119,7 +121,7 @@ fn store_above_its_limit_opens_and_refuses_only_what_adds_data() {
     assert_eq!(caller.fail("lease/grant", &json!({"TTL": 600})), NO_SPACE);
     let (refused, text) = (
         server.post("/v1/keys/new", &[("value", "1")]),
-        "Data Limit Reached: Delete Keys, Or Give The Machines More Memory\n",
+        "Data Limit Reached: Delete Keys, Or Raise --data-limit\n",
     );
     assert_eq!((refused.status, &*refused.body), (507, text));
     let (status, output) = run(&server, &["set", "/new", "1"]);
@@ -278,4 +280,19 @@ fn quota_of_etcd_counts_keys_and_values_alone() {
     fill(&server, "/a");
     assert!((32 * MIB..35 * MIB).contains(&sizes()[0]), "{:?}", sizes());
     assert_eq!((alarms(&server).len(), put_error(&server)), (1, json!(NO_SPACE)));
+}
+
+#[test]
+fn refusal_names_the_quota_of_another_machine() {
+    let mut cluster = Cluster::start(1, &[]);
+    cluster.change_own_args(|_| vec!["--quota-backend-bytes".to_owned(), "100000".to_owned()]);
+    cluster.add();
+    let value = "v".repeat(200_000);
+    let mut keys = 0..;
+    // The first machine learns the settings of the other within a second.
+    eventually("a refusal names the flag", || {
+        let path = format!("/v1/keys/{}", keys.next().unwrap());
+        let reply = cluster.server(0).post(&path, &[("value", &value)]);
+        reply.body == "Data Limit Reached: Delete Keys, Or Raise --quota-backend-bytes\n"
+    });
 }

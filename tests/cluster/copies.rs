@@ -16,11 +16,11 @@ use crate::support::{Server, eventually, permanent_refusal, refusal};
 
 const PORTS: [&str; 4] = ["-c", "0", "-s", "0"];
 
-fn copy(from: &Path, to: &Path) {
+pub(super) fn copy(from: &Path, to: &Path) {
     assert!(Command::new("cp").arg("-a").args([from, to]).status().unwrap().success());
 }
 
-fn put_back(copy: &Path, dir: &Path) {
+pub(super) fn put_back(copy: &Path, dir: &Path) {
     fs::remove_dir_all(dir).unwrap();
     fs::rename(copy, dir).unwrap();
 }
@@ -89,14 +89,13 @@ fn member_on_an_older_copy_stays_out_and_no_write_is_lost() {
 }
 
 #[test]
-fn member_that_starts_out_of_reach_finds_out_from_the_first_append() {
+fn member_that_starts_out_of_reach_finds_out_once_it_is_reached() {
     // The leader stays in office without its followers for that long.
     let mut cluster = Cluster::start_behind_proxies(3, &["--election", "5000-9000"]);
     set_node2_back(&mut cluster);
     cluster.cut(1, Cut::Closed);
     cluster.launch(2, &[]);
     cluster.launch(1, &[]);
-    // By then, it has asked the others in vain: its connections are refused.
     cluster.wait_for_log(1, "admin socket: ");
     cluster.wait(2);
 

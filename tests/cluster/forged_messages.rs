@@ -341,6 +341,7 @@ fn machine_stops_when_its_copy_has_taken_over() {
         words.contains(&format!("another process of this machine runs at {address}")),
         "{words}"
     );
+    assert!(cluster.dir(2).join("excluded").exists());
     assert_healthy(&cluster);
     let value = copy.get(&format!("/v1/keys/k?timeout=60&min_index={index}")).body;
     assert!(value.contains("\"value\":\"v\""), "{value}");

@@ -98,7 +98,7 @@ fn lost_disk_of_the_first_machine_creates_no_second_cluster() {
     let logged = new.remaining_log();
     let taken = "another machine has the name node1; remove that machine first";
     assert!(logged.iter().any(|line| line.contains(taken)), "{logged:?}");
-    let advice = "run etcd machine remove node1 -u URL";
+    let advice = "run etcd machine remove node1 -d DIR";
     assert!(logged.iter().any(|line| line.contains(advice)), "{logged:?}");
     let url = cluster.server(1).url.clone();
     let removed = etcd(&["machine", "remove", "node1", "-u", &url]).output().unwrap();

@@ -14,14 +14,14 @@ use crate::support::{Credentials, Server, certs, etcd, users};
 const FILE: &str = include_str!("../../ops/etcd.toml");
 
 /// Runs a command that must succeed, and returns its output.
-fn run(command: &mut Command) -> String {
+pub(super) fn run(command: &mut Command) -> String {
     let output = command.output().unwrap();
     assert!(output.status.success(), "{command:?}: {output:?}");
     String::from_utf8(output.stdout).unwrap().trim_end().to_owned()
 }
 
 /// Runs a command on a data directory.
-fn tool(args: &[&str], dir: &Path) -> String {
+pub(super) fn tool(args: &[&str], dir: &Path) -> String {
     run(etcd(args).arg("-d").arg(dir))
 }
 
@@ -30,16 +30,16 @@ fn has_logged(server: &Server, text: &str) -> bool {
 }
 
 /// Three computers with the same file and the same secret.
-struct Computers {
+pub(super) struct Computers {
     /// Their ports and directories.
     places: Cluster,
-    dir: TempDir,
+    pub(super) dir: TempDir,
     secret: String,
 }
 
 impl Computers {
     /// Writes the documented file, with its lines for a cluster and for TLS enabled.
-    fn new() -> Self {
+    pub(super) fn new() -> Self {
         let (places, dir) = (Cluster::listed(3), TempDir::new().unwrap());
         let mut text = FILE.to_owned();
         for setting in ["join", "auto-tls", "peer-auto-tls"] {
@@ -56,23 +56,29 @@ impl Computers {
         Self { places, dir, secret: run(&mut etcd(&["ca", "create"])) }
     }
 
-    fn data(&self, at: usize) -> PathBuf {
+    pub(super) fn data(&self, at: usize) -> PathBuf {
         self.places.dir(at)
     }
 
-    /// Starts a machine as `ops/etcd.service` does, on ports of its own.
-    fn launch(&self, at: usize) -> Server {
+    /// Returns the command of `ops/etcd.service` for a machine, on ports of its own.
+    pub(super) fn command(&self, at: usize) -> Command {
         let port = |address: String| address.rsplit_once(':').unwrap().1.to_owned();
         let mut command = etcd(&["--config"]);
         command.arg(self.dir.path().join("etcd.toml")).arg("--data-dir").arg(self.data(at));
         command.env("ETCD_CLIENT_PORT", port(self.places.client_address(at)));
         command.env("ETCD_PEER_PORT", port(self.places.peer_address(at)));
-        Server::launch(command.env("ETCD_CLUSTER_SECRET", &self.secret))
+        command.env("ETCD_BACKUP_TO", self.dir.path().join(format!("backup{at}")));
+        command.env("ETCD_CLUSTER_SECRET", &self.secret);
+        command
+    }
+
+    pub(super) fn launch(&self, at: usize) -> Server {
+        Server::launch(&mut self.command(at))
     }
 
     /// Starts all machines, enables authentication, and writes a key. Returns the machines, and the
     /// CA certificate that clients have.
-    fn start(&self) -> (Vec<Server>, Vec<u8>) {
+    pub(super) fn start(&self) -> (Vec<Server>, Vec<u8>) {
         let mut machines: Vec<_> = (0..3).rev().map(|at| self.launch(at)).collect();
         machines.reverse();
         machines.iter_mut().for_each(Server::wait_until_ready);
@@ -84,7 +90,7 @@ impl Computers {
     }
 
     /// Starts a machine, and checks that it has the key and the users, and TLS on both ports.
-    fn start_protected(&self, at: usize, authority: &[u8]) -> Server {
+    pub(super) fn start_protected(&self, at: usize, authority: &[u8]) -> Server {
         let mut server = self.launch(at);
         server.wait_until_ready();
         assert!(server.url.starts_with("https://") && server.peer_url.starts_with("https://"));

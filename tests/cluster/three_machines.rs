@@ -174,8 +174,7 @@ fn removed_machine_cannot_come_back() {
     let mut removed = cluster.servers[2].take().unwrap();
     assert!(!removed.wait().success());
     let words = removed.remaining_log();
-    let expected =
-        "etcd: this machine was removed from its cluster; to join again, start it with -i and -C";
+    let expected = "etcd: this machine was removed from its cluster; to join again, start it as before, with -C and an empty directory";
     assert_eq!(words.last().unwrap(), expected, "{words:?}");
     let again = run(&["-d", cluster.dir(2).to_str().unwrap(), "-c", "0", "-s", "0"]);
     assert!(again.contains("this machine was removed from its cluster"), "{again}");

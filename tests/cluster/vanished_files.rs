@@ -12,7 +12,7 @@ use super::old_history::{SMALL, write_history};
 use crate::support::cluster::Cluster;
 use crate::support::conditions::{until_condition, until_healthy};
 use crate::support::metrics::Metrics;
-use crate::support::{Server, eventually};
+use crate::support::{Server, etcd, eventually};
 
 fn write(server: &Server, value: &str) -> u16 {
     server.post("/v1/keys/k?timeout=2", &[("value", value)]).status
@@ -68,6 +68,14 @@ fn leader_without_its_directory_hands_over_and_is_replaced() {
     until_condition(cluster.server(0), "node3", "files-vanished");
     cluster.leader_without(2);
     eventually("the others accept writes", || write(cluster.server(0), "v") == 200);
+
+    eventually("the leader misses it", || {
+        let missed = [("code", "machine-unreachable")];
+        (0..2).any(|at| Metrics::of(cluster.server(at)).sum("etcd_condition", &missed) > 0)
+    });
+    let status = etcd(&["status", "-u", &cluster.server(0).url]).output().unwrap();
+    let status = String::from_utf8(status.stdout).unwrap();
+    assert!(!status.contains("unreachable") && !status.contains("no leader"), "{status}");
 
     eventually("it is removed", || cluster.machine("remove", 2, 0).is_ok());
     cluster.servers[2] = None;

@@ -55,13 +55,13 @@ fn mirror_shows_its_state_and_edits_nothing() {
     shows(&window, "#progress", "Revision2 of 2");
     shows(&window, "#progress", "equal at rev:2");
     shows(&window, "#gaps", "First copy");
-    assert_eq!(texts(&window, "#new, #first, #detail .actions, #source [role=alert]"), json!([]));
+    assert_eq!(texts(&window, "#new, #first, #detail .actions, #conditions p"), json!([]));
     assert_usable(&window, "mirror");
 
     window.click("#view-leases");
     shows(&window, "#leases", "unknown/app/port");
     pair.source.kill();
-    shows(&window, "#source [role=alert]", "The mirror cannot follow etcd");
+    shows(&window, "#conditions", "the mirror does not follow");
     window.click("#leases td div button");
     shows(&window, "#then", "80");
     shows(&window, "#revisions", "Version1");
@@ -71,7 +71,7 @@ fn mirror_shows_its_state_and_edits_nothing() {
     // With an empty directory, etcd has the same ids and an earlier revision.
     pair.source.dir = pair.dir.path().join("empty");
     pair.source.start();
-    shows(&window, "#source [role=alert]", "The history of etcd differs");
+    shows(&window, "#conditions", "its source has another history");
     assert_eq!(errors(&window), Vec::<String>::new());
 }
 

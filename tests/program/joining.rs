@@ -132,12 +132,16 @@ fn tools_wait_for_a_starting_machine() {
 fn tools_report_that_no_machine_runs() {
     let dir = TempDir::new().unwrap();
     Server::start(dir.path()).stop("-TERM");
-    for dir in [dir.path().to_owned(), dir.path().join("mistyped")] {
+    for (dir, remedy) in [
+        (dir.path().to_owned(), "start it as before, by its service or with all its flags"),
+        (
+            dir.path().join("mistyped"),
+            "it has no data: check the path; if it was deleted under a running machine, do not stop that one, and ask it with -u",
+        ),
+    ] {
         let (is_done, text) = ask(&dir, &["join-token"]);
         let shown = dir.display();
-        let expected = format!(
-            "etcd: no machine runs in {shown}; start it as before, by its service or with all its flags\n"
-        );
+        let expected = format!("etcd: no machine runs in {shown}; {remedy}\n");
         assert_eq!((is_done, text), (false, expected));
     }
 }

@@ -164,7 +164,7 @@ fn damage_error_is_followed_by_advice() {
         text
     };
     for (file, offset, advice) in [
-        ("wal/wal-1", 50, "in a cluster, remove this machine (etcd machine remove NAME -u URL"),
+        ("wal/wal-1", 50, "in a cluster, remove this machine (etcd machine remove NAME -d DIR"),
         ("node.json", 0, "restore "),
     ] {
         let text = damage(file, offset);

@@ -104,8 +104,30 @@ fn backup_has_no_age_until_one_has_succeeded() {
     let row = || text(&["-u", &server.url], 0).lines().nth(6).unwrap().to_owned();
     let cell = || row().split_whitespace().nth_back(1).unwrap().to_owned();
     assert_eq!(cell(), "pending");
+    assert_eq!(server.get("/readyz").status, 200, "a backup never fails it");
     std::fs::remove_file(&obstacle).unwrap();
     eventually("the backup has an age", || cell().ends_with('s'));
+}
+
+/// The follower hears its leader, and responds to all others.
+#[test]
+#[ignore = "slow"]
+fn link_that_only_the_leader_misses_is_a_problem_wherever_one_asks() {
+    let cluster = Cluster::start_behind_proxies(3, &["--election", "1500-3000"]);
+    cluster.make_leader(0, 0);
+    cluster.drop_responses(1, 0);
+    until_condition(cluster.server(2), "node2", "machine-unreachable");
+    cluster.heal(1);
+    until_healthy(cluster.server(2));
+}
+
+#[test]
+fn expiry_of_a_ca_is_shown() {
+    let dir = TempDir::new().unwrap();
+    let _server = Server::start_with(dir.path(), &["-c", "0", "-s", "0", "--peer-auto-tls"]);
+    let status = text(&["-d", dir.path().to_str().unwrap()], 0);
+    let (_, section) = status.split_once("\nCAs").unwrap_or_else(|| panic!("{status}"));
+    assert!(section.contains("d for "), "{status}");
 }
 
 #[test]

@@ -271,6 +271,11 @@ impl Cluster {
         self.network.as_ref().unwrap().drop_large(at);
     }
 
+    /// Drops the responses of a machine to one other machine.
+    pub fn drop_responses(&self, of: usize, to: usize) {
+        self.network.as_ref().unwrap().drop_responses(of, to);
+    }
+
     /// Limits the bandwidth of all links between machines.
     pub fn slow_down(&self, bytes_per_second: u32) {
         self.network.as_ref().unwrap().slow_down(bytes_per_second);

@@ -75,6 +75,8 @@ struct Machine {
     is_port_blocked: bool,
     /// Whether a connection falls silent once it sends more than `MTU` at once.
     drops_large: bool,
+    /// The id of a machine that gets none of its responses.
+    mute_towards: Option<u64>,
 }
 
 /// A direction on a connection.
@@ -143,6 +145,12 @@ impl Network {
         self.machines.lock()[at].drops_large = true;
     }
 
+    /// Drops the responses of a machine to one other machine.
+    pub fn drop_responses(&self, of: usize, to: usize) {
+        let mut machines = self.machines.lock();
+        machines[of].mute_towards = Some(machines[to].id.unwrap());
+    }
+
     /// Limits the bandwidth of all links, in bytes per second.
     pub fn slow_down(&self, bytes_per_second: u32) {
         *self.machines.rate.lock().unwrap() = Some(bytes_per_second);
@@ -188,6 +196,11 @@ impl Link {
         match way {
             _ if machines[self.called].is_port_blocked => true,
             Way::Forth => machines[self.called].drops_incoming,
+            Way::Back
+                if self.sender.is_some() && machines[self.called].mute_towards == self.sender =>
+            {
+                true
+            }
             Way::Back => machines
                 .iter()
                 .any(|one| one.drops_incoming && one.id.is_some() && one.id == self.sender),

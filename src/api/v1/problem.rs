@@ -15,6 +15,7 @@ use super::gap_text::read_in_gap;
 use crate::api::transport::body::BodyError;
 use crate::api::transport::error_code::ErrorCode;
 use crate::api::transport::response::Response;
+use crate::health::LimitKind;
 use crate::node::{Cursor, Node, PastError, PointInTime, ReadError, Unavailable, WriteError};
 use crate::security::LoginError;
 
@@ -27,6 +28,9 @@ const X_ETCD_GAP: HeaderName = HeaderName::from_static("x-etcd-gap");
 
 /// The text for everything that does not exist, as in the first etcd.
 const NOT_FOUND: &str = "404 page not found";
+
+/// The text at the data limit, unless a setting has fixed that.
+const NEEDS_MEMORY: &str = "Data Limit Reached: Delete Keys, Or Give The Machines More Memory";
 
 /// The maximum number of shown characters of an unknown name.
 const NAME_CHARS: usize = 64;
@@ -205,8 +209,17 @@ impl Problem {
         Self { closes_connection: true, ..self }
     }
 
-    /// Adds the names of the machines that do not respond, if that is the cause.
+    /// Adds what the machine knows of the cause: the machines that do not respond, or the setting that limits the data.
     pub fn explained(self, node: &Node) -> Self {
+        if self.text == NEEDS_MEMORY {
+            return self.with_text(match node.kind_of_data_limit() {
+                LimitKind::DataLimit => "Data Limit Reached: Delete Keys, Or Raise --data-limit",
+                LimitKind::QuotaBackendBytes => {
+                    "Data Limit Reached: Delete Keys, Or Raise --quota-backend-bytes"
+                }
+                LimitKind::Memory | LimitKind::Quota => NEEDS_MEMORY,
+            });
+        }
         let names = if self.lacks_machines { node.missing() } else { Vec::new() };
         if names.is_empty() {
             return self;
@@ -444,10 +457,7 @@ impl From<WriteError> for Problem {
                 ErrorCode::DiskFull,
                 "Disk Nearly Full: Writes Are Refused Until There Is Room",
             ),
-            WriteError::DataLimit => Self::new(
-                ErrorCode::DataLimit,
-                "Data Limit Reached: Delete Keys, Or Give The Machines More Memory",
-            ),
+            WriteError::DataLimit => Self::new(ErrorCode::DataLimit, NEEDS_MEMORY),
             WriteError::TooManyDeletions => Self::new(
                 ErrorCode::TooMuch,
                 "Too Many Changes At Once For The Memory Of The Machines: Delete Or Revert In Parts",

@@ -245,5 +245,5 @@ fn implausible_stored_term_is_reported_at_startup() {
     assert_eq!(check_stored_vote(&log.state()), Ok(()));
     log.write(Write::Vote(vote(u64::MAX, OTHER, false)), Box::new(drop));
     let poisoned = check_stored_vote(&log.state()).unwrap_err();
-    assert!(poisoned.to_string().contains("start it with -i and -C"), "{poisoned}");
+    assert!(poisoned.to_string().contains("with -C and an empty directory"), "{poisoned}");
 }
