@@ -1,4 +1,4 @@
-//! Lasting faults: while a disk hangs, a link is slow or a leader receives nothing, the healthy
+//! Lasting faults: while a disk hangs or a leader receives nothing, the healthy
 //! majority must continue to accept writes.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -26,7 +26,7 @@ const SLACK: Duration = Duration::from_secs(5);
 const TRY: Duration = Duration::from_secs(2);
 
 /// Measures an operation of these machines.
-struct Time<'s> {
+pub(super) struct Time<'s> {
     servers: &'s [&'s Server],
     begun: Instant,
     waited: Duration,
@@ -34,7 +34,7 @@ struct Time<'s> {
 
 impl<'s> Time<'s> {
     /// Starts the measurement.
-    fn of(servers: &'s [&'s Server]) -> Self {
+    pub(super) fn of(servers: &'s [&'s Server]) -> Self {
         Self { servers, begun: Instant::now(), waited: Self::waited(servers) }
     }
 
@@ -45,7 +45,7 @@ impl<'s> Time<'s> {
     }
 
     /// Checks that the operation has not taken too long.
-    fn check(&self) {
+    pub(super) fn check(&self) {
         let took = self.begun.elapsed();
         if took >= TIMEOUT {
             let waited = Self::waited(self.servers).saturating_sub(self.waited);
@@ -56,7 +56,7 @@ impl<'s> Time<'s> {
 }
 
 /// Writes a small value through these machines in turn until one acknowledges it.
-fn write_somewhere(servers: &[&Server]) {
+pub(super) fn write_somewhere(servers: &[&Server]) {
     let time = Time::of(servers);
     for server in servers.iter().cycle() {
         let reply = server.try_post("/v1/keys/small?timeout=1", &[("value", "small")], TRY);
@@ -78,78 +78,14 @@ fn write_for(time: Duration, servers: &[&Server]) {
 
 /// A long election timeout for tests that allow no new election: on a busy computer, heartbeats may
 /// be late.
-const LONG_ELECTION: [&str; 2] = ["--election", "1500-3000"];
+pub(super) const LONG_ELECTION: [&str; 2] = ["--election", "1500-3000"];
 
-fn post(server: &Server, key: &str, value: &str) -> Reply {
+pub(super) fn post(server: &Server, key: &str, value: &str) -> Reply {
     server.post(&format!("/v1/keys/{key}?timeout=50"), &[("value", value)])
 }
 
-fn term(server: &Server) -> u64 {
+pub(super) fn term(server: &Server) -> u64 {
     server.get("/version").number("x-raft-term")
-}
-
-/// A value whose transfer takes longer than a heartbeat or an election timeout is sent once, and
-/// causes no election.
-#[test]
-#[ignore = "slow"]
-fn large_value_is_replicated_over_slow_links() {
-    let cluster = Cluster::start_behind_proxies(3, &LONG_ELECTION);
-    let leader = cluster.leader();
-    let before = term(cluster.server(leader));
-    let value = "v".repeat(1_000_000);
-    for rate in [5 << 20, 400_000] {
-        cluster.slow_down(rate);
-        let all: Vec<_> = cluster.running().collect();
-        let (time, sent) = (Time::of(&all), cluster.bytes_sent());
-        assert_eq!(post(cluster.server(leader), "large", &value).status, 200);
-        write_somewhere(&[cluster.server(leader)]);
-        time.check();
-        // One of the followers may still be receiving it.
-        eventually("both followers have applied it", || {
-            (1..3).all(|next| {
-                let read = "/v1/keys/small?stale=true";
-                let index = cluster.server(leader).get(read).number("x-etcd-index");
-                cluster.server((leader + next) % 3).get(read).number("x-etcd-index") >= index
-            })
-        });
-        let sent = cluster.bytes_sent() - sent;
-        assert!(sent < 3 * 1_000_000, "{sent} bytes were sent for two values of 1 MB");
-    }
-    // A write through a follower is first forwarded to the leader.
-    assert_eq!(post(cluster.server((leader + 1) % 3), "large", &value).status, 200);
-    assert_eq!(term(cluster.server(leader)), before, "there was no election");
-}
-
-/// Values that JSON escapes make six times as long count with their encoded size: each is sent
-/// alone and once, with small values in between.
-#[test]
-#[ignore = "slow"]
-fn values_with_many_escapes_are_replicated_over_slow_links() {
-    // Each takes a busy computer seconds, and a new leader would send the last ones again.
-    let cluster = Cluster::start_behind_proxies(3, &["--election", "10000-20000"]);
-    let leader = cluster.leader();
-    cluster.slow_down(20 << 20);
-    let sent = cluster.bytes_sent();
-    let body = format!("value={}", "\u{1}".repeat((1 << 20) - 100));
-    let unfinished = AtomicUsize::new(6);
-    thread::scope(|scope| {
-        for number in 0..6 {
-            let (url, body, unfinished) = (&cluster.server(leader).url, &body, &unfinished);
-            scope.spawn(move || {
-                let sent = ureq::post(format!("{url}/v1/keys/escapes{number}?timeout=50"))
-                    .header("Content-Type", "application/x-www-form-urlencoded")
-                    .send(body);
-                unfinished.fetch_sub(1, Ordering::Relaxed);
-                assert_eq!(sent.unwrap().status(), 200);
-            });
-        }
-        while unfinished.load(Ordering::Relaxed) > 0 {
-            assert_eq!(post(cluster.server(leader), "small", "small").status, 200);
-        }
-    });
-    // Two followers, and six bytes per character.
-    let (max, sent) = (6 * 2 * 6 * (1 << 20) * 5 / 4, cluster.bytes_sent() - sent);
-    assert!(sent < max, "{sent} bytes were sent, expected less than {max}");
 }
 
 /// With several times more load than a link can carry, accepted writes are answered soon, and all
