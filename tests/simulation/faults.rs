@@ -57,6 +57,10 @@ pub(crate) enum Fault {
     LosesKey(String),
     /// A second process of a machine starts on a copy of its disk, at another address.
     MachineCopy(String),
+    /// The disk of a machine is copied. At the end, the machine restarts with that copy.
+    SetBack(String),
+    /// A machine restarts, and its first lookup of each name takes long.
+    SlowNames(String),
 }
 
 impl Fault {
@@ -118,6 +122,11 @@ impl Simulation {
             }
             Fault::LosesKey(name) => self.lose_key(name),
             Fault::MachineCopy(name) => self.start_copy(name),
+            Fault::SetBack(name) => self.take_older_copy(name),
+            Fault::SlowNames(name) => {
+                self.crash(name);
+                self.restart(name);
+            }
             _ => {}
         }
         self.faults.push((until, fault));
@@ -208,6 +217,11 @@ impl Simulation {
                 self.restart(name);
             }
             Fault::MachineCopy(name) => self.stop_copy(name),
+            Fault::SetBack(name) => {
+                if self.set_back(name) {
+                    self.restart(name);
+                }
+            }
             fault => self.switch(fault, false),
         }
         self.inject();

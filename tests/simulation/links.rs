@@ -36,6 +36,9 @@ const MTU: usize = 1450;
 /// The interval at which an attempt to connect is retransmitted.
 const RETRY: Duration = Duration::from_millis(50);
 
+/// How long a slow lookup of a name takes: longer than connecting may.
+const SLOW_LOOKUP: Duration = Duration::from_millis(2500);
+
 /// How much unused time a link may catch up on: more than a tick of the simulation, because links
 /// only advance at ticks.
 const BURST: Duration = Duration::from_millis(3);
@@ -87,9 +90,9 @@ impl Links {
         Self { config, dice, inner: Arc::default() }
     }
 
-    /// Returns the network as a host sees it.
+    /// Returns the network as a new process on a host sees it.
     pub(crate) fn of(&self, host: &str) -> Arc<dyn Connect> {
-        Arc::new(Network { links: self.clone(), host: host.to_owned() })
+        Arc::new(Network { links: self.clone(), host: host.to_owned(), resolved: Mutex::default() })
     }
 
     /// Returns the connections to an address.
@@ -205,12 +208,14 @@ pub(crate) fn time_for(bytes: usize, bandwidth: u32) -> Duration {
 struct Network {
     links: Links,
     host: String,
+    /// When the first lookup of each address ends.
+    resolved: Mutex<BTreeMap<String, Duration>>,
 }
 
 impl Connect for Network {
     fn connect<'a>(&'a self, address: &'a str, _name: Option<&'a str>) -> Connecting<'a> {
         Box::pin(async move {
-            sleep(self.links.latency()).await;
+            sleep(self.rest_of_lookup(address) + self.links.latency()).await;
             loop {
                 if let Some(socket) = self.open(address) {
                     let handshake = self.links.lock().handshake;
@@ -227,6 +232,16 @@ impl Connect for Network {
 }
 
 impl Network {
+    /// Returns how long a connection waits for its address. As with real names, a lookup outlasts its caller, and
+    /// its result is remembered.
+    fn rest_of_lookup(&self, address: &str) -> Duration {
+        let links = self.links.lock();
+        let is_slow = links.faults.contains(&Fault::SlowNames(self.host.clone()));
+        let end = if is_slow { links.now + SLOW_LOOKUP } else { links.now };
+        let mut resolved = self.resolved.lock().unwrap();
+        resolved.entry(address.to_owned()).or_insert(end).saturating_sub(links.now)
+    }
+
     /// Opens a connection, if the address can be reached and a process listens there.
     fn open(&self, address: &str) -> Option<Box<dyn Stream>> {
         let (other, _port) = address.split_once(':')?;

@@ -256,18 +256,27 @@ pub(crate) async fn run(world: World, name: String, through: Vec<String>) -> Res
             return Ok(());
         }
         () = consensus.until_removed() => {}
-        exclusion = consensus.until_excluded() => {
-            // No other fault sets a disk back, so the finding would be false.
-            let Exclusion::Duplicate(address) = exclusion else { return Err(exclusion.into()) };
-            world.note(format_args!("{name} is announced at {address}, and stops"));
-            world.superseded(&name);
-            return Ok(());
-        }
+        exclusion = consensus.until_excluded() => return stay_out(&world, &name, exclusion),
         () = serving => {}
     }
     world.note(format_args!("{name} was removed"));
     world.removed(&name);
     node.close();
+    Ok(())
+}
+
+/// Ends a machine that has excluded itself. Fails if its finding is false.
+fn stay_out(world: &World, name: &str, exclusion: Exclusion) -> Result<(), Failure> {
+    match &exclusion {
+        Exclusion::Duplicate(address) | Exclusion::ReportedDuplicate(address) => {
+            world.note(format_args!("{name} is announced at {address}, and stops"));
+            world.superseded(name);
+        }
+        Exclusion::SetBack(_) if world.running_set_back().as_deref() == Some(name) => {
+            world.stopped(name, &exclusion);
+        }
+        Exclusion::SetBack(_) => return Err(exclusion.into()),
+    }
     Ok(())
 }
 
@@ -344,7 +353,7 @@ pub(crate) async fn run_copy(
         failure = consensus.failure() => return Err(failure.into()),
         () = consensus.until_removed() => world.note(format_args!("{host} was removed")),
         exclusion = consensus.until_excluded() => match exclusion {
-            Exclusion::Duplicate(address) => {
+            Exclusion::Duplicate(address) | Exclusion::ReportedDuplicate(address) => {
                 world.note(format_args!("{host} finds {of} at {address}, and stops"));
             }
             Exclusion::SetBack(_) => world.note(format_args!("{host} is older than {of}, and stops")),

@@ -51,6 +51,7 @@ mod reads;
 mod real_log;
 mod schedule;
 mod seeds;
+mod set_back;
 #[path = "../support/timeout.rs"]
 mod timeout;
 mod users;
@@ -67,6 +68,7 @@ use faults::Fault;
 use health::MachineView;
 use processes::Processes;
 use seeds::in_own_process;
+use set_back::OlderCopy;
 use world::{CONVERGENCE_TIMEOUT, World};
 
 /// How long faults occur, times the number of machines. A lasting fault extends it.
@@ -83,6 +85,7 @@ struct Simulation {
     sim: Processes,
     names: Vec<String>,
     copies: Vec<MachineCopy>,
+    older_copy: Option<OlderCopy>,
     faults: Vec<(Duration, Fault)>,
     /// When the next fault begins.
     next: Duration,
@@ -111,6 +114,7 @@ impl Simulation {
             sim: Processes::new(seed),
             names: Vec::new(),
             copies: Vec::new(),
+            older_copy: None,
             faults: Vec::new(),
             next: Duration::from_secs(1),
             lasting,

@@ -61,6 +61,9 @@ impl Simulation {
         if self.sim.elapsed() < self.next_action || self.world.is_any_machine_damaged() {
             return;
         }
+        if self.needs_a_witness() {
+            return;
+        }
         let dice = self.world.dice();
         let slower = if self.world.is_long() { 3 } else { 1 };
         self.next_action =
@@ -131,7 +134,7 @@ impl Simulation {
     }
 
     /// Whether another machine has the whole history, as the manual demands before a removal.
-    fn may_lose_history_of(&self, name: &str) -> bool {
+    pub(crate) fn may_lose_history_of(&self, name: &str) -> bool {
         let mut others = self.live_machines().filter(|it| *it != name && self.world.is_ready(it));
         let is_kept = others.any(|other| self.world.stored(other).disk().history().is_some());
         if !is_kept {

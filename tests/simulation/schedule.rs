@@ -79,6 +79,8 @@ pub(crate) const KINDS: &[Kind] = &[
     lasting(0, |it, _| Some(Fault::NarrowLinks(*it.world.dice().pick(&NARROW)))),
     lasting(1, |_, name| Some(Fault::DropsLarge(name))),
     lasting(1, |_, name| Some(Fault::FilesVanish(name))),
+    lasting(1, |_, name| Some(Fault::SlowNames(name))),
+    short(2, |it, _| it.other_than(&it.world.leader()?).map(Fault::SetBack)),
 ];
 
 /// The steps of a wall clock, in seconds.
@@ -128,6 +130,9 @@ impl Simulation {
 
     /// Draws a fault, which often hits the leader. Returns it if it may begin.
     fn choose(&mut self, kind: usize) -> Option<Fault> {
+        if self.needs_a_witness() {
+            return None;
+        }
         let dice = self.world.dice();
         let name =
             self.world.leader().filter(|_| dice.one_in(2)).or_else(|| self.other_than(""))?;
@@ -163,7 +168,10 @@ impl Simulation {
             }
             // If a machine is replaced by an older copy, acknowledged entries are lost. So the
             // original must be up as long as the copy runs.
-            Fault::MachineCopy(name) => self.faults.is_empty() && self.world.is_ready(name),
+            Fault::MachineCopy(name) | Fault::SetBack(name) => {
+                self.faults.is_empty() && self.world.is_ready(name)
+            }
+            Fault::SlowNames(name) => self.world.is_ready(name),
             _ => true,
         }
     }

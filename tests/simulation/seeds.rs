@@ -17,13 +17,13 @@ use super::config::Config;
 use super::{Simulation, marks, trace_text};
 
 /// The seeds of every run of the tests.
-const FIXED: &[u64] = &[1, 2, 4, 8, 9, 15, 22, 29, 38, 88, 1_812_142_200];
+const FIXED: &[u64] = &[1, 2, 3, 5, 8, 9, 12, 15, 38, 41, 43, 45, 1_812_142_200];
 
 /// The seed that runs twice.
 const TWICE: u64 = 14;
 
 /// What the fixed seeds must do together for their checks to prove something.
-const MIN_COUNTS: [(&str, usize); 9] = [
+const MIN_COUNTS: [(&str, usize); 12] = [
     ("leaders", 30),
     ("handovers", 10),
     ("additions", 2),
@@ -33,6 +33,9 @@ const MIN_COUNTS: [(&str, usize); 9] = [
     ("ended leases", 10),
     ("sealed files", 1),
     ("erased values", 1),
+    ("disks set back", 1),
+    ("verdicts under a fault", 20),
+    ("verdicts without a fault", 10),
 ];
 
 /// The environment variable that is set in a child process.

@@ -10,6 +10,9 @@ use super::{Simulation, erasures};
 /// The interval of the check.
 const INTERVAL: Duration = Duration::from_millis(500);
 
+/// How long a new leader takes to call a member unreachable.
+const NEW_LEADER: Duration = Duration::from_millis(3500);
+
 /// The conditions that follow from what the clients write, and not from a fault.
 const OF_THE_DATA: [Code; 2] = [Code::DataLimitNear, Code::DataLimitReached];
 
@@ -21,9 +24,14 @@ impl Simulation {
             return Ok(());
         }
         self.verdict_checked = now;
+        if let Some(name) = self.world.running_set_back() {
+            return Err(format!("{name} runs on an older copy of its storage"));
+        }
 
         let faults: Vec<_> = self.faults.iter().map(|(_, fault)| fault).collect();
-        let reported = self.reported_problems();
+        let mut reported = self.reported_problems();
+        self.check_data_limits(&reported)?;
+        reported.retain(|condition| !condition.is_any(&OF_THE_DATA));
         if let Some(fault) = faults.iter().find(|fault| !self.is_reported(fault, &reported)) {
             return Err(format!("no machine reports {fault:?}, but only {reported:?}"));
         }
@@ -49,24 +57,50 @@ impl Simulation {
                 reported.extend(node.conditions());
             }
         }
-        reported.retain(|it| it.severity > Severity::Warning && !it.is_any(&OF_THE_DATA));
+        reported.retain(|it| it.severity > Severity::Warning);
         reported
+    }
+
+    /// Checks that exactly the machines report their data limit that have used four fifths of it.
+    fn check_data_limits(&self, reported: &[Condition]) -> Result<(), String> {
+        let limit = self.world.config().data_limit;
+        for (name, node, _) in self.world.machines_up() {
+            let is_near = node.now().state.footprint() >= limit - limit / 5;
+            let is_reported =
+                reported.iter().any(|it| it.machine == name && it.is_any(&OF_THE_DATA));
+            // The leader also reports for a machine that it does not reach.
+            let is_undisturbed = self.faults.iter().all(|(_, fault)| is_harmless(fault));
+            if is_undisturbed && is_near != is_reported {
+                return Err(format!("{name} is near its data limit: {is_near}, but {reported:?}"));
+            }
+        }
+        Ok(())
     }
 
     /// Returns whether a fault is reported, or breaks no promise.
     fn is_reported(&self, fault: &Fault, reported: &[Condition]) -> bool {
         let has =
             |name: &str, code| reported.iter().any(|it| it.machine == name && it.is_any(&[code]));
+        let is_leader = |name: &String| self.world.leader().as_ref() == Some(name);
+        let is_missed = |name: &str| {
+            let is_member = self.runs(name) && self.world.machines_up().len() > 1;
+            let is_leader_new = self.sim.elapsed() < self.world.last_election() + NEW_LEADER;
+            // Without it, the others may have no majority.
+            let has_no_leader = reported.iter().any(|it| it.is_any(&[Code::NoLeader]));
+            !is_member || is_leader_new || has_no_leader || has(name, Code::MachineUnreachable)
+        };
         match fault {
             Fault::DiskFull(name) if self.runs(name) => has(name, Code::DiskFull),
             Fault::DiskHangs(name) if self.runs(name) => has(name, Code::DiskStalled),
             Fault::FilesVanish(name) if self.runs(name) => has(name, Code::FilesVanished),
-            Fault::Pause(name) | Fault::SendsNothing(name) | Fault::ReceivesNothing(name)
-                if self.runs(name) && self.world.machines_up().len() > 1 =>
-            {
-                // Without it, the others may have no majority.
-                has(name, Code::MachineUnreachable)
-                    || reported.iter().any(|it| it.is_any(&[Code::NoLeader]))
+            Fault::Pause(name)
+            | Fault::Isolate(name)
+            | Fault::SendsNothing(name)
+            | Fault::ReceivesNothing(name) => is_missed(name),
+            Fault::CutOneWay(one, other) if is_leader(one) => is_missed(other),
+            Fault::CutOneWay(one, other) if is_leader(other) => is_missed(one),
+            Fault::Loses(_, name) if is_leader(name) => {
+                self.live_machines().filter(|other| *other != name).all(|other| is_missed(other))
             }
             _ => true,
         }
@@ -83,6 +117,9 @@ impl Simulation {
             stored().disk().has_vanished
         } else if condition.is_any(&[Code::MachineStuck, Code::WritesStuck]) {
             faults.iter().any(|fault| !is_harmless(fault))
+        } else if condition.is_any(&[Code::NoLeader]) && stored().disk().has_vanished {
+            // It refuses to hear a leader, so it cannot know.
+            false
         } else if condition.is_any(&[Code::NoLeader, Code::MachineUnreachable]) {
             faults.iter().any(|fault| !is_harmless(fault))
                 || self.names.iter().any(|it| !self.runs(it))
@@ -103,6 +140,10 @@ impl Simulation {
 fn is_harmless(fault: &Fault) -> bool {
     matches!(
         fault,
-        Fault::NarrowLinks(_) | Fault::DiskFull(_) | Fault::LateProposals(..) | Fault::Forger
+        Fault::NarrowLinks(_)
+            | Fault::SlowNames(_)
+            | Fault::DiskFull(_)
+            | Fault::LateProposals(..)
+            | Fault::Forger
     )
 }

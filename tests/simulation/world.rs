@@ -61,7 +61,9 @@ struct Inner {
     dead: Vec<String>,
     /// The machine whose state lost a key, and the newest index that any client had seen then.
     damaged: Option<(String, u64)>,
-    /// The machine that stopped because of that, until it is replaced.
+    /// The machine that runs on an older copy of its storage.
+    set_back: Option<String>,
+    /// The machine that stopped because of one of those two, until it is replaced.
     stopped: Option<String>,
     /// Whether forged messages are sent, and with which other faults.
     forgery: Option<Forgery>,
@@ -282,7 +284,20 @@ impl World {
         self.lock().damaged.is_some()
     }
 
-    /// Records that a machine stopped for good because its state was damaged.
+    /// Replaces the storage of a machine by an older copy.
+    pub(crate) fn set_back(&self, name: &str, older: Arc<MachineStorage>) {
+        self.note(format_args!("{name} is set back"));
+        let mut inner = self.lock();
+        inner.stored.insert(name.to_owned(), older);
+        inner.set_back = Some(name.to_owned());
+    }
+
+    /// The machine whose storage was set back, until it has stopped for that.
+    pub(crate) fn running_set_back(&self) -> Option<String> {
+        self.lock().set_back.clone()
+    }
+
+    /// Records that a machine stopped for good because its state was damaged, or its storage set back.
     pub(crate) fn stopped(&self, name: &str, why: &dyn std::error::Error) {
         let root = std::iter::successors(Some(why), |why| why.source()).last();
         self.note(format_args!("{name} stops: {why}: {root:?}"));
@@ -293,6 +308,7 @@ impl World {
         self.request_removal(name);
         let mut inner = self.lock();
         (inner.damaged, inner.stopped) = (None, Some(name.to_owned()));
+        inner.set_back = None;
     }
 
     /// Returns the machine that has stopped for good by itself, once.

@@ -11,6 +11,7 @@ mod latency;
 mod leases;
 mod members;
 mod progress;
+mod set_back;
 
 use std::time::Duration;
 

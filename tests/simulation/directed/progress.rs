@@ -118,6 +118,12 @@ fn writes_continue_when_the_leaders_files_have_vanished() {
     with_lasting_fault(|leader, _| Fault::FilesVanish(leader));
 }
 
+#[test]
+#[ignore = "slow"]
+fn writes_continue_when_the_leader_restarts_with_slow_names() {
+    with_lasting_fault(|leader, _| Fault::SlowNames(leader));
+}
+
 /// After a crash of all machines, the one with the slow disk starts first.
 #[test]
 #[ignore = "slow"]

@@ -1,5 +1,7 @@
 //! The leader of a world, and its vote.
 
+use std::time::Duration;
+
 use etcd::consensus::Role;
 use etcd_log::Vote;
 
@@ -33,6 +35,11 @@ impl World {
     /// The machine that considers itself the leader.
     pub(crate) fn leader(&self) -> Option<String> {
         self.roles().into_iter().find(|(_, role)| *role == Role::Leader).map(|(name, _)| name)
+    }
+
+    /// When the last leader was elected.
+    pub(crate) fn last_election(&self) -> Duration {
+        self.lock().leaders.values().map(|(_, since)| *since).max().unwrap_or_default()
     }
 
     /// Notes whether a leader runs, as the last check has found.
