@@ -124,7 +124,7 @@ const FILES_OF_FOLLOW: Order<'_> = &[
     &["addresses"],
     &["request"],
     &["dial"],
-    &["connection"],
+    &["connection", "silence"],
     &["lines"],
     &["response"],
     &["client"],
