@@ -53,6 +53,13 @@ fn failed_start(dir: &Path, args: &[&str]) -> String {
     run(dir, &[&FREE_PORTS, &["-d", text(dir)][..], args].concat()).unwrap_err()
 }
 
+/// Starts a machine with an empty directory, and the flag that a message advises for the address of a member.
+fn start_empty(message: &str, dir: &Path, member: &str) -> Server {
+    assert!(message.contains("an empty directory"), "{message}");
+    fs::remove_dir_all(dir).unwrap();
+    start(dir, &[&flags_after(message, "as before, with")[..], &[member]].concat())
+}
+
 fn set(server: &Server, key: &str) -> u16 {
     server.post(&format!("/v1/keys{key}"), &[("value", &"x".repeat(200))]).status
 }
@@ -68,15 +75,18 @@ fn damaged_member_is_replaced() {
     let mut cluster = Cluster::start(3, &[]);
     set(cluster.server(0), "/kept");
     cluster.kill(2);
-    let (dir, url) = (cluster.dir(2), cluster.server(cluster.leader_without(2)).url.clone());
+    let dir = cluster.dir(2);
+    let running = cluster.dir(cluster.leader_without(2));
     damage_log(&dir);
     let error = failed_start(&dir, &[]);
-    let values = [("NAME", dir.file_name().unwrap().to_str().unwrap()), ("URL", &*url)];
+    let values = [("NAME", dir.file_name().unwrap().to_str().unwrap()), ("DIR", text(&running))];
     let remove = advised(&error, "etcd machine remove", &values);
-    assert!(remove.contains(&&*url), "the default address may be the damaged machine: {error}");
+    assert!(
+        remove.contains(&text(&running)),
+        "the default address may be the damaged machine: {error}"
+    );
     run(&dir, &remove).unwrap();
-    let flags = flags_after(&error, "start it with");
-    let server = start(&dir, &[&flags[..], &[&cluster.peer_address(0)]].concat());
+    let server = start_empty(&error, &dir, &cluster.peer_address(0));
     assert_eq!(server.get("/v1/keys/kept").status, 200);
 }
 
@@ -100,13 +110,14 @@ fn damaged_single_machine_is_restored_from_a_backup_or_a_copy() {
 fn machine_that_lost_its_disk_joins_again() {
     let mut cluster = Cluster::start(3, &[]);
     cluster.kill(2);
-    let (dir, url) = (cluster.dir(2), cluster.server(cluster.leader_without(2)).url.clone());
+    let dir = cluster.dir(2);
+    let running = cluster.dir(cluster.leader_without(2));
     fs::remove_dir_all(&dir).unwrap();
     fs::create_dir(&dir).unwrap();
     let join = ["-C", &cluster.peer_address(0)];
     let error = failed_start(&dir, &join);
     let command = format!("etcd machine remove {}", dir.file_name().unwrap().display());
-    run(&dir, &advised(&error, &command, &[("URL", &url)])).unwrap();
+    run(&dir, &advised(&error, &command, &[("DIR", text(&running))])).unwrap();
     assert_eq!(set(&start(&dir, &join), "/a"), 200);
 }
 
@@ -119,23 +130,14 @@ fn removed_machine_joins_again() {
     run(&dir, &["machine", "remove", "second", "-u", &first.url]).unwrap();
     second.wait();
     let error = failed_start(&dir, &[]);
-    let flags = flags_after(&error, "start it with");
-    assert_eq!(set(&start(&dir, &[&flags[..], &[address]].concat()), "/a"), 200);
+    assert_eq!(set(&start_empty(&error, &dir, address), "/a"), 200);
 }
 
 #[test]
 fn directory_of_another_owner_is_started_empty() {
     let other_name = |dir: &Path| drop(start(dir, &["-n", "other"]).stop("-TERM"));
-    let no_identity = |dir: &Path| {
-        other_name(dir);
-        fs::remove_file(dir.join("node.json")).unwrap();
-    };
     let other_etcd = |dir: &Path| fs::create_dir(dir.join("member")).unwrap();
-    let cases = [
-        (&other_name as &dyn Fn(&Path), "anew with"),
-        (&no_identity, "anew with"),
-        (&other_etcd, "start with"),
-    ];
+    let cases = [(&other_name as &dyn Fn(&Path), "anew with"), (&other_etcd, "once with")];
     for (prepare, words) in cases {
         let dir = TempDir::new().unwrap();
         prepare(dir.path());
@@ -143,6 +145,18 @@ fn directory_of_another_owner_is_started_empty() {
         let flags = [&["-n", "mine"][..], &flags_after(&error, words)].concat();
         assert_eq!(set(&start(dir.path(), &flags), "/a"), 200);
     }
+}
+
+#[test]
+fn directory_without_an_identity_is_moved_away() {
+    let home = TempDir::new().unwrap();
+    let dir = home.path().join("data");
+    start(&dir, &[]).stop("-TERM");
+    fs::remove_file(dir.join("node.json")).unwrap();
+    let error = failed_start(&dir, &[]);
+    assert!(error.contains("to start anew, move the data away"), "{error}");
+    fs::rename(&dir, home.path().join("away")).unwrap();
+    assert_eq!(set(&start(&dir, &[]), "/a"), 200);
 }
 
 #[test]
@@ -260,13 +274,14 @@ fn refused_host_name_is_allowed() {
 fn alert_of_an_absent_machine_removes_it() {
     let mut cluster = Cluster::start(3, &[]);
     cluster.kill(2);
-    let (dir, url) = (cluster.dir(2), cluster.server(cluster.leader_without(2)).url.clone());
+    let dir = cluster.dir(2);
+    let running = cluster.dir(cluster.leader_without(2));
     let name = dir.file_name().unwrap().to_str().unwrap();
-    let values = [("NAME", name), ("URL", &url)];
+    let values = [("NAME", name), ("DIR", text(&running))];
     let remove = advised(remedy_of("EtcdMachineAway"), "etcd machine remove", &values);
-    assert!(remove.contains(&&*url), "the default address may be the absent machine");
+    assert!(remove.contains(&text(&running)), "the default address may be the absent machine");
     run(&dir, &remove).unwrap();
-    assert!(!run(&dir, &["machine", "list", "-u", &url]).unwrap().contains(name));
+    assert!(!run(&dir, &["machine", "list", "-d", text(&running)]).unwrap().contains(name));
 }
 
 #[test]
