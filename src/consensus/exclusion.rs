@@ -97,11 +97,12 @@ impl Consensus {
         let asking = nodes.into_iter().map(async |node| {
             let response =
                 self.peers.ask(node, &Request::Acknowledged, &[], RESPONSE_TIMEOUT).await;
-            if let Ok(Response::Acknowledged(Some(acknowledged))) = response {
-                // What an earlier process has acknowledged was due at the start. Catching up would hide the loss.
-                let is_of_earlier_process = self.liveness.has_heard_only_after(acknowledged.leader);
-                let now = self.log_now();
-                self.compare(if is_of_earlier_process { at_start } else { &now }, acknowledged);
+            // What an earlier process has acknowledged was due at the start, and catching up would hide its loss.
+            // A leader that this process has heard finds a loss by itself: its appends do not fit.
+            if let Ok(Response::Acknowledged(Some(acknowledged))) = response
+                && self.liveness.has_heard_only_after(acknowledged.leader)
+            {
+                self.compare(at_start, acknowledged);
             }
             is_from_expected(&response).then_some(node)
         });
