@@ -215,7 +215,8 @@ fn file_that_is_deleted_under_a_machine_is_fetched() {
 #[ignore = "slow"]
 fn lone_machine_reports_a_deleted_file_until_it_is_put_back() {
     let (cluster, _) = old_cluster(1);
-    let (server, sealed) = (cluster.server(0), files(&cluster, 0, "archive", "sealed"));
+    let server = cluster.server(0);
+    let sealed = files(&cluster, 0, "archive", "sealed");
     let aside = cluster.dir(0).with_extension("sealed");
     fs::rename(&sealed[1], &aside).unwrap();
     until_condition(server, "node1", "archive-damaged");
