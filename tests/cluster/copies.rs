@@ -138,6 +138,33 @@ fn second_copy_stays_out_after_the_first_has_stopped_until_it_is_recovered() {
     assert_eq!(value(&Server::start(&dir), "/k"), "v");
 }
 
+/// The log cannot tell whether the other process ran on a copy, or on this very directory.
+#[test]
+#[ignore = "slow"]
+fn second_process_that_has_ended_stops_the_first_only_once() {
+    let mut cluster = Cluster::start(3, &[]);
+    let aside = TempDir::new().unwrap();
+    let dir = aside.path().join("copy");
+    set(cluster.server(2), "/k", "before");
+    cluster.server(2).signal("-STOP");
+    copy(&cluster.dir(2), &dir);
+    let second = Server::start_with(&dir, &PORTS);
+    set(&second, "/k", "after");
+    second.kill();
+
+    // No process remains that knows what the copy has acknowledged.
+    cluster.restart(0);
+    cluster.restart(1);
+    cluster.server(2).signal("-CONT");
+    let words = last_words(&mut cluster, 2);
+    assert!(words.contains("another process of this machine runs at "), "{words}");
+    assert!(!cluster.dir(2).join("excluded").exists());
+
+    cluster.launch(2, &[]);
+    cluster.wait(2);
+    assert_eq!(value(cluster.server(2), "/k"), "after");
+}
+
 /// Copies the directory of a lone machine as tar does: `early` before some writes, and all else after them.
 fn copy_under_writes(early: &str, flags: &[&str], write: impl Fn(&Server)) -> TempDir {
     let home = TempDir::new().unwrap();

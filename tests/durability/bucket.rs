@@ -10,6 +10,7 @@ use std::net::{Shutdown, TcpListener, TcpStream};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::thread;
+use std::time::Duration;
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 use tempfile::TempDir;
@@ -99,6 +100,24 @@ impl Bucket {
         proxy
     }
 
+    /// Runs a command over a link of 10 kB/s, and returns all its output.
+    fn run_over_slow_link(&self, args: &[&str]) -> String {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let proxy = format!("http://{}", listener.local_addr().unwrap());
+        let address = self.address.trim_start_matches("http://").to_owned();
+        thread::spawn(move || {
+            for client in listener.incoming().flatten() {
+                let server = TcpStream::connect(&address).unwrap();
+                let back = (server.try_clone().unwrap(), client.try_clone().unwrap());
+                for (from, to) in [back, (client, server)] {
+                    thread::spawn(move || trickle(from, to));
+                }
+            }
+        });
+        let output = self.admit(&mut etcd(args)).env("AWS_ENDPOINT", proxy).output().unwrap();
+        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+    }
+
     fn signal(&self, signal: &str) {
         let pid = self.server.id().to_string();
         assert!(Command::new("kill").args([signal, &pid]).status().unwrap().success());
@@ -109,6 +128,19 @@ impl Drop for Bucket {
     fn drop(&mut self) {
         let _killed = self.server.kill();
         let _status = self.server.wait();
+    }
+}
+
+/// Copies one direction of a connection at 10 kB/s.
+fn trickle(mut from: TcpStream, mut to: TcpStream) -> io::Result<()> {
+    let mut piece = [0; 1000];
+    loop {
+        let length = from.read(&mut piece)?;
+        if length == 0 {
+            return to.shutdown(Shutdown::Write);
+        }
+        to.write_all(&piece[..length])?;
+        thread::sleep(Duration::from_millis(100));
     }
 }
 
@@ -231,4 +263,35 @@ fn old_history_leaves_the_bucket() {
     let printed =
         bucket.run(&["snapshot", "--backup", target, "--at", "-1s", file.to_str().unwrap()]);
     assert!(printed.starts_with("wrote ") && file.exists(), "{printed}");
+}
+
+/// Returns the directory of a stopped machine whose log needs 150 s on the slow link: longer than a bucket may be
+/// silent.
+fn log_for_slow_link() -> TempDir {
+    let dir = TempDir::new().unwrap();
+    let server = Server::start(dir.path());
+    fill(&server, 2);
+    server.stop("-TERM");
+    dir
+}
+
+#[test]
+#[ignore = "slow"]
+fn upload_takes_as_long_as_its_link_needs() {
+    let dir = log_for_slow_link();
+    let bucket = Bucket::start();
+    let make = ["backup", "make", "s3://backups/etcd", "-d", dir.path().to_str().unwrap()];
+    let printed = bucket.run_over_slow_link(&make);
+    let verified = bucket.run(&["backup", "verify", "s3://backups/etcd"]);
+    assert!(verified.contains("good: "), "{printed}{verified}");
+}
+
+#[test]
+#[ignore = "slow"]
+fn download_takes_as_long_as_its_link_needs() {
+    let dir = log_for_slow_link();
+    let bucket = Bucket::start();
+    bucket.run(&["backup", "make", "s3://backups/etcd", "-d", dir.path().to_str().unwrap()]);
+    let verified = bucket.run_over_slow_link(&["backup", "verify", "s3://backups/etcd"]);
+    assert!(verified.contains("good: "), "{verified}");
 }
