@@ -127,6 +127,7 @@ tests:
       - {series: 'etcd_condition{instance="retain-does-not-fit", code="retain-does-not-fit", severity="any"}', values: '0x9 1x29 0x20'}
       - {series: 'etcd_condition{instance="archive-damaged", code="archive-damaged", severity="any"}', values: '0x9 1x29 0x20'}
       - {series: 'etcd_condition{instance="events-not-stored", code="events-not-stored", severity="any"}', values: '0x9 1x29 0x20'}
+      - {series: 'etcd_condition{instance="deletion-refused", code="deletion-refused", severity="any"}', values: '0x9 1x29 0x20'}
       - {series: 'etcd_condition{instance="not-erased", code="not-erased", severity="any"}', values: '0x9 1x29 0x20'}
       - {series: 'etcd_condition{instance="quota-near", code="quota-near", severity="any"}', values: '0x9 1x29 0x20'}
       - {series: 'etcd_condition{instance="data-limit-near", code="data-limit-near", severity="any"}', values: '0x9 1x29 0x20'}
@@ -158,6 +159,7 @@ tests:
           - {labels: 'ALERTS{alertname="EtcdRetainDoesNotFit", alertstate="firing", instance="retain-does-not-fit", severity="ticket"}', value: 1}
           - {labels: 'ALERTS{alertname="EtcdArchiveDamaged", alertstate="firing", instance="archive-damaged", severity="ticket"}', value: 1}
           - {labels: 'ALERTS{alertname="EtcdEventsNotStored", alertstate="firing", instance="events-not-stored", severity="ticket"}', value: 1}
+          - {labels: 'ALERTS{alertname="EtcdDeletionRefused", alertstate="firing", instance="deletion-refused", severity="ticket"}', value: 1}
           - {labels: 'ALERTS{alertname="EtcdNotErased", alertstate="firing", instance="not-erased", severity="ticket"}', value: 1}
           - {labels: 'ALERTS{alertname="EtcdQuotaFull", alertstate="firing", instance="quota-near", severity="ticket"}', value: 1}
           - {labels: 'ALERTS{alertname="EtcdDataLimitNear", alertstate="firing", instance="data-limit-near", severity="ticket"}', value: 1}

@@ -129,6 +129,15 @@ groups:
           todo: "Remove the cause that its log names, and restart it."
           runbook: docs/runbooks.md#history-cannot-be-read
 
+      - alert: EtcdDeletionRefused
+        expr: max without (code, severity) (etcd_condition{code="deletion-refused"}) == 1
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.instance }} does not delete old files, since that would lose data"
+          todo: "Watch its free disk space. For what would be lost, run etcd status."
+          runbook: docs/runbooks.md#old-files-are-not-deleted
+
       - alert: EtcdNotErased
         expr: max without (code, severity) (etcd_condition{code="not-erased"}) == 1
         for: 15m

@@ -10,6 +10,7 @@ mod progress;
 use etcd_log::{IoError, LogError, RaftIndex};
 use etcd_projections::ReplayError;
 
+use crate::retention::Loss;
 use crate::storage::checkpoint::CheckpointError;
 
 pub use pace::Pace;
@@ -38,6 +39,9 @@ pub enum EraseError {
     /// The log lacks its oldest entries, and no checkpoint replaces them.
     #[error("no checkpoint covers the history before entry {0}")]
     NoStart(RaftIndex),
+    /// What cannot be redacted cannot be deleted either.
+    #[error("the machine would lose {0}")]
+    Unsafe(Loss),
     /// This has to happen first.
     #[error("still waiting for {0}")]
     Waiting(&'static str),

@@ -90,6 +90,8 @@ codes! {
     EventsNotStored = "events-not-stored", Problem;
     /// A sealed file is damaged.
     ArchiveDamaged = "archive-damaged", Problem;
+    /// A planned deletion has failed its check, so history is not shortened.
+    DeletionRefused = "deletion-refused", Problem;
     /// Erased values stay in the files of the machine, or in its backup.
     NotErased = "not-erased", Problem;
     /// The continuous backup is overdue.

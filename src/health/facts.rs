@@ -33,6 +33,8 @@ pub(crate) struct Facts {
     pub(crate) is_disk_hanging: bool,
     pub(crate) lacks_event_store: bool,
     pub(crate) damaged_file: Option<String>,
+    /// What a planned deletion would have lost.
+    pub(crate) refused_deletion: Option<String>,
     /// Why its `--retain` does not fit the disk.
     pub(crate) retain_shortfall: Option<String>,
     /// Why erased values stay in its files.

@@ -166,6 +166,13 @@ impl Verdict<'_> {
                 "start the machines that are down, from which it is fetched; if none has it, restore it from a copy",
             );
         }
+        if let Some(loss) = &facts.refused_deletion {
+            self.add(
+                Code::DeletionRefused,
+                format!("does not delete old files, since it would lose {loss}"),
+                "watch its free disk space, and check its files with etcd log verify",
+            );
+        }
         if let Some(why) = &facts.erasure_failure {
             self.add(
                 Code::NotErased,

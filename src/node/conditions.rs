@@ -51,6 +51,7 @@ impl Node {
             is_disk_hanging: inner.log.is_hanging(),
             lacks_event_store: !inner.past.stores_events(),
             damaged_file: inner.log.damaged_file(),
+            refused_deletion: inner.past.refused_deletion().map(|loss| loss.to_string()),
             retain_shortfall: inner.past.history_status().shortfall,
             erasure_failure: inner.past.erasure_failure(),
             backup_obstacle: cleanliness.and_then(|backup| backup.obstacle),

@@ -155,9 +155,9 @@ impl<L: LogStorage> Fetcher<L> {
         }
         let (from, upto) = filler.missing_range();
         let offers = self.offers(Some((from, upto)), erasure).await;
-        let plan = self.keeper.plan_with(offers).await?;
+        let fetch = self.keeper.plan_fetch(offers).await?;
         // The plan must not be one for a later checkpoint.
-        match plan.fetch.filter(|_| past.log.missing().is_some_and(|last| last.index == upto)) {
+        match fetch.filter(|_| past.log.missing().is_some_and(|last| last.index == upto)) {
             Some(Fetch::Missing { source, start: (entry, before), checkpoints })
                 if past.may_fetch_entries() =>
             {
@@ -189,7 +189,7 @@ impl<L: LogStorage> Fetcher<L> {
         let mut offers = self.offers(None, Index(0)).await;
         let (mut last, mut result) = (None, if offers.is_partial { Err(Silent) } else { Ok(()) });
         while !offers.known.is_empty() && past.log.missing().is_none() {
-            let Some(fetch) = self.keeper.plan_with(offers.clone()).await?.fetch else { break };
+            let Some(fetch) = self.keeper.plan_fetch(offers.clone()).await? else { break };
             let is_repeated = last.replace(fetch.clone()).as_ref() == Some(&fetch);
             result = if is_repeated && matches!(fetch, Fetch::Checkpoint(..)) {
                 Err(FetchError::Unreadable("the checkpoint contradicts the log".to_owned()))

@@ -22,7 +22,7 @@ use super::fill::next_entry;
 use super::handle::Past;
 use super::keeper::KeeperTask;
 use crate::erasure::{EraseError, Pace, Pass, Progress};
-use crate::storage::keeper::KeepError;
+use crate::storage::keeper::{KeepError, Tidied};
 use crate::storage::machine_storage::MachineStorage;
 use crate::util::blocking::blocking;
 use crate::util::error_chain::ErrorChain;
@@ -303,7 +303,9 @@ impl<L: LogStorage> Eraser<L> {
             Ok((floor, first, unerasable))
         });
         let (floor, first, unerasable) = redacting.await?;
+        let must_delete = !unerasable.checkpoints.is_empty() || unerasable.log_upto.is_some();
         match self.keeper.tidy(unerasable).await {
+            Ok(Tidied { refused: Some(loss), .. }) if must_delete => Err(EraseError::Unsafe(loss)),
             Ok(_) => Ok((floor, first)),
             Err(KeepError::Log(error)) => Err(error.into()),
             Err(KeepError::Checkpoint(error)) => Err(error.into()),

@@ -10,9 +10,9 @@ use tokio::time::{sleep, sleep_until};
 
 use super::handle::Past;
 use crate::backup::BackupTask;
-use crate::retention::{HistoryLimit, HistoryStatus, Offers, Plan, Point, Step, Unerasable};
+use crate::retention::{Fetch, HistoryLimit, HistoryStatus, Loss, Offers, Point, Step, Unerasable};
 use crate::state::log_clock::LogClock;
-use crate::storage::keeper::{KeepError, Keeper, Situation, last_before};
+use crate::storage::keeper::{KeepError, Keeper, Situation, Tidied, last_before};
 use crate::storage::machine_storage::MachineStorage;
 use crate::util::blocking::blocking;
 use crate::util::error_chain::ErrorChain;
@@ -33,8 +33,9 @@ const WARNING_INTERVAL: Duration = Duration::from_hours(1);
 #[derive(Debug, Default)]
 pub(super) struct Kept {
     status: Mutex<HistoryStatus>,
+    refused: Mutex<Option<Loss>>,
     pub(super) points: Mutex<Vec<Point>>,
-    /// The opposite of [`Plan::restores_events`].
+    /// The opposite of [`crate::retention::Plan::restores_events`].
     pub(super) is_short_of_space: AtomicBool,
     /// Whether history before the base is on its way.
     pub(super) is_fetching: AtomicBool,
@@ -63,6 +64,11 @@ impl Past {
         }
     }
 
+    /// Returns what a planned deletion would lose, while it is refused for that.
+    pub(crate) fn refused_deletion(&self) -> Option<Loss> {
+        *lock(&self.kept.refused)
+    }
+
     /// Returns whether older history is on its way, so that nothing is known to be gone.
     pub(super) fn is_fetching(&self) -> bool {
         self.log.missing().is_some() || self.kept.is_fetching.load(Ordering::Relaxed)
@@ -76,7 +82,9 @@ impl<L: LogStorage> KeeperTask<L> {
         loop {
             let applied = past.published.applied();
             let is_tight = match self.tidy(Unerasable::default()).await {
-                Ok(plan) => self.ask_raft(plan.step.as_ref()).await || plan.headroom < AMPLE_BYTES,
+                Ok(Tidied { plan, .. }) => {
+                    self.ask_raft(plan.step.as_ref()).await || plan.headroom < AMPLE_BYTES
+                }
                 Err(error) => {
                     if warning.is_due() {
                         tracing::warn!("cannot delete old files: {}", ErrorChain(&error));
@@ -116,28 +124,30 @@ impl<L: LogStorage> KeeperTask<L> {
     }
 
     /// Deletes what an erasure has left, and whatever else is due. Lets the rest of the machine follow the plan.
-    pub(super) async fn tidy(&self, unerasable: Unerasable) -> Result<Plan, KeepError> {
+    pub(super) async fn tidy(&self, unerasable: Unerasable) -> Result<Tidied, KeepError> {
         self.work(move |task, keeper| {
-            let (plan, points) = keeper.tidy(&Situation { unerasable, ..task.situation() })?;
+            let tidied = keeper.tidy(&Situation { unerasable, ..task.situation() })?;
+            let Tidied { plan, points, refused } = &tidied;
             let kept = &task.past.kept;
             let newest = |points: &[Point]| {
                 points.last().filter(|it| it.bytes > 0).map(|it| last_before(it.entry))
             };
-            if newest(&points) != newest(&lock(&kept.points)) {
-                task.stored.log.note_checkpoints(newest(&points), None);
+            if newest(points) != newest(&lock(&kept.points)) {
+                task.stored.log.note_checkpoints(newest(points), None);
             }
             kept.is_short_of_space.store(!plan.restores_events, Ordering::Relaxed);
             lock(&kept.status).clone_from(&plan.status);
-            *lock(&kept.points) = points;
+            lock(&kept.points).clone_from(points);
+            *lock(&kept.refused) = *refused;
             keeper.verify_next();
-            Ok(plan)
+            Ok(tidied)
         })
         .await
     }
 
-    /// Returns the plan with these offers.
-    pub(super) async fn plan_with(&self, offers: Offers) -> Result<Plan, KeepError> {
-        self.work(move |task, keeper| keeper.plan_with(&task.situation(), &offers)).await
+    /// Returns what is fetched next, with these offers.
+    pub(super) async fn plan_fetch(&self, offers: Offers) -> Result<Option<Fetch>, KeepError> {
+        self.work(move |task, keeper| keeper.plan_fetch(&task.situation(), &offers)).await
     }
 
     pub(super) async fn work<T: Send + 'static>(

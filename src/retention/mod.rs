@@ -14,10 +14,15 @@
 mod age_clock;
 mod fetch;
 mod inventory;
+#[cfg(test)]
+mod model;
 mod plan;
+#[cfg(test)]
+mod scripts;
 mod space;
 mod spacing;
 mod status;
+mod survival;
 #[cfg(test)]
 mod tests;
 
@@ -27,3 +32,4 @@ pub use inventory::{Inventory, LogPart, Memory, Point, Settings, Unerasable, Vol
 pub use plan::{Cause, Plan, Step, plan};
 pub use spacing::MAX_REPLAY;
 pub use status::{HistoryLimit, HistoryStatus, retain_text};
+pub use survival::{Loss, check_fetch, check_step};

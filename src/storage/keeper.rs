@@ -1,7 +1,7 @@
 //! The keeper: carries out the [plans](crate::retention) for the files of a machine. All of it blocks.
 //!
 //! ```text
-//! files ─▶ inventory ─▶ plan ─▶ one step ─▶ files …
+//! files ─▶ inventory ─▶ plan ─▶ check ─▶ one step ─▶ files …
 //! ```
 //!
 //! It works without Raft, so that it can free a full disk before Raft writes to it.
@@ -19,7 +19,8 @@ use super::events::EventStore;
 use super::machine_storage::MachineStorage;
 use super::stocktaking::{GrantFile, Stocktaking};
 use crate::retention::{
-    AgeClock, Cause, Inventory, Memory, Offers, Plan, Point, Settings, Step, Unerasable, plan,
+    AgeClock, Cause, Fetch, Inventory, Loss, Memory, Offers, Plan, Point, Settings, Step,
+    Unerasable, check_fetch, check_step, plan,
 };
 use crate::util::clock::Clock;
 use crate::util::error_chain::ErrorChain;
@@ -62,6 +63,17 @@ pub(crate) enum KeepError {
     Checkpoint(#[from] CheckpointError),
 }
 
+/// The result of carrying out plans.
+#[derive(Debug)]
+pub(crate) struct Tidied {
+    /// The last plan. Its step waits for Raft, or has had no effect yet.
+    pub(crate) plan: Plan,
+    /// The points that remain.
+    pub(crate) points: Vec<Point>,
+    /// What a planned deletion would have lost, so that it was refused.
+    pub(crate) refused: Option<Loss>,
+}
+
 /// Makes the plans of a machine, and carries out their steps.
 #[derive(Debug)]
 pub(crate) struct Keeper<L> {
@@ -77,6 +89,8 @@ pub(crate) struct Keeper<L> {
     grant: GrantFile,
     /// The command before which events are deleted.
     expired: Index,
+    /// What the last fetch of missing entries would have lost.
+    refused_fetch: Option<Loss>,
     disk_notice: RateLimit,
 }
 
@@ -105,6 +119,7 @@ impl<L: LogStorage> Keeper<L> {
             memory: Memory { granted: grant.bytes, ..Memory::default() },
             grant,
             expired: Index(0),
+            refused_fetch: None,
             disk_notice: RateLimit::every(LOG_INTERVAL),
         };
         // Files that had expired before the start may refer to values that are deleted. A reader would
@@ -113,33 +128,54 @@ impl<L: LogStorage> Keeper<L> {
         keeper
     }
 
-    /// Carries out steps until there is none, or one has no effect yet. Returns the last plan, and the points
-    /// that remain.
-    pub(crate) fn tidy(&mut self, now: &Situation) -> Result<(Plan, Vec<Point>), KeepError> {
-        let mut last = None;
+    /// Carries out steps until there is none, or one has no effect yet.
+    pub(crate) fn tidy(&mut self, now: &Situation) -> Result<Tidied, KeepError> {
+        let mut previous = None;
         loop {
             self.expire_events();
             let inventory = self.inventory(now)?;
-            let plan = plan(&self.settings, &inventory, None);
-            self.memory = plan.memory;
-            let is_due = |step: &&Step| plan.step != last && now.allows(step);
-            let Some(step) = plan.step.as_ref().filter(is_due) else {
-                self.settle(&plan, &inventory.points);
-                return Ok((plan, inventory.points));
-            };
-            self.carry_out(step)?;
-            last = plan.step;
+            let mut plan = plan(&self.settings, &inventory, None);
+            let checked = plan.step.as_ref().map(|it| check_step(&self.settings, &inventory, it));
+            let refused = checked.and_then(Result::err);
+            if refused.is_some() {
+                plan.step = None;
+            } else {
+                self.memory = plan.memory;
+            }
+
+            match &plan.step {
+                Some(step) if plan.step != previous && now.allows(step) => self.carry_out(step)?,
+                Some(_) | None => {
+                    self.settle(&plan, &inventory.points);
+                    let refused = refused.or(self.refused_fetch);
+                    return Ok(Tidied { plan, points: inventory.points, refused });
+                }
+            }
+            previous = plan.step;
         }
     }
 
-    /// Returns the plan with these offers.
-    pub(crate) fn plan_with(
+    /// Returns what is fetched next, with these offers.
+    pub(crate) fn plan_fetch(
         &mut self,
         now: &Situation,
         offers: &Offers,
-    ) -> Result<Plan, KeepError> {
+    ) -> Result<Option<Fetch>, KeepError> {
         let inventory = self.inventory(now)?;
-        Ok(plan(&self.settings, &inventory, Some(offers)))
+        self.refused_fetch = None;
+        let Some(fetch) = plan(&self.settings, &inventory, Some(offers)).fetch else {
+            return Ok(None);
+        };
+        let Err(loss) = check_fetch(&self.settings, &inventory, offers, &fetch) else {
+            return Ok(Some(fetch));
+        };
+
+        // The checkpoint from the leader counts only once it is applied.
+        let last_missing = inventory.missing.map(|missing| last_before(missing.end));
+        if now.applied >= last_missing {
+            self.refused_fetch = Some(loss);
+        }
+        Ok(None)
     }
 
     /// Verifies a checkpoint, if that is due for one.
@@ -158,6 +194,9 @@ impl<L: LogStorage> Keeper<L> {
         };
         let time = self.ages.as_mut().map(|ages| ages.trusted(self.clock.now()));
         let files = self.stocktaking.inventory(&self.stored, is_usable, time)?;
+        if files.missing.is_none() {
+            self.refused_fetch = None;
+        }
         let values = files.points.first().map_or(0, |base| base.bytes);
         let sizes =
             self.events.as_ref().map(|events| (events.bytes(), events.lasting_bytes(values)));

@@ -5,6 +5,7 @@ use std::fmt::Debug;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use etcd::health::Code;
 use etcd::node::Client;
 use etcd::security::Principal;
 use etcd_log::{Retain, Wal};
@@ -207,6 +208,17 @@ impl Cluster {
         if now >= self.measured + MEASURE_INTERVAL {
             self.measured = now;
             self.check_sizes();
+            self.check_deletions();
+        }
+    }
+
+    /// No fault of the year makes a plan wrong, so the check before a deletion must never refuse one.
+    fn check_deletions(&self) {
+        for serving in self.hosts.values().filter_map(|host| host.serving.get()) {
+            let _entered = serving.runtime.enter();
+            let conditions = serving.node.conditions();
+            let refusal = conditions.iter().find(|it| it.is_any(&[Code::DeletionRefused]));
+            assert_eq!(refusal, None);
         }
     }
 
