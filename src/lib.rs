@@ -9,8 +9,8 @@
 //!                api ◀─ node: reads, watches ◀─ published ◀─ state (etcd-projections)
 //! ```
 //!
-//! This crate contains every effect and no decision: `etcd-projections` decides what a command
-//! does, `etcd-log` defines the log's format on disk. `docs/architecture.md` has the terms, the
+//! This crate does all I/O, and decides what concerns one machine, such as what it keeps and whether it is
+//! healthy. `etcd-projections` decides what a command does, and `etcd-log` defines the log's format on disk. `docs/architecture.md` has the terms, the
 //! invariants, the path of a write, a watch and an expiry through these files, the hazards of
 //! openraft and okaywal, and how to work here.
 //!
@@ -59,18 +59,19 @@
 //! | `api` | HTTP: requests, responses, limits | invalid requests never reach the log |
 //! | `node` | a machine's operations, with permission checks | no operation without its permission |
 //! | `mirror` | recording the changes of an etcd | what is missing is a gap, never another history |
-//! | `past` | earlier events and states: watches, history, restores; the event store and its gaps | no event is skipped or repeated |
+//! | `past` | earlier events and states: watches, history, reverts | no event is skipped or repeated; no file is changed |
+//! | `upkeep` | trimming, fetching and erasing history; refilling the event store | nothing else deletes history |
 //! | `members` | the members of the cluster: machines join, move and leave | the next leader completes an interrupted change |
 //! | `replica` | the proposer, the read barrier, views of the keys | nothing is acknowledged before it is applied |
 //! | `consensus` | Raft; the only folder that knows openraft | messages are validated before openraft sees them |
 //! | `state` | the published state and the watches that wait | applying never waits for a reader |
 //! | `security` | authentication: passwords, tokens, failed attempts | no secret is stored in plain text |
 //! | `backup` | copies of the log in a folder or in S3 | |
-//! | `erasure` | removing erased values from a log and its checkpoints | the log is valid after each step |
+//! | `redaction` | removing erased values from a log and its checkpoints | the log is valid after each step |
 //! | `etcd_client` | a client of etcd v3, for `check`, `mirror` and `revert --write-to` | keys are read in bounded pieces |
 //! | `storage` | the data directory: checkpoints, event store, identity | a cache of the log, but for the identity |
 //! | `peers` | messages between machines | bounded, hashed, with a timeout |
-//! | `retention` | what is kept of the history, and what is fetched | no I/O; nothing else decides on a deletion |
+//! | `retention` | the settings of the history, its points and its status | no I/O |
 //! | `health` | the conditions of a machine | no I/O; nothing else decides what is healthy |
 //! | `tls` | certificates, and who is on the other side of a connection | a revoked certificate ends its connections |
 //! | `metrics` | Prometheus metrics | no key, value or user in a label |
@@ -88,7 +89,6 @@ pub mod cli;
 pub mod consensus;
 #[doc(hidden)]
 pub mod decode;
-pub mod erasure;
 #[doc(hidden)]
 pub mod etcd_client;
 #[doc(hidden)]
@@ -108,6 +108,8 @@ pub mod past;
 #[doc(hidden)]
 pub mod peers;
 #[doc(hidden)]
+pub mod redaction;
+#[doc(hidden)]
 pub mod replica;
 #[doc(hidden)]
 pub mod retention;
@@ -123,6 +125,8 @@ pub mod storage;
 pub mod tls;
 #[doc(hidden)]
 pub mod tools;
+#[doc(hidden)]
+pub mod upkeep;
 #[doc(hidden)]
 pub mod util;
 

@@ -10,7 +10,7 @@ use super::layout::Series;
 use super::series::StoredSeries;
 use super::store::BackupUrl;
 use super::task::{BackupTask, in_empty_dir, name_of};
-use crate::erasure::{EraseError, Pace, Progress};
+use crate::redaction::{EraseError, Pace, Progress};
 use crate::storage::checkpoint::CheckpointFile;
 use crate::util::lock::lock;
 

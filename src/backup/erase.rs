@@ -26,7 +26,7 @@ use super::fetch::{Purpose, fetch};
 use super::layout::{commands_of, split_replaced};
 use super::series::StoredSeries;
 use super::store::StoredFile;
-use crate::erasure::{EraseError, Pace, Pass};
+use crate::redaction::{EraseError, Pace, Pass};
 use crate::storage::checkpoint::CheckpointStore;
 use crate::storage::disk_space::DiskSpace;
 use crate::util::files::paths_in;

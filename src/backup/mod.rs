@@ -35,7 +35,7 @@ use std::path::PathBuf;
 
 use etcd_log::{IoError, LogError};
 
-use crate::erasure::EraseError;
+use crate::redaction::EraseError;
 use crate::storage::checkpoint::CheckpointError;
 use crate::util::error_chain::ErrorChain;
 

@@ -10,7 +10,7 @@ use super::BackupError;
 use super::retain::before;
 use super::store::BackupUrl;
 use super::task::{BackupTask, WARNING_INTERVAL};
-use crate::erasure::{EraseError, Pace, Progress};
+use crate::redaction::{EraseError, Pace, Progress};
 use crate::retention::AgeClock;
 use crate::util::blocking::blocking;
 use crate::util::error_chain::ErrorChain;

@@ -14,22 +14,22 @@ use crate::consensus::state_machine::StateMachine;
 use crate::consensus::{
     Consensus, ConsensusError, ConsensusOptions, Environment, LeaderValidation, NodeIdentity,
 };
-use crate::erasure::Progress;
 use crate::memory::Memory;
 use crate::peers::Peers;
+use crate::redaction::Progress;
 use crate::replica::data_limit::Limits;
 use crate::retention::Settings;
 use crate::state::log_clock::LogClock;
 use crate::state::published;
-use crate::storage::backfill::BackfillSource;
 use crate::storage::checkpoint::{
     Checkpoint, CheckpointDistance, CheckpointFile, CheckpointWriter,
 };
 use crate::storage::clock_file::ClockFile;
 use crate::storage::disk_space::DiskSpace;
 use crate::storage::events::{EventStore, EventWriter};
-use crate::storage::keeper::{Keeper, Situation};
 use crate::storage::machine_storage::MachineStorage;
+use crate::upkeep::BackfillSource;
+use crate::upkeep::{Keeper, Situation};
 use crate::util::blocking::busy;
 use crate::util::error_chain::ErrorChain;
 use crate::util::task;

@@ -98,7 +98,7 @@ impl Node {
     /// Returns the kept history. Its status is renewed once a second, and must not claim what a machine
     /// lacks that has just joined.
     pub(super) fn history_status(&self) -> HistoryStatus {
-        let status = self.inner.past.history_status();
+        let status = self.inner.upkeep.history_status();
         let oldest_index = self.inner.past.oldest();
         if oldest_index > status.oldest_index {
             return HistoryStatus { oldest_index, oldest_time: None, ..status };
@@ -112,7 +112,7 @@ impl Node {
         Some(ErasureStatus {
             newest: erasures.last(),
             done: self.erased(),
-            due_seconds: self.inner.past.erasure_due().map(|due| due.as_secs()),
+            due_seconds: self.inner.upkeep.erasure_due().map(|due| due.as_secs()),
             backup: backup.as_ref().map(|backup| backup.done),
             backup_obstacle: backup.and_then(|backup| backup.obstacle),
         })

@@ -76,6 +76,6 @@ impl Client {
 impl Node {
     /// Returns the newest erasure whose values are in no file of this machine.
     pub fn erased(&self) -> Index {
-        self.inner.past.erased()
+        self.inner.upkeep.erased()
     }
 }

@@ -32,9 +32,9 @@ use crate::state::log_clock::LogClock;
 use crate::state::published::{Published, StateGuard, StateReader};
 use crate::state::recent_commits::Receipt;
 use crate::storage::disk_space::DiskSpace;
-use crate::storage::keeper::Keeper;
 use crate::storage::log_stream::LogSource;
 use crate::storage::machine_storage::MachineStorage;
+use crate::upkeep::{Keeper, Upkeep, UpkeepOptions};
 use crate::util::rate_limit::RateLimit;
 use crate::util::task;
 
@@ -59,6 +59,7 @@ pub(super) struct Inner {
     pub(super) proposer: Proposer,
     pub(super) reads: Reads,
     pub(super) log: LogSource,
+    pub(super) upkeep: Upkeep,
     pub(super) past: Past,
     pub(super) logins: Logins,
     pub(super) peer_auto_tls: Option<PeerAutoTls>,
@@ -97,12 +98,23 @@ impl Node {
         let proposer = Proposer::start(context.clone());
         let reads = Reads::start(context);
         let MachineStorage { log, disk, .. } = parts.stored.clone();
-        let past = Past::start(PastOptions {
-            events: parts.events,
+        let log = LogSource::new(log);
+        let upkeep = Upkeep::start(UpkeepOptions {
+            events: parts.events.clone(),
             stored: parts.stored,
             backfill: parts.backfill,
             keeper,
             backup: parts.backup_task.clone(),
+            published: published.clone(),
+            clock: log_clock.clone(),
+            consensus: consensus.clone(),
+            peers: peers.clone(),
+            shutdown: closes.clone().into(),
+        });
+        let past = Past::new(PastOptions {
+            events: parts.events,
+            log: log.clone(),
+            upkeep: upkeep.clone(),
             published: published.clone(),
             clock: log_clock.clone(),
             consensus: consensus.clone(),
@@ -129,7 +141,8 @@ impl Node {
             data_limits,
             proposer,
             reads,
-            log: LogSource::new(log),
+            log,
+            upkeep,
             past,
             logins: Logins::default(),
             peer_auto_tls: parts.peer_auto_tls,

@@ -53,11 +53,10 @@ pub use crate::members::{
 };
 pub use crate::mirror::VerifyError;
 pub use crate::past::{
-    CommitStream, CommitsError, Conflict, ConflictReason, Cursor, Diff, Erasable, HistoryQuery,
-    Items, KeySelection, NetChange, PastError, PastEvents, PointInTime, Preview, RangeLookup,
-    RangeView, RangeWatch, RevertQuery, RevertTarget, Reverted, Seen, SourcePlan, SourceState,
-    SourceWrite, Start, Step, TimelinePart, Traversal, TreeView, TtlPolicy, Undone, Watch,
-    WatchError,
+    CommitStream, CommitsError, Conflict, ConflictReason, Diff, Erasable, HistoryQuery, Items,
+    KeySelection, NetChange, PastError, PastEvents, PointInTime, Preview, RangeLookup, RangeView,
+    RangeWatch, RevertQuery, RevertTarget, Reverted, Seen, SourcePlan, SourceState, SourceWrite,
+    Start, Step, TimelinePart, Traversal, TreeView, TtlPolicy, Undone, Watch, WatchError,
 };
 pub use crate::peers::{
     Details, GapStatus, MemberAction, MemberRefusal, MirrorState, MirrorStatus,
@@ -66,5 +65,6 @@ pub use crate::replica::data_limit::Limits;
 pub use crate::replica::{ReadError, ReadPermit, Shutdown, Unavailable, View, WriteError};
 
 pub(crate) use crate::past::{Measure, StateError, Top, TopQuery, check_complete};
+pub use crate::state::cursor::Cursor;
 pub(crate) use accounts::Accounts;
 pub(crate) use redact::is_removed;

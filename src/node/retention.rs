@@ -1,6 +1,6 @@
 //! Retention by prefix: the leader erases the values that are older than a setting, and compacted.
 //!
-//! Each erasure costs a small store a pass over its files (`past::eraser`). So they are rare, and there is none
+//! Each erasure costs a small store a pass over its files (`upkeep::erase`). So they are rare, and there is none
 //! while nothing has been replaced.
 
 use std::collections::BTreeMap;
@@ -74,7 +74,7 @@ impl Node {
                 compaction.1 = Instant::now();
             } else if self.inner.consensus.leads() {
                 self.warn_without_compaction(&mut compaction);
-                let is_erasing = self.inner.past.is_erasing();
+                let is_erasing = self.inner.upkeep.is_erasing();
                 let must_wait = self.would_disturb(applied) && undisturbed_at.elapsed() < MAX_DELAY;
                 undisturbed_at = if must_wait { undisturbed_at } else { Instant::now() };
                 for setting in settings {

@@ -90,12 +90,12 @@ impl Handler for Node {
             Request::History(requested) => {
                 self.while_open(past.serve_events(&mut incoming, requested)).await
             }
-            Request::Offer => past.offer(),
+            Request::Offer => self.inner.upkeep.offer(),
             Request::Fetch { part, erased } => {
-                self.while_open(past.serve_part(&mut incoming, part, erased)).await
+                self.while_open(self.inner.upkeep.serve_part(&mut incoming, part, erased)).await
             }
             Request::Entries { from, upto } => {
-                self.while_open(past.serve_entries(&mut incoming, from, upto)).await
+                self.while_open(self.inner.upkeep.serve_entries(&mut incoming, from, upto)).await
             }
         }
     }

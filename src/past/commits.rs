@@ -16,12 +16,12 @@ use etcd_log::{Index, RaftIndex};
 use etcd_projections::{Bookmark, BookmarkSearch, Commit, Denied};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
-use super::fill::{ReplayStart, next_entry};
 use super::handle::Past;
 use crate::memory::Reservation;
 use crate::replica::Permit;
 use crate::state::recent_commits::Ticket;
 use crate::state::replay::{Replay, ReplayError};
+use crate::upkeep::{ReplayStart, next_entry};
 use crate::util::blocking::{blocking, spawn_busy};
 use crate::util::task;
 
@@ -121,13 +121,13 @@ impl Past {
         after: Bookmark,
         sender: &mpsc::Sender<Commits>,
     ) -> Result<(), CommitsError> {
-        let (end, erased) = (next_entry(self.published.applied()), self.erased());
+        let (end, erased) = (next_entry(self.published.applied()), self.upkeep.erased());
         let ReplayStart { applied, state } = self.checkpoint_before(after).await?;
         let mut search = BookmarkSearch::new(after, state.state().bookmark());
         let mut replay = Replay::new(state, self.log.read(next_entry(applied)..end));
         while let Some(entry) = replay.next().await? {
             if self.published.erasures().last() > erased.max(after.position.index) {
-                self.hurry_erasure();
+                self.upkeep.hurry_erasure();
                 return Err(CommitsError::Erasing);
             }
             let mut commits = Vec::new();
@@ -154,10 +154,10 @@ impl Past {
         after: Bookmark,
     ) -> Result<ReplayStart, CommitsError> {
         let this = self.clone();
-        match blocking(move || this.start_before(after.position)).await? {
+        match blocking(move || this.upkeep.start_before(after.position)).await? {
             Some(start) => Ok(start),
-            None if self.is_fetching() => Err(CommitsError::Fetching),
-            None if self.log.first() == RaftIndex(0) => Ok(self.start_of_log()),
+            None if self.upkeep.is_fetching() => Err(CommitsError::Fetching),
+            None if self.log.first() == RaftIndex(0) => Ok(self.upkeep.start_of_log()),
             None => Err(CommitsError::Gone(after)),
         }
     }
@@ -185,7 +185,7 @@ impl CommitStream {
         let published = self.past.published.wait_for(|now| now.state.position() > after.position);
         published.await.map(drop).ok_or(CommitsError::Shutdown)?;
         // The commits in memory keep their values. A stream that is current passes a new erasure with them.
-        if after.position.index >= self.erasure.max(self.past.settled_erasure())
+        if after.position.index >= self.erasure.max(self.past.upkeep.settled_erasure())
             && let Some(commits) = self.ticket.take_after(after)
         {
             self.replay = None;

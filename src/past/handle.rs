@@ -1,56 +1,41 @@
-//! The handle of the past: the event store, what it is filled from, and the limits of its readers.
+//! The handle of the past: the event store, and the limits of its readers.
 
 use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_log::{EventNumber, Index, LogStorage, RaftIndex};
+use etcd_log::{Index, KeyPath, KeyRange};
 
-use super::backfill::Fetcher;
-use super::confirm::WrongCheckpoints;
-use super::cursor::Cursor;
 use super::deadline::Deadline;
-use super::eraser::{Eraser, ErasureState};
 use super::error::PastError;
-use super::gaps::{self, Gaps};
-use super::keeper::{KeeperTask, Kept};
 use super::old_events::ReadLimits;
 use super::other_machines::OtherMachines;
 use super::reader::Reader;
 use super::watch::{Start, Watch};
-use crate::backup::BackupTask;
 use crate::consensus::Consensus;
 use crate::memory::{Hold, Shortage};
 use crate::peers::Peers;
 use crate::replica::{Permit, Shutdown, Unavailable, View, Views};
+use crate::state::cursor::Cursor;
 use crate::state::filter::Filter;
 use crate::state::log_clock::LogClock;
 use crate::state::published::StateReader;
-use crate::storage::backfill::BackfillSource;
-use crate::storage::checkpoint::{self, CheckpointFile, CheckpointStore};
-use crate::storage::disk_space::DiskSpace;
 use crate::storage::events::EventStore;
-use crate::storage::keeper::Keeper;
 use crate::storage::log_stream::LogSource;
-use crate::storage::machine_storage::MachineStorage;
-use crate::util::task;
+use crate::upkeep::{Upkeep, gaps};
 
 /// The delay before a request is tried again.
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// What the past is read from.
 #[derive(Debug)]
-pub(crate) struct PastOptions<L> {
+pub(crate) struct PastOptions {
     /// The event store; without one, only the events in the ring can be read here.
     pub events: Option<EventStore>,
-    /// The log and its checkpoints, from which gaps in the store are filled.
-    pub stored: MachineStorage<L>,
-    /// Restores what is missing from the log.
-    pub backfill: BackfillSource,
-    /// Deletes what is not kept.
-    pub keeper: Keeper<L>,
-    /// The backup of the log.
-    pub backup: Option<BackupTask>,
+    /// The log.
+    pub log: LogSource,
+    /// Knows what is kept of both, and completes them.
+    pub upkeep: Upkeep,
     /// The applied state.
     pub published: StateReader,
     /// The log clock.
@@ -73,14 +58,9 @@ pub struct Past {
 #[derive(Debug)]
 pub struct PastParts {
     pub(super) events: Option<EventStore>,
-    pub(super) gaps: Gaps,
-    pub(super) erasure: ErasureState,
-    pub(super) kept: Kept,
+    pub(super) upkeep: Upkeep,
     pub(super) limits: ReadLimits,
     pub(super) log: LogSource,
-    pub(super) checkpoints: CheckpointStore,
-    pub(super) wrong_checkpoints: WrongCheckpoints,
-    pub(super) disk: DiskSpace,
     pub(super) published: StateReader,
     pub(super) views: Views,
     pub(super) consensus: Consensus,
@@ -89,56 +69,21 @@ pub struct PastParts {
 }
 
 impl Past {
-    /// Starts to fill what is missing in the log and in the event store.
-    pub(crate) fn start<L: LogStorage>(options: PastOptions<L>) -> Self {
-        let PastOptions { events, published, consensus, peers, shutdown, .. } = options;
-        let MachineStorage { log, checkpoints, disk } = options.stored.clone();
+    pub(crate) fn new(options: PastOptions) -> Self {
+        let PastOptions { events, log, upkeep, published, clock, consensus, peers, shutdown } =
+            options;
         let parts = PastParts {
             events,
-            gaps: Gaps::default(),
-            erasure: ErasureState::default(),
-            kept: Kept::default(),
+            upkeep,
             limits: ReadLimits::of(published.memory().clone()),
-            log: LogSource::new(log),
-            checkpoints,
-            wrong_checkpoints: WrongCheckpoints::default(),
-            disk,
-            views: Views::new(published.clone(), options.clock.clone()),
+            log,
+            views: Views::new(published.clone(), clock),
             others: OtherMachines::new(consensus.me(), peers, published.clone()),
             published,
             consensus,
             shutdown,
         };
-        let past = Self { parts: Arc::new(parts) };
-        let keeper = KeeperTask {
-            past: past.clone(),
-            stored: options.stored,
-            clock: options.clock,
-            backup: options.backup,
-            keeper: Arc::new(options.keeper.into()),
-        };
-        past.spawn(Eraser::new(keeper.clone()).run());
-        past.spawn(Fetcher::new(keeper.clone(), options.backfill).run());
-        past.spawn(keeper.run());
-        task::spawn(past.clone().fill_gaps());
-        if let Some(events) = past.events.clone() {
-            let (disk, shutdown) = (past.disk.clone(), past.shutdown.clone());
-            past.spawn(async move { events.keep_up(disk, move || shutdown.has_begun()).await });
-        }
-        past
-    }
-
-    /// Runs a task until the machine shuts down.
-    fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
-        let mut shutdown = self.shutdown.clone();
-        task::spawn(async move {
-            tokio::select! {
-                // Timers must not be polled while the runtime shuts down.
-                biased;
-                () = shutdown.begun() => {}
-                () = work => {}
-            }
-        });
+        Self { parts: Arc::new(parts) }
     }
 
     /// Watches the events that a filter matches, for as long as that is permitted.
@@ -149,7 +94,7 @@ impl Past {
     /// Returns the first command that is kept. The log may be kept from before it, but without a
     /// state to apply it to.
     pub fn oldest(&self) -> Index {
-        self.before_oldest().0.next()
+        self.upkeep.before_oldest().0.next()
     }
 
     /// Returns whether the machine stores the events that it applies.
@@ -157,33 +102,30 @@ impl Past {
         self.events.as_ref().is_some_and(EventStore::is_written)
     }
 
-    /// Returns the last command and the last event before the oldest that is kept.
-    fn before_oldest(&self) -> (Index, EventNumber) {
-        let first = self.log.first();
-        if first == RaftIndex(0) {
-            return (Index(0), EventNumber(0));
-        }
-        let (files, wrong) =
-            (self.checkpoints.list().unwrap_or_default(), self.wrong_checkpoints.entries());
-        let is_valid = |file: &CheckpointFile| !wrong.contains(&file.raft_index);
-        let oldest =
-            files.iter().find(|file| checkpoint::leads_into(file, first) && is_valid(file));
-        let now = self.published.position();
-        oldest.map_or((now.index, now.event), |file| (file.index, file.event))
-    }
-
     /// Returns the oldest command if the event of a cursor is no longer kept. While the log is
     /// still being fetched from another machine, that is not known.
     pub(super) fn oldest_if_gone(&self, cursor: Cursor) -> Option<Index> {
-        if self.is_fetching() {
+        if self.upkeep.is_fetching() {
             return None;
         }
-        let (index, event) = self.before_oldest();
+        let (index, event) = self.upkeep.before_oldest();
         let is_gone = match cursor {
             Cursor::Index(requested) => requested <= index,
             Cursor::Number(requested) => requested <= event,
         };
-        (is_gone && !self.is_fetching()).then_some(index.next())
+        (is_gone && !self.upkeep.is_fetching()).then_some(index.next())
+    }
+
+    /// Returns whether the events below a key may have erased values from a cursor on.
+    pub(super) fn has_erased(&self, key: &KeyPath, cursor: Cursor) -> bool {
+        let subtree = KeyRange::subtree(key);
+        self.published.erasures().iter().any(|erasure| {
+            let is_covered = match cursor {
+                Cursor::Index(index) => index <= erasure.upto.index,
+                Cursor::Number(number) => number <= erasure.upto.event,
+            };
+            is_covered && subtree.iter().any(|range| range.overlaps(&erasure.range))
+        })
     }
 
     /// Runs a request about the past on a thread that may block, as [`Self::once_stored`].
@@ -247,10 +189,10 @@ impl Past {
         let is_missing = |cursor: &Cursor| gaps.iter().any(|gap| cursor.is_within(gap));
         let cursors = [at.index, at.index.next()].map(Cursor::Index);
         let cursor = cursors.into_iter().find(is_missing).unwrap_or(cursors[0]);
-        let stored = self.gaps.until_stored(events, &self.log, cursor);
+        let stored = self.upkeep.gaps.until_stored(events, &self.log, cursor);
         match deadline.timeout(stored).await {
             // What is missing in the log, too, may still arrive.
-            Some(Err(_)) if !self.is_fetching() => Err(error),
+            Some(Err(_)) if !self.upkeep.is_fetching() => Err(error),
             Some(_) => deadline.timeout(tokio::time::sleep(PAUSE)).await.ok_or(error),
             None => Err(error),
         }

@@ -4,11 +4,11 @@
 use etcd_log::{LogTime, Revision};
 use etcd_projections::{Gap, KeyTree, Mirror, Position};
 
-use super::cursor::Cursor;
 use super::error::PastError;
 use super::moment::PointInTime;
 use super::revert_query::Undone;
 use crate::replica::Unavailable;
+use crate::state::cursor::Cursor;
 use crate::util::point_in_time::Fixed;
 
 /// Refuses the state at a point in time, if a gap hides it. It has this position. A relative one refers to `now`.

@@ -16,28 +16,21 @@
 //! events at the requested keys, not on the size of the tree or of the log: blocks without such events are skipped.
 //! The stream of commits needs more than events, so it replays the log from a checkpoint (`commits`).
 //!
-//! The store has gaps after an upgrade, after damage, and on a new machine. They are filled in the
-//! background, the part that a request waits for first (`gaps`, `fill`). Meanwhile, watches read
-//! from another machine (`other_machines`). The log itself is shortened by the `keeper`, and
-//! completed from other machines (`backfill`).
+//! The store has gaps after an upgrade, after damage, and on a new machine. A request then waits until they are
+//! filled, and a watch also reads from another machine (`other_machines`).
+//!
+//! Not here: anything that changes a file. `upkeep` fills the gaps, and shortens, completes and redacts the log.
 //!
 //! Events before the oldest kept entry of the log are gone, even if the store still has them.
 
-mod backfill;
 mod commits;
-mod confirm;
-mod cursor;
 mod deadline;
 mod diff;
 mod erasable;
-mod eraser;
 mod error;
-mod fill;
 mod first_index;
-mod gaps;
 mod handle;
 mod history;
-mod keeper;
 #[cfg(test)]
 mod laws;
 mod mirror_gaps;
@@ -62,12 +55,11 @@ mod state_at;
 mod throttle;
 mod timeline;
 mod top;
-mod transfer;
 mod tree_view;
 mod watch;
+mod watch_error;
 
 pub use commits::{CommitStream, CommitsError};
-pub use cursor::{Cursor, WatchError};
 pub use diff::{Diff, NetChange};
 pub use erasable::Erasable;
 pub use error::PastError;
@@ -90,3 +82,4 @@ pub use timeline::TimelinePart;
 pub(crate) use top::{DataReport, Measure, Top, TopQuery, TopReport, WritesReport};
 pub use tree_view::{Step, Traversal, TreeView};
 pub use watch::{Seen, Start, Watch};
+pub use watch_error::WatchError;

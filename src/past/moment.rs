@@ -6,9 +6,9 @@ use etcd_log::{Index, LogTime};
 use etcd_projections::Position;
 
 use super::error::PastError;
-use super::gaps;
 use super::handle::Past;
 use crate::storage::events::EventStore;
+use crate::upkeep::gaps;
 use crate::util::point_in_time::Fixed;
 pub use crate::util::point_in_time::PointInTime;
 
@@ -78,9 +78,13 @@ impl Past {
 
     /// Returns the position before the oldest kept command, once no history is missing.
     pub(super) fn position_before_all(&self, events: &EventStore) -> Result<Position, PastError> {
-        let was_fetching = self.is_fetching();
+        let was_fetching = self.upkeep.is_fetching();
         let at = self.position_before_present(events)?;
-        if was_fetching || self.is_fetching() { Err(PastError::NotStored { at }) } else { Ok(at) }
+        if was_fetching || self.upkeep.is_fetching() {
+            Err(PastError::NotStored { at })
+        } else {
+            Ok(at)
+        }
     }
 
     /// Returns the position before the oldest command that is here already.
@@ -120,7 +124,7 @@ impl Past {
         is_beginning: bool,
     ) -> Result<Position, PastError> {
         // The history may arrive, or be replaced, in between.
-        let was_fetching = self.is_fetching();
+        let was_fetching = self.upkeep.is_fetching();
         let oldest = self.oldest();
         let first = if oldest == Index(1) { Index(0) } else { oldest };
         let (is_kept, at) = match moment {
@@ -132,7 +136,7 @@ impl Past {
                 None => (!events.reaches_back_to(oldest), last_missing(events).unwrap_or(oldest)),
             },
         };
-        let may_arrive = is_kept || was_fetching || self.is_fetching();
+        let may_arrive = is_kept || was_fetching || self.upkeep.is_fetching();
         match found.filter(|_| is_kept) {
             Some(found) => Ok(found),
             None if may_arrive => Err(PastError::not_stored(at)),

@@ -20,14 +20,15 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::cursor::{Cursor, WatchError};
 use super::first_index::FirstIndex;
-use super::gaps::Unfillable;
 use super::handle::Past;
 use super::room::Room;
 use super::throttle::Throttle;
+use super::watch_error::WatchError;
 use crate::memory::{Memory, Pool, Reservation};
+use crate::state::cursor::Cursor;
 use crate::storage::events::{EventStore, Interest, RecordKind};
+use crate::upkeep::gaps::Unfillable;
 use crate::util::blocking::{blocking, with_cpu_time};
 use crate::util::task;
 
@@ -128,7 +129,7 @@ impl Past {
     async fn until_stored(&self, cursor: Cursor) -> Result<(), Unfillable> {
         loop {
             let stored = match &self.events {
-                Some(events) => self.gaps.until_stored(events, &self.log, cursor).await,
+                Some(events) => self.upkeep.gaps.until_stored(events, &self.log, cursor).await,
                 None => Err(Unfillable::Store),
             };
             match stored {
@@ -242,7 +243,7 @@ impl EventSource {
             };
             match stored {
                 Ok(()) => tokio::time::sleep(PAUSE).await,
-                Err(Unfillable::Erasing) if past.erasure_failure().is_none() => {
+                Err(Unfillable::Erasing) if past.upkeep.erasure_failure().is_none() => {
                     tokio::time::sleep(RETRY).await;
                 }
                 Err(Unfillable::Store | Unfillable::Erasing) => return Err(WatchError::NoStore),
@@ -258,11 +259,11 @@ impl EventSource {
     /// Waits until this machine stores the event of a cursor.
     async fn until_stored_here(&self, cursor: Cursor) -> Result<(), WatchError> {
         let events = self.past.events.as_ref().ok_or(WatchError::NoStore)?;
-        match self.past.gaps.until_stored(events, &self.past.log, cursor).await {
+        match self.past.upkeep.gaps.until_stored(events, &self.past.log, cursor).await {
             Ok(()) => tokio::time::sleep(PAUSE).await,
             // The log of that time is still being fetched from another machine.
-            Err(_) if self.past.is_fetching() => tokio::time::sleep(RETRY).await,
-            Err(Unfillable::Erasing) if self.past.erasure_failure().is_none() => {
+            Err(_) if self.past.upkeep.is_fetching() => tokio::time::sleep(RETRY).await,
+            Err(Unfillable::Erasing) if self.past.upkeep.erasure_failure().is_none() => {
                 tokio::time::sleep(RETRY).await;
             }
             Err(Unfillable::Store | Unfillable::Erasing) => return Err(WatchError::NoStore),

@@ -7,13 +7,14 @@ use etcd_log::{EventNumber, Index, KeyPath, MemberRole, NodeId};
 use etcd_projections::{Position, TreeEvent};
 use tokio::sync::Semaphore;
 
-use super::cursor::{Cursor, WatchError};
 use super::handle::Past;
 use super::old_events::Part;
+use super::watch_error::WatchError;
 use crate::peers::{
     CallError, Conversation, HistoryRequest, Part as ResponsePart, PeerRefusal, Peers,
     ProgressTimeout, Request, Response,
 };
+use crate::state::cursor::Cursor;
 use crate::state::published::StateReader;
 use crate::util::blocking::{LONG_BYTES, busy};
 use crate::util::error_chain::ErrorChain;
@@ -122,7 +123,7 @@ impl Past {
     /// Returns the last event that is missing here from the cursor on; `None` if none is.
     fn last_missing(&self, cursor: Cursor) -> Option<EventNumber> {
         let last = if let Some(events) = &self.events {
-            let gaps = super::gaps::find(events);
+            let gaps = crate::upkeep::gaps::find(events);
             gaps.into_iter().find(|gap| cursor.is_within(gap))?.end.event
         } else {
             let now = self.published.now();

@@ -14,7 +14,6 @@ use std::time::Duration;
 use etcd_log::{EventNumber, KeyPath, KeyRange, Revision};
 use etcd_projections::{EventRevisions, Gap, KeyChange, KeyTree, Skipped};
 
-use super::cursor::{Cursor, WatchError};
 use super::deadline::Deadline;
 use super::error::PastError;
 use super::first_index::FirstIndex;
@@ -23,8 +22,10 @@ use super::mirror_gaps::gap_from_revision;
 use super::old_events::{EventSource, OldEvents, Wanted};
 use super::revision::end_of;
 use super::room::Room;
+use super::watch_error::WatchError;
 use crate::memory::Reservation;
 use crate::replica::Permit;
+use crate::state::cursor::Cursor;
 use crate::state::watch_hub::Listener;
 use crate::storage::events::Interest;
 use crate::util::blocking::blocking;

@@ -19,7 +19,6 @@ use itertools::{Either, EitherOrBoth, Itertools as _};
 
 use super::deadline::Deadline;
 use super::error::PastError;
-use super::gaps;
 use super::handle::Past;
 use super::moment::last_missing;
 use crate::memory::{Hold, Reservation};
@@ -28,6 +27,7 @@ use crate::storage::events::{
     ChangeCursor, ChangedKey, ChangedKeys, Effect, EventSpan, EventStore, Interest, LookupError,
     Record, RecordKind, Subject,
 };
+use crate::upkeep::gaps;
 use crate::util::blocking::busy;
 
 /// The approximate size of the events to read at once, and of the items to read ahead.

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use etcd_log::EventNumber;
 use etcd_projections::{Gap, Skipped, State, TreeEvent, WatchRing};
 
-use super::cursor::{Cursor, WatchError};
 use super::mirror_gaps::gap_from_cursor;
 use super::watch::Start;
+use super::watch_error::WatchError;
+use crate::state::cursor::Cursor;
 use crate::state::filter::Filter;
 use crate::util::scope::Scope;
 

@@ -335,7 +335,7 @@ impl Past {
         if index.next() >= oldest {
             return Ok(());
         }
-        Err(if self.is_fetching() {
+        Err(if self.upkeep.is_fetching() {
             PastError::not_stored(index)
         } else {
             PastError::Gone { moment: PointInTime::Index(index), oldest }

@@ -131,7 +131,7 @@ impl Past {
             return Ok(end);
         }
         // Each is read once, and in this order: earlier history may arrive from another machine meanwhile.
-        let may_arrive = self.is_fetching();
+        let may_arrive = self.upkeep.is_fetching();
         let oldest = match self.position_before_present(events) {
             Ok(oldest) => oldest,
             // A recent revision does not wait for the oldest events.

@@ -22,7 +22,6 @@ use tokio_stream::StreamExt as _;
 use super::commits::CommitsError;
 use super::deadline::Deadline;
 use super::error::PastError;
-use super::fill::{ReplayStart, next_entry};
 use super::handle::Past;
 use super::mirror_gaps::{check_complete, check_outside_gaps};
 use super::moment::{PointInTime, Reached};
@@ -31,6 +30,7 @@ use super::tree_view::{Traversal, TreeView};
 use crate::memory::{Hold, Reservation};
 use crate::replica::View;
 use crate::state::replay::{ReplayError, SecondState};
+use crate::upkeep::{ReplayStart, next_entry};
 use crate::util::blocking::spawn_busy;
 
 /// The timeout of each use of the event store.

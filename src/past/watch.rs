@@ -24,12 +24,13 @@ use etcd_log::{EventNumber, Index};
 use etcd_projections::{KeyTree, Position, Skipped, TreeChange, TreeEvent, WatchRing};
 use tokio::sync::futures::Notified;
 
-use super::cursor::{Cursor, WatchError};
 use super::first_index::FirstIndex;
 use super::handle::Past;
 use super::mirror_gaps::gap_from_cursor;
 use super::old_events::{EventSource, OldEvents, Part, Wanted};
+use super::watch_error::WatchError;
 use crate::replica::{Permit, Shutdown};
+use crate::state::cursor::Cursor;
 use crate::state::filter::Filter;
 use crate::state::watch_hub::Listener;
 

@@ -14,7 +14,7 @@ use crate::metrics::Metrics;
 use crate::node::Node;
 use crate::retention::retain_text;
 use crate::storage::data_dir::{DataDir, Identity};
-use crate::storage::keeper::free_without_log;
+use crate::upkeep::free_without_log;
 use crate::util::error_chain::ErrorChain;
 
 /// Opens the log, and logs truncated or unreadable parts.

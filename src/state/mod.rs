@@ -1,6 +1,7 @@
 //! The applied state of this machine: publishing it, waiting for it, and rebuilding it from the
 //! log.
 
+pub mod cursor;
 pub mod filter;
 pub mod log_clock;
 mod prefix_signal;

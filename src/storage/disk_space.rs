@@ -25,7 +25,6 @@ use std::time::Duration;
 
 use rustix::fs::{FallocateFlags, fallocate};
 
-use crate::retention::Volume;
 use crate::util::blocking::blocking;
 use crate::util::error_chain::ErrorChain;
 use crate::util::files::if_found;
@@ -43,7 +42,7 @@ const LONG_INTERVAL: Duration = Duration::from_secs(1);
 const AMPLE_BYTES: u64 = 16 << 30;
 
 /// The name of the ballast file.
-pub(super) const BALLAST: &str = "ballast";
+pub(crate) const BALLAST: &str = "ballast";
 
 /// The disk space that is kept free.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -51,6 +50,19 @@ pub struct Reserve {
     /// Writes are refused below this number of free bytes.
     pub free: u64,
     /// The size of the ballast file, in bytes.
+    pub ballast: u64,
+}
+
+/// The file system of a data directory.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Volume {
+    /// The used and the free space.
+    pub total: u64,
+    /// The free space, if there were no ballast.
+    pub free: u64,
+    /// Below this free space, writes are refused.
+    pub reserve: u64,
+    /// The size that the ballast must have.
     pub ballast: u64,
 }
 

@@ -2,7 +2,6 @@
 
 pub(crate) mod adoption;
 mod aside;
-pub mod backfill;
 pub mod checkpoint;
 pub mod clock_file;
 pub mod data_dir;
@@ -17,7 +16,6 @@ pub(crate) mod excluded;
 pub(crate) mod forced;
 pub mod founding_file;
 pub mod identity;
-pub(crate) mod keeper;
 pub mod lock;
 pub mod log_stream;
 pub mod machine_storage;
@@ -26,6 +24,5 @@ mod ownership;
 pub mod recovery;
 pub mod release;
 pub mod restored_file;
-mod stocktaking;
 pub(crate) mod unstarted;
 pub mod value_file;

@@ -21,7 +21,7 @@ use crate::backup::{
     BackupError, BackupStatus, BackupStore, BackupTask, BackupUrl, FetchAttempts, Identities,
     Purpose, Recipient, Series, StoredSeries, commands_of, fetch,
 };
-use crate::erasure::Pace;
+use crate::redaction::Pace;
 use crate::storage::checkpoint::CheckpointStore;
 use crate::storage::data_dir::{DataDir, DataDirError, identity_of};
 use crate::storage::disk_space::DiskSpace;

@@ -19,10 +19,10 @@ use etcd::node::Node;
 use etcd::node::assemble::{self, NodeParts, StartPoint};
 use etcd::peers::Sockets;
 use etcd::retention;
-use etcd::storage::backfill::BackfillSource;
 use etcd::storage::checkpoint::{Checkpoint, CheckpointDistance, CheckpointStore};
 use etcd::storage::disk_space::DiskSpace;
 use etcd::storage::machine_storage::MachineStorage;
+use etcd::upkeep::BackfillSource;
 use etcd::util::clock::Clock;
 use etcd_log::{
     ClusterId, Entry, LogFormat, LogId, LogStorage as _, Machine, Membership, MemoryLog, NodeId,

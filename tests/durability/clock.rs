@@ -16,11 +16,11 @@ use etcd::node::{Freshness, Node};
 use etcd::peers::Sockets;
 use etcd::retention;
 use etcd::security::Principal;
-use etcd::storage::backfill::BackfillSource;
 use etcd::storage::checkpoint::{Checkpoint, CheckpointDistance, CheckpointStore};
 use etcd::storage::clock_file::ClockFile;
 use etcd::storage::disk_space::DiskSpace;
 use etcd::storage::machine_storage::MachineStorage;
+use etcd::upkeep::BackfillSource;
 use etcd::util::clock::Clock;
 use etcd_log::{
     ClusterId, Command, Entry, KeyPath, LogFormat, LogId, LogStorage as _, LogTime, Machine,

@@ -18,11 +18,11 @@ use etcd::peers::{self, Connect};
 use etcd::retention;
 use etcd::security::Principal;
 use etcd::server::join::{Accepted, Applicant, JoinRefused, join};
-use etcd::storage::backfill::BackfillSource;
 use etcd::storage::checkpoint::{Checkpoint, CheckpointDistance, CheckpointStore, leads_into};
 use etcd::storage::clock_file::ClockFile;
 use etcd::storage::events::EventStore;
 use etcd::storage::machine_storage::MachineStorage as Storage;
+use etcd::upkeep::BackfillSource;
 use etcd::util::clock::Clock;
 use etcd_log::{
     ClusterId, Index, KeyPath, LogFormat, LogStorage as _, LogTime, Machine, NodeId, RaftIndex,

@@ -6,12 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd::erasure::Progress;
 use etcd::node::{
     Client, Freshness, HistoryQuery, Node, PastError, PointInTime, RevertQuery, Reverted,
     WriteError,
 };
 use etcd::node::{Traversal, TreeView};
+use etcd::redaction::Progress;
 use etcd::security::Principal;
 use etcd_log::{Batch, Command, Entry, Index, KeyPath, RequestId};
 use etcd_projections::{KeyTree, State, TreeEntry, TreeEvent};

@@ -20,11 +20,11 @@ use crate::node::Limits;
 use crate::node::assemble::{self, NodeParts, StartPoint};
 use crate::retention;
 use crate::server::join::{Accepted, Applicant, join};
-use crate::storage::backfill::BackfillSource;
 use crate::storage::checkpoint::{Checkpoint, CheckpointDistance, CheckpointStore};
 use crate::storage::disk_space::DiskSpace;
 use crate::storage::events::EventStore;
 use crate::storage::machine_storage::MachineStorage;
+use crate::upkeep::BackfillSource;
 use crate::util::clock::Clock;
 use crate::util::lock::lock;
 

@@ -13,5 +13,6 @@ pub(crate) use file::{check_hash, read_position};
 pub(crate) use name::parse_name;
 pub use name::{CheckpointFile, leads_into};
 pub use schedule::CheckpointDistance;
+pub(crate) use schedule::MAX_REPLAY;
 pub use store::CheckpointStore;
 pub use writer::CheckpointWriter;

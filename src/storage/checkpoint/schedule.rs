@@ -16,7 +16,8 @@
 
 use etcd_log::{Batch, LogTime, Retain};
 
-use crate::retention::MAX_REPLAY;
+/// The largest distance between checkpoints, in commands: about ten seconds of replay.
+pub(crate) const MAX_REPLAY: u64 = 5_000_000;
 
 /// The amount of log between two checkpoints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

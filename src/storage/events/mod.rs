@@ -47,7 +47,7 @@
 //!   without a table is scanned, and truncated at the first invalid block.
 //!
 //! Not here: serving history to clients, filling gaps (`past`), and how long history is retained
-//! (`retention`).
+//! (`upkeep`).
 
 mod block;
 mod block_cache;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use etcd::erasure::Progress;
+use etcd::redaction::Progress;
 use etcd_log::{Command, Erase, KeyPath, KeyRange};
 
 use super::TIMEOUT;

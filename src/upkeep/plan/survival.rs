@@ -7,12 +7,13 @@
 use etcd_log::{RaftIndex, Retain};
 
 use super::fetch::{Fetch, Offers};
-use super::inventory::{Inventory, Point, Settings};
-use super::plan::Step;
+use super::inventory::Inventory;
+use super::planner::Step;
+use crate::retention::{Point, Settings};
 
 /// What a deletion would lose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Loss {
+pub(crate) enum Loss {
     /// A start could no longer rebuild the state.
     #[error("the checkpoint or the log that a start needs")]
     State,
@@ -25,7 +26,7 @@ pub enum Loss {
 }
 
 /// Checks a step before it is carried out.
-pub fn check_step(settings: &Settings, has: &Inventory, step: &Step) -> Result<(), Loss> {
+pub(crate) fn check_step(settings: &Settings, has: &Inventory, step: &Step) -> Result<(), Loss> {
     let (first_kept, removed): (RaftIndex, &[RaftIndex]) = match step {
         Step::RemoveCheckpoints(entries) => (has.first, entries),
         Step::CutLog(upto) => (upto.next(), &[]),
@@ -60,7 +61,7 @@ pub fn check_step(settings: &Settings, has: &Inventory, step: &Step) -> Result<(
 }
 
 /// Checks a fetch of missing entries. Unless it continues the sealed files, it deletes them.
-pub fn check_fetch(
+pub(crate) fn check_fetch(
     settings: &Settings,
     has: &Inventory,
     offers: &Offers,
@@ -129,8 +130,9 @@ mod tests {
     use etcd_log::{Index, NodeId};
 
     use super::*;
-    use crate::retention::model::{DAY, MIB, Machine};
-    use crate::retention::{Cause, Offer};
+    use crate::retention::Offer;
+    use crate::upkeep::plan::Cause;
+    use crate::upkeep::plan::model::{DAY, MIB, Machine};
 
     /// Returns a machine with 80 days of history, on a volume that is nearly empty.
     fn machine(retain: Option<Retain>) -> Machine {

@@ -16,11 +16,11 @@ use tokio::time::Instant;
 
 use super::confirm::Confirmed;
 use super::gaps::{self, Gaps, MissingPart, Unfillable};
-use super::handle::Past;
 use crate::replica::Shutdown;
 use crate::state::replay::{Replay, ReplayError, SecondState};
-use crate::storage::checkpoint::{self, CheckpointFile};
 use crate::storage::events::{EventFiller, EventStore, Record};
+use crate::upkeep::handle::Upkeep;
+use crate::upkeep::starts::{ReplayStart, next_entry};
 use crate::util::blocking::{blocking, spawn_busy};
 use crate::util::error_chain::ErrorChain;
 
@@ -33,14 +33,14 @@ const TIME_SLICE: Duration = Duration::from_millis(10);
 const PART_ENTRIES: u64 = 1000;
 
 /// The pauses of a long replay.
-pub(super) struct ReplayThrottle {
+pub(in crate::upkeep) struct ReplayThrottle {
     begun: Instant,
     shutdown: Shutdown,
 }
 
 impl ReplayThrottle {
     /// Pauses if it is time, unless a request waits. Returns `false` if the machine shuts down.
-    pub(super) async fn pause(&mut self, gaps: &Gaps) -> bool {
+    pub(in crate::upkeep) async fn pause(&mut self, gaps: &Gaps) -> bool {
         if self.begun.elapsed() >= TIME_SLICE {
             let pause = if gaps.is_awaited() { Duration::ZERO } else { self.begun.elapsed() };
             tokio::select! {
@@ -69,19 +69,6 @@ struct Filling {
 /// A state, and the next entry to apply to it.
 type Reached = (SecondState, RaftIndex);
 
-/// The state from which a replay starts.
-pub(super) struct ReplayStart {
-    /// The last entry of its checkpoint; `None` for the start of the log.
-    pub(super) applied: Option<LogId>,
-    pub(super) state: SecondState,
-}
-
-impl ReplayStart {
-    pub(super) fn position(&self) -> Position {
-        self.state.state().position()
-    }
-}
-
 /// How far a part was filled.
 enum Filled {
     /// As far as the log and the store permit.
@@ -104,9 +91,9 @@ impl From<ReplayError> for FillError {
     }
 }
 
-impl Past {
+impl Upkeep {
     /// Fills gaps in the event store until the machine shuts down.
-    pub(super) async fn fill_gaps(self) {
+    pub(in crate::upkeep) async fn fill_gaps(self) {
         let Some(events) = self.events.clone() else { return };
         let (mut shutdown, mut had_space) = (self.shutdown.clone(), true);
         let mut has_met_mixed_log = false;
@@ -175,16 +162,6 @@ impl Past {
         gaps::parts(&gaps, &usable, newest)
     }
 
-    /// Returns a filter for the checkpoints from which the log can be replayed.
-    pub(super) fn usable_checkpoints(&self) -> impl Fn(&CheckpointFile) -> bool + use<> {
-        let (wrong, first) = (self.wrong_checkpoints.entries(), self.log.first());
-        let applied = self.published.applied().map(|id| id.index);
-        move |file| {
-            let is_usable = Some(file.raft_index) <= applied && !wrong.contains(&file.raft_index);
-            is_usable && checkpoint::leads_into(file, first)
-        }
-    }
-
     async fn fill(&self, events: &EventStore, part: MissingPart) -> Result<Filled, FillError> {
         if !EventFiller::has_space(&self.disk) {
             return Ok(Filled::AsFarAsPossible);
@@ -229,41 +206,6 @@ impl Past {
                 self.newest_start(|file| (file.index, file.event) <= (start.index, start.event))?;
         }
         Ok(found.or_else(|| is_whole.then(|| self.start_of_log())))
-    }
-
-    /// Returns the state of the newest usable checkpoint that is not after a position. Blocks.
-    pub(super) fn start_before(
-        &self,
-        position: Position,
-    ) -> Result<Option<ReplayStart>, ReplayError> {
-        let numbers = (position.index, position.event);
-        // The name of a checkpoint has no time, so one with the same numbers may be after a tick.
-        match self.newest_start(|file| (file.index, file.event) <= numbers)? {
-            Some(start) if start.position() > position => drop(start),
-            found => return Ok(found),
-        }
-        self.newest_start(|file| (file.index, file.event) < numbers)
-    }
-
-    fn newest_start(
-        &self,
-        fits: impl Fn(&CheckpointFile) -> bool,
-    ) -> Result<Option<ReplayStart>, ReplayError> {
-        let is_usable = self.usable_checkpoints();
-        let newest = self.checkpoints.newest_as(
-            |file| is_usable(file) && fits(file),
-            |contents| {
-                SecondState::restore(contents, self.checkpoints.value_file(), &self.published)
-            },
-        );
-        let Ok(Some(newest)) = newest else { return Ok(None) };
-        Ok(Some(ReplayStart { applied: newest.applied, state: newest.state? }))
-    }
-
-    /// Returns the state before the first entry.
-    pub(super) fn start_of_log(&self) -> ReplayStart {
-        let state = SecondState::new(self.checkpoints.value_file(), self.published.clone());
-        ReplayStart { applied: None, state }
     }
 
     /// Replays the log into a gap, part by part.
@@ -358,9 +300,4 @@ impl Past {
         matches!(error, ReplayError::Log(LogError::NoLongerKept { .. }))
             && self.log.missing().is_some()
     }
-}
-
-/// Returns the entry after the last one applied.
-pub(super) fn next_entry(applied: Option<LogId>) -> RaftIndex {
-    applied.map_or(RaftIndex(0), |id| id.index.next())
 }

@@ -1,12 +1,11 @@
-//! The position of a watch in the history, and the reasons for its end.
+//! The reasons for the end of a watch.
 
-use std::fmt;
-use std::ops::Range;
 use std::sync::Arc;
 
-use etcd_log::{EventNumber, Index, Revision};
-use etcd_projections::{Denied, Gap, Position, Skipped};
+use etcd_log::{Index, Revision};
+use etcd_projections::{Denied, Gap, Skipped};
 
+use crate::state::cursor::Cursor;
 use crate::state::replay::ReplayError;
 
 /// Why a watch ended.
@@ -52,15 +51,6 @@ pub enum WatchError {
     Denied(#[from] Denied),
 }
 
-/// The next event that a watch looks for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Cursor {
-    /// The first event with this index or a later one.
-    Index(Index),
-    /// The event with this number, or a later one.
-    Number(EventNumber),
-}
-
 impl Cursor {
     /// Checks that the cursor is after all skipped numbers.
     pub(super) fn check_after(self, skipped: Skipped) -> Result<(), WatchError> {
@@ -70,30 +60,5 @@ impl Cursor {
             Self::Index(_) | Self::Number(_) => return Ok(()),
         };
         Err(WatchError::Restored { cursor: self, first })
-    }
-
-    /// Returns whether all events up to a position are before the cursor.
-    pub(super) fn is_after(self, position: Position) -> bool {
-        match self {
-            Self::Index(index) => index > position.index,
-            Self::Number(number) => number > position.event,
-        }
-    }
-
-    /// Returns whether the event is between two positions, if it exists.
-    pub(super) fn is_within(self, part: &Range<Position>) -> bool {
-        match self {
-            Self::Index(index) => part.start.index < index && index <= part.end.index,
-            Self::Number(number) => part.start.event < number && number <= part.end.event,
-        }
-    }
-}
-
-impl fmt::Display for Cursor {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Index(index) => write!(f, "command {index}"),
-            Self::Number(number) => write!(f, "event {number}"),
-        }
     }
 }

@@ -1,7 +1,7 @@
 //! Removing erased values from a log and its checkpoints: those of a machine, or of a backup.
 //!
 //! Not here: which values go (`etcd_projections::Redaction`), how a sealed file is replaced (`etcd-log`), and
-//! the steps around that on a running machine (`past::eraser`).
+//! the steps around that on a running machine (`upkeep::erase`).
 
 mod pace;
 mod pass;
@@ -10,11 +10,10 @@ mod progress;
 use etcd_log::{IoError, LogError, RaftIndex};
 use etcd_projections::ReplayError;
 
-use crate::retention::Loss;
 use crate::storage::checkpoint::CheckpointError;
 
 pub use pace::Pace;
-pub use pass::Pass;
+pub use pass::{Pass, Unerasable};
 pub use progress::Progress;
 
 /// Why erased values are still in some files.
@@ -41,7 +40,7 @@ pub enum EraseError {
     NoStart(RaftIndex),
     /// What cannot be redacted cannot be deleted either.
     #[error("the machine would lose {0}")]
-    Unsafe(Loss),
+    Unsafe(String),
     /// This has to happen first.
     #[error("still waiting for {0}")]
     Waiting(&'static str),

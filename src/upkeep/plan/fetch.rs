@@ -4,40 +4,27 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use etcd_log::{Index, NodeId, RaftIndex, Retain};
-use serde::{Deserialize, Serialize};
 
-use super::inventory::Point;
-use super::plan::Planner;
+use super::planner::Planner;
 use super::spacing::base_for;
-
-/// What a machine can send of its history.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Offer {
-    /// The entries that it has applied, and that are intact.
-    pub entries: Range<RaftIndex>,
-    /// The last command before them.
-    pub before: Index,
-    /// The points among them, oldest first. Earlier versions offer none.
-    pub points: Vec<Point>,
-}
+use crate::retention::{Offer, Point};
 
 /// The offers of the other machines.
 #[derive(Clone, Debug, Default)]
-pub struct Offers {
+pub(crate) struct Offers {
     /// Those that have arrived.
-    pub known: BTreeMap<NodeId, Offer>,
+    pub(crate) known: BTreeMap<NodeId, Offer>,
     /// Whether a voter has not responded, or cannot send yet.
-    pub is_partial: bool,
+    pub(crate) is_partial: bool,
     /// Whether that has lasted so long that a shorter history will do.
-    pub is_overdue: bool,
+    pub(crate) is_overdue: bool,
     /// Whether the disk has been nearly full for so long that the log has to be sealed again.
-    pub is_out_of_space: bool,
+    pub(crate) is_out_of_space: bool,
 }
 
 /// What is fetched next.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Fetch {
+pub(crate) enum Fetch {
     /// Checkpoints, and then the missing entries. If those do not continue the sealed files, these are deleted.
     Missing {
         /// The machine that has them.
@@ -59,7 +46,7 @@ pub enum Fetch {
 
 impl Fetch {
     /// Returns the machine that is asked.
-    pub fn source(&self) -> Option<NodeId> {
+    pub(crate) fn source(&self) -> Option<NodeId> {
         match *self {
             Self::Missing { source, .. }
             | Self::Repair(source, _)

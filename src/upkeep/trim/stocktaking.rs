@@ -1,4 +1,4 @@
-//! Stocktaking: describes the files of a machine for [`crate::retention`]. All of it blocks.
+//! Stocktaking: describes the files of a machine for the plan. All of it blocks.
 //!
 //! It also verifies the checkpoints, since history depends on them: each when it is new, and then daily.
 
@@ -12,11 +12,12 @@ use etcd_log::{IoError, LogStorage, LogTime, RaftIndex, write_durably};
 use rustix::io::Errno;
 use tokio::time::Instant;
 
-use super::checkpoint::{
+use crate::retention::Point;
+use crate::storage::checkpoint::{
     CheckpointError, CheckpointFile, CheckpointStore, check_hash, read_position,
 };
-use super::machine_storage::MachineStorage;
-use crate::retention::{Inventory, LogPart, Point, add_lengths};
+use crate::storage::machine_storage::MachineStorage;
+use crate::upkeep::plan::{Inventory, LogPart, add_lengths};
 use crate::util::error_chain::ErrorChain;
 use crate::util::files::paths_in;
 
@@ -228,7 +229,7 @@ fn age(path: &Path, now: LogTime) -> Option<Duration> {
     (UNIX_EPOCH + Duration::from_nanos(now.0)).duration_since(written).ok()
 }
 
-/// The file `checkpoints/granted`, with [`crate::retention::Memory::granted`] as a decimal number.
+/// The file `checkpoints/granted`, with [`crate::upkeep::plan::Memory::granted`] as a decimal number.
 #[derive(Debug)]
 pub(crate) struct GrantFile {
     path: PathBuf,

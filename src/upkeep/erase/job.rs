@@ -10,20 +10,19 @@
 //! A pass writes several checkpoints, however little it erases. So a large store postpones it while only
 //! retention by prefix has erased, until something needs clean files.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_log::{Index, KeyPath, KeyRange, LogStorage, RaftIndex};
+use etcd_log::{Index, LogStorage, RaftIndex};
 use etcd_projections::Erasures;
 use tokio::time::{Instant, sleep};
 
-use super::cursor::Cursor;
-use super::fill::next_entry;
-use super::handle::Past;
-use super::keeper::KeeperTask;
-use crate::erasure::{EraseError, Pace, Pass, Progress};
-use crate::storage::keeper::{KeepError, Tidied};
+use crate::redaction::{EraseError, Pace, Pass, Progress};
 use crate::storage::machine_storage::MachineStorage;
+use crate::upkeep::handle::Upkeep;
+use crate::upkeep::starts::next_entry;
+use crate::upkeep::trim::KeeperTask;
+use crate::upkeep::trim::{KeepError, Tidied};
 use crate::util::blocking::blocking;
 use crate::util::error_chain::ErrorChain;
 use crate::util::lock::lock;
@@ -38,143 +37,50 @@ const RETRY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_mins
 /// A pass is postponed by a minute for each mebibyte of data: from this many on, and at most for so many.
 const POSTPONED_MEBIBYTES: (u64, u64) = (16, 360);
 
-/// What readers need to know of the eraser.
-#[derive(Debug, Default)]
-pub(super) struct ErasureState {
-    progress: Mutex<Progress>,
-    /// Why the last pass has failed.
-    failure: Mutex<Option<String>>,
-    /// When a postponed pass is due.
-    due: Mutex<Option<Instant>>,
-    /// The newest postponed erasure that all current streams have passed.
-    passed: Mutex<Index>,
-    /// The newest erasure that something waits for.
-    hurried: Mutex<Index>,
-    /// The newest erasure of the last pass that has begun to rewrite files, and the last entry that it has purged.
-    pub(super) begun: Mutex<(Index, RaftIndex)>,
-    /// Held by a pass, and while older history is added to a log without a gap.
-    pub(super) log_files: tokio::sync::Mutex<()>,
-    /// Held while a gap is filled, or values are removed. A replay may have read them before they were erased.
-    pub(super) event_files: tokio::sync::Mutex<()>,
-}
-
-impl Past {
-    /// Returns the newest erasure whose values are in no file of this machine.
-    pub fn erased(&self) -> Index {
-        lock(&self.erasure.progress).done
-    }
-
-    /// Returns the newest erasure before which a stream must not take commits from memory.
-    pub(super) fn settled_erasure(&self) -> Index {
-        self.erased().max(*lock(&self.erasure.passed))
-    }
-
-    /// Returns why a later erasure is not done, if it has failed.
-    pub(crate) fn erasure_failure(&self) -> Option<String> {
-        lock(&self.erasure.failure).clone()
-    }
-
-    /// Returns whether another machine has to wait for old entries. It may have redacted ones already, which
-    /// must not be followed by originals. After a failure, this machine may be the only source for long.
-    pub(super) fn is_rewriting(&self) -> bool {
-        self.is_mixed() || (self.has_pending_erasure() && self.erasure_failure().is_none())
-    }
-
-    /// See [`Progress::is_mixed`].
-    pub(super) fn is_mixed(&self) -> bool {
-        lock(&self.erasure.progress).is_mixed
-    }
-
-    fn has_pending_erasure(&self) -> bool {
-        self.published.erasures().last() > self.erased()
-    }
-
-    /// Returns the erasure up to which the files are redacted, if that is the same for all of them.
-    pub(super) fn redacted_upto(&self) -> Option<Index> {
-        let progress = lock(&self.erasure.progress);
-        (!progress.is_rewriting && !progress.is_mixed).then_some(progress.done)
-    }
-
-    /// Returns the time until the next pass, while that is postponed.
-    pub fn erasure_due(&self) -> Option<Duration> {
-        lock(&self.erasure.due).map(|due| due.saturating_duration_since(Instant::now()))
-    }
-
-    /// Lets the pass for the pending erasures begin soon.
-    pub(super) fn hurry_erasure(&self) {
-        *lock(&self.erasure.hurried) = self.published.erasures().last();
-    }
-
-    /// Returns whether old entries may be fetched. During an erasure they may be redacted, so the eraser
-    /// first has to record that the log is mixed.
-    pub(super) fn may_fetch_entries(&self) -> bool {
-        self.is_mixed() || !self.has_pending_erasure()
-    }
-
-    /// Returns whether a pass is running or about to begin, and has not failed.
-    pub(crate) fn is_erasing(&self) -> bool {
-        self.has_pending_erasure()
-            && self.erasure_failure().is_none()
-            && self.erasure_due().is_none()
-    }
-
-    /// Returns whether the events below a key may have erased values from a cursor on.
-    pub(super) fn has_erased(&self, key: &KeyPath, cursor: Cursor) -> bool {
-        let subtree = KeyRange::subtree(key);
-        self.published.erasures().iter().any(|erasure| {
-            let is_covered = match cursor {
-                Cursor::Index(index) => index <= erasure.upto.index,
-                Cursor::Number(number) => number <= erasure.upto.event,
-            };
-            is_covered && subtree.iter().any(|range| range.overlaps(&erasure.range))
-        })
-    }
-}
-
 /// The task.
-pub(super) struct Eraser<L> {
-    past: Past,
+pub(in crate::upkeep) struct Eraser<L> {
+    upkeep: Upkeep,
     stored: MachineStorage<L>,
     keeper: KeeperTask<L>,
 }
 
 impl<L: LogStorage> Eraser<L> {
-    pub(super) fn new(keeper: KeeperTask<L>) -> Self {
-        let eraser = Self { past: keeper.past.clone(), stored: keeper.stored.clone(), keeper };
+    pub(in crate::upkeep) fn new(keeper: KeeperTask<L>) -> Self {
+        let eraser = Self { upkeep: keeper.upkeep.clone(), stored: keeper.stored.clone(), keeper };
         eraser.publish(Progress::read(&eraser.stored.checkpoints));
         eraser
     }
 
     /// Runs until it is cancelled.
-    pub(super) async fn run(self) {
+    pub(in crate::upkeep) async fn run(self) {
         // How long these have waited is not known.
-        self.past.hurry_erasure();
-        let (past, mut pause, progress) = (&self.past, RETRY.0, self.progress());
+        self.upkeep.hurry_erasure();
+        let (upkeep, mut pause, progress) = (&self.upkeep, RETRY.0, self.progress());
         // A start from an older checkpoint, after damage, has given the redacted entries back to Raft.
-        if progress.done > Index(0) && past.log.missing().is_none() {
+        if progress.done > Index(0) && upkeep.log.missing().is_none() {
             while self.purge(progress.last).await.is_err() {
                 sleep(STEP_TIMEOUT).await;
             }
         }
-        while past.published.until_erasure_after(past.erased()).await {
+        while upkeep.published.until_erasure_after(upkeep.erased()).await {
             self.postpone().await;
-            let had_gap = past.log.missing().is_some();
+            let had_gap = upkeep.log.missing().is_some();
             let failure = self.pass().await.err();
             if let Some(EraseError::Checkpoint(_)) = failure {
                 self.keeper.work(|_, keeper| keeper.distrust_checkpoints()).await;
             }
             let failure = failure.map(|error| ErrorChain(&error).to_string());
-            if failure.is_some() && !had_gap && past.log.missing().is_some() {
+            if failure.is_some() && !had_gap && upkeep.log.missing().is_some() {
                 // A checkpoint from the leader has replaced the log meanwhile.
                 continue;
             }
-            lock(&past.erasure.failure).clone_from(&failure);
+            lock(&upkeep.erasure.failure).clone_from(&failure);
             if let Some(why) = failure {
                 tracing::warn!("cannot remove erased values from the files, trying again: {why}");
                 self.wait_to_retry(pause).await;
                 pause = (pause * 2).min(RETRY.1);
             } else {
-                tracing::info!("removed the values of erasure {} from all files", past.erased());
+                tracing::info!("removed the values of erasure {} from all files", upkeep.erased());
                 pause = RETRY.0;
             }
         }
@@ -182,79 +88,81 @@ impl<L: LogStorage> Eraser<L> {
 
     /// Waits while a pass would cost much, and only retention asks for it.
     async fn postpone(&self) {
-        let past = &self.past;
+        let upkeep = &self.upkeep;
         let (min, max) = POSTPONED_MEBIBYTES;
-        let mebibytes = past.published.now().state.footprint() >> 20;
+        let mebibytes = upkeep.published.now().state.footprint() >> 20;
         let minutes = mebibytes.min(max);
         let due = Instant::now() + Duration::from_mins(minutes);
         let can_wait = || {
-            let done = past.erased();
-            past.published
+            let done = upkeep.erased();
+            upkeep
+                .published
                 .erasures()
                 .iter()
                 .all(|it| it.command.retention || it.command.index <= done)
-                && *lock(&past.erasure.hurried) <= done
-                && past.log.missing().is_none()
-                && past.erasure_failure().is_none()
+                && *lock(&upkeep.erasure.hurried) <= done
+                && upkeep.log.missing().is_none()
+                && upkeep.erasure_failure().is_none()
         };
-        let (mut last, mut since) = (past.published.erasures().last(), Instant::now());
+        let (mut last, mut since) = (upkeep.published.erasures().last(), Instant::now());
         while mebibytes >= min && Instant::now() < due && can_wait() {
-            if lock(&past.erasure.due).replace(due).is_none() {
+            if lock(&upkeep.erasure.due).replace(due).is_none() {
                 tracing::info!(
                     "values beyond their retention are hidden, and leave the files in {minutes} minutes"
                 );
             }
             if since.elapsed() >= STEP_TIMEOUT {
-                *lock(&past.erasure.passed) = last;
-                (last, since) = (past.published.erasures().last(), Instant::now());
+                *lock(&upkeep.erasure.passed) = last;
+                (last, since) = (upkeep.published.erasures().last(), Instant::now());
             }
-            let next = past.published.until_erasure_after(past.published.erasures().last());
-            if tokio::time::timeout_at(past.consensus.next_beat(RETRY.0), next).await == Ok(false) {
+            let next = upkeep.published.until_erasure_after(upkeep.published.erasures().last());
+            if tokio::time::timeout_at(upkeep.consensus.next_beat(RETRY.0), next).await == Ok(false)
+            {
                 break;
             }
         }
-        *lock(&past.erasure.due) = None;
+        *lock(&upkeep.erasure.due) = None;
     }
 
     /// Waits after a failure, but only until the next pass may fare better, or fetching needs it.
     async fn wait_to_retry(&self, pause: Duration) {
-        let (past, end) = (&self.past, Instant::now() + pause);
+        let (upkeep, end) = (&self.upkeep, Instant::now() + pause);
         let situation =
-            || (past.log.damaged_file(), past.disk.is_low(), *lock(&past.erasure.hurried));
+            || (upkeep.log.damaged_file(), upkeep.disk.is_low(), *lock(&upkeep.erasure.hurried));
         let before = situation();
         sleep(RETRY.0).await;
-        while Instant::now() < end && past.log.missing().is_none() && situation() == before {
+        while Instant::now() < end && upkeep.log.missing().is_none() && situation() == before {
             sleep(RETRY.0).await;
         }
     }
 
     async fn pass(&self) -> Result<(), EraseError> {
-        let past = &self.past;
-        if past.log.missing().is_some() {
+        let upkeep = &self.upkeep;
+        if upkeep.log.missing().is_some() {
             self.record(Progress { is_mixed: true, ..self.progress() }).await?;
-            while past.log.missing().is_some() {
+            while upkeep.log.missing().is_some() {
                 sleep(INTERVAL).await;
             }
         }
-        if past.disk.is_low() {
+        if upkeep.disk.is_low() {
             return Err(EraseError::Waiting("disk space"));
         }
-        let _rewriting = past.erasure.log_files.lock().await;
+        let _rewriting = upkeep.erasure.log_files.lock().await;
         let (all, last) = {
-            let now = past.published.now();
+            let now = upkeep.published.now();
             (now.state.tree().erasures(), now.applied.unwrap_or_default().index)
         };
-        let pending = Arc::new(all.after(past.erased()));
+        let pending = Arc::new(all.after(upkeep.erased()));
         self.purge(last).await?;
         self.record(Progress { is_rewriting: true, ..self.progress() }).await?;
-        *lock(&past.erasure.begun) = (all.last(), last);
+        *lock(&upkeep.erasure.begun) = (all.last(), last);
         let (floor, first) = self.redact_log(Arc::clone(&pending)).await?;
         self.record(Progress { is_mixed: false, ..self.progress() }).await?;
         self.wipe().await?;
         // A store that cannot be opened may still have files.
-        let events = past.events.clone().ok_or(EraseError::Waiting("the event store"))?;
+        let events = upkeep.events.clone().ok_or(EraseError::Waiting("the event store"))?;
         until("the event store", || events.has_written(&pending)).await?;
-        let _writing = past.erasure.event_files.lock().await;
+        let _writing = upkeep.erasure.event_files.lock().await;
         self.work(move |stored, pace| {
             events.erase(&pending, floor, &stored.disk, &mut || pace.pause())
         })
@@ -265,7 +173,7 @@ impl<L: LogStorage> Eraser<L> {
     /// Ensures that followers get a checkpoint instead of the entries up to one. With redacted entries, they
     /// would serve placeholders, and might continue with originals from another leader.
     async fn purge(&self, upto: RaftIndex) -> Result<(), EraseError> {
-        let consensus = &self.past.consensus;
+        let consensus = &self.upkeep.consensus;
         let lacks = |(node, last): (&_, &RaftIndex)| *last < upto && consensus.hears(*node);
         let _in_time = until("the followers", || !consensus.matched().iter().any(lacks)).await;
         let deadline = Instant::now() + STEP_TIMEOUT;
@@ -281,7 +189,7 @@ impl<L: LogStorage> Eraser<L> {
 
     /// Redacts the log and the checkpoints. Returns the first command and the first entry that it has looked at.
     async fn redact_log(&self, pending: Arc<Erasures>) -> Result<(Index, RaftIndex), EraseError> {
-        let (published, log) = (&self.past.published, &self.stored.log);
+        let (published, log) = (&self.upkeep.published, &self.stored.log);
         self.work(|stored, _| Ok(stored.log.end_segment()?)).await?;
         let ended = next_entry(log.state().last);
         let is_applied =
@@ -305,7 +213,9 @@ impl<L: LogStorage> Eraser<L> {
         let (floor, first, unerasable) = redacting.await?;
         let must_delete = !unerasable.checkpoints.is_empty() || unerasable.log_upto.is_some();
         match self.keeper.tidy(unerasable).await {
-            Ok(Tidied { refused: Some(loss), .. }) if must_delete => Err(EraseError::Unsafe(loss)),
+            Ok(Tidied { refused: Some(loss), .. }) if must_delete => {
+                Err(EraseError::Unsafe(loss.to_string()))
+            }
             Ok(_) => Ok((floor, first)),
             Err(KeepError::Log(error)) => Err(error.into()),
             Err(KeepError::Checkpoint(error)) => Err(error.into()),
@@ -329,7 +239,7 @@ impl<L: LogStorage> Eraser<L> {
         work: impl FnOnce(&MachineStorage<L>, &mut Pace) -> Result<T, EraseError> + Send + 'static,
     ) -> Result<T, EraseError> {
         let (stored, log, shutdown) =
-            (self.stored.clone(), self.stored.log.clone(), self.past.shutdown.clone());
+            (self.stored.clone(), self.stored.log.clone(), self.upkeep.shutdown.clone());
         blocking(move || {
             work(&stored, &mut Pace::new(move || log.state().last, move || shutdown.has_begun()))
         })
@@ -337,7 +247,7 @@ impl<L: LogStorage> Eraser<L> {
     }
 
     fn progress(&self) -> Progress {
-        lock(&self.past.erasure.progress).clone()
+        lock(&self.upkeep.erasure.progress).clone()
     }
 
     async fn record(&self, progress: Progress) -> Result<(), EraseError> {
@@ -347,10 +257,10 @@ impl<L: LogStorage> Eraser<L> {
     }
 
     fn publish(&self, progress: Progress) {
-        if let Some(events) = &self.past.events {
+        if let Some(events) = &self.upkeep.events {
             events.note_erased(progress.done);
         }
-        *lock(&self.past.erasure.progress) = progress;
+        *lock(&self.upkeep.erasure.progress) = progress;
     }
 }
 

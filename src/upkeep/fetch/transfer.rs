@@ -8,16 +8,16 @@ use std::time::Duration;
 use etcd_log::{BackfillError, Entry, Index, IoError, LogError, NodeId, RaftIndex};
 use tempfile::NamedTempFile;
 
+use super::filler::FillHistory;
 use super::serve::Oldest;
 use crate::peers::{
     CallError, Conversation, MAX_BYTES, Part, PeerRefusal, Peers, ProgressTimeout, Request,
     Response, split_entries,
 };
 use crate::retention::Offer;
-use crate::storage::backfill::FillHistory;
 use crate::storage::checkpoint::{CheckpointError, CheckpointStore};
 use crate::storage::disk_space::DiskSpace;
-use crate::storage::keeper::KeepError;
+use crate::upkeep::trim::KeepError;
 use crate::util::blocking::blocking;
 
 /// How long the other machine may be silent during a transfer.

@@ -8,7 +8,9 @@
 //! The limit leaves a fifth of the volume free. It never falls below a size that was granted before, so
 //! history does not make way for other programs.
 
-use super::inventory::{Inventory, Settings, Volume};
+use super::inventory::Inventory;
+use crate::retention::Settings;
+use crate::storage::disk_space::Volume;
 
 /// Larger than any volume, and small enough to be added up.
 const UNLIMITED: u64 = 1 << 60;

@@ -5,6 +5,8 @@ use std::time::Duration;
 use etcd_log::{Index, NodeId, RaftIndex, Retain};
 
 use super::*;
+use crate::retention::{Offer, Point, Settings};
+use crate::storage::disk_space::Volume;
 
 pub(super) const MIB: u64 = 1 << 20;
 pub(super) const DAY: Duration = Duration::from_hours(24);

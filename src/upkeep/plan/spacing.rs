@@ -7,14 +7,13 @@ use std::time::Duration;
 
 use etcd_log::Retain;
 
-use super::inventory::{Inventory, Point, Settings};
+use super::inventory::Inventory;
 use super::space::Space;
+use crate::retention::{Point, Settings};
+use crate::storage::checkpoint::MAX_REPLAY;
 
 /// The number of newest checkpoints that are not thinned out.
 const NEWEST: usize = 3;
-
-/// The largest distance between spare checkpoints, in commands: about ten seconds of replay.
-pub const MAX_REPLAY: u64 = 5_000_000;
 
 /// The size that spare checkpoints may have beside any log, in bytes.
 const MIN_SPARE_BYTES: u64 = 64 << 20;

@@ -1,4 +1,4 @@
-//! The fetcher: gets from other machines what the [plan](crate::retention::Fetch) names, in the background.
+//! The fetcher: gets from other machines what the [plan](Fetch) names, in the background.
 //!
 //! Missing entries may be redacted further than this machine's, since its next pass waits for them. All else must
 //! be redacted exactly as far, and is added between passes. So no erased value returns, and no original entry
@@ -15,13 +15,14 @@ use etcd_log::{Index, LogFormat, LogStorage, MemberRole, NodeId, RaftIndex};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::time::{Instant, sleep_until};
 
-use super::handle::Past;
-use super::keeper::KeeperTask;
+use super::filler::BackfillSource;
 use super::transfer::FetchError::{self, Call, Erasing, Silent};
 use super::transfer::{self, SILENCE, ask_entries, ask_offer, download, entries_in};
 use crate::peers::{HistoryPart, PeerRefusal, Request};
-use crate::retention::{Fetch, Offers, Point};
-use crate::storage::backfill::BackfillSource;
+use crate::retention::Point;
+use crate::upkeep::handle::Upkeep;
+use crate::upkeep::plan::{Fetch, Offers};
+use crate::upkeep::trim::KeeperTask;
 use crate::util::blocking::blocking;
 use crate::util::error_chain::ErrorChain;
 use crate::util::lock::lock;
@@ -43,8 +44,8 @@ const SHORTAGE: Duration = Duration::from_mins(1);
 const WARN_AFTER: Duration = Duration::from_secs(10);
 
 /// The task.
-pub(super) struct Fetcher<L> {
-    past: Past,
+pub(in crate::upkeep) struct Fetcher<L> {
+    upkeep: Upkeep,
     keeper: KeeperTask<L>,
     fill: BackfillSource,
     /// Since when a voter has made no offer for missing entries.
@@ -57,24 +58,25 @@ pub(super) struct Fetcher<L> {
 }
 
 impl<L: LogStorage> Fetcher<L> {
-    pub(super) fn new(keeper: KeeperTask<L>, fill: BackfillSource) -> Self {
-        let past = keeper.past.clone();
+    pub(in crate::upkeep) fn new(keeper: KeeperTask<L>, fill: BackfillSource) -> Self {
+        let upkeep = keeper.upkeep.clone();
         let (silent_since, last_source, short_since, warning_limit) = Default::default();
-        Self { past, keeper, fill, silent_since, last_source, short_since, warning_limit }
+        Self { upkeep, keeper, fill, silent_since, last_source, short_since, warning_limit }
     }
 
     /// Runs until it is cancelled.
-    pub(super) async fn run(mut self) {
-        let past = self.past.clone();
+    pub(in crate::upkeep) async fn run(mut self) {
+        let upkeep = self.upkeep.clone();
         let (mut pause, mut asked, mut situation) = (Duration::ZERO, Instant::now(), None);
         loop {
-            sleep_until(past.consensus.next_beat(INTERVAL.0)).await;
-            let is_missing = past.log.missing().is_some();
+            sleep_until(upkeep.consensus.next_beat(INTERVAL.0)).await;
+            let is_missing = upkeep.log.missing().is_some();
             let since = |before: Option<Instant>| before.unwrap_or_else(Instant::now);
             self.silent_since = self.silent_since.filter(|_| is_missing);
-            self.short_since = (is_missing && past.disk.is_low()).then(|| since(self.short_since));
-            let base = lock(&past.kept.points).first().map(|base| base.entry);
-            let now = Some((base, past.log.damaged_file(), past.erased()));
+            self.short_since =
+                (is_missing && upkeep.disk.is_low()).then(|| since(self.short_since));
+            let base = lock(&upkeep.kept.points).first().map(|base| base.entry);
+            let now = Some((base, upkeep.log.damaged_file(), upkeep.erased()));
             if std::mem::replace(&mut situation, now) != situation || is_missing {
                 pause = Duration::ZERO;
             }
@@ -88,7 +90,7 @@ impl<L: LogStorage> Fetcher<L> {
             };
             // Readers also wait while a pass or the source delays the fetch, but not for ever.
             let is_delayed = matches!(fetched, Err(Erasing | Call(_) | Silent));
-            past.kept.is_fetching.fetch_and(is_delayed && pause < INTERVAL.1, Ordering::Relaxed);
+            upkeep.kept.is_fetching.fetch_and(is_delayed && pause < INTERVAL.1, Ordering::Relaxed);
             if let Err(error) = fetched {
                 tracing::debug!("cannot fetch history: {}", ErrorChain(&error));
             }
@@ -97,10 +99,10 @@ impl<L: LogStorage> Fetcher<L> {
 
     /// Asks all other machines at once for their offers. If entries are missing, one that has all is enough.
     async fn offers(&mut self, missing: Option<(RaftIndex, RaftIndex)>, erasure: Index) -> Offers {
-        let past = &self.past;
-        let (peers, machines) = (&past.others.peers, past.published.machines());
+        let upkeep = &self.upkeep;
+        let (peers, machines) = (&upkeep.peers, upkeep.published.machines());
         let needed = missing.map(|(_, upto)| (upto, erasure));
-        let others = machines.iter().filter(|machine| machine.node != past.others.me);
+        let others = machines.iter().filter(|machine| machine.node != upkeep.consensus.me());
         let mut responses: FuturesUnordered<_> = others
             .map(|machine| async move { (machine, ask_offer(peers, machine.node, needed).await) })
             .collect();
@@ -146,20 +148,20 @@ impl<L: LogStorage> Fetcher<L> {
 
     /// Fetches the history before a checkpoint from the leader.
     async fn fetch_missing(&mut self) -> Result<(), FetchError> {
-        let past = self.past.clone();
+        let upkeep = self.upkeep.clone();
         let make = Arc::clone(&self.fill.0);
         let Some(mut filler) = blocking(move || make()).await else { return Ok(()) };
-        let erasure = past.published.erasures().last();
-        if !past.may_fetch_entries() && !past.disk.is_low() {
+        let erasure = upkeep.published.erasures().last();
+        if !upkeep.may_fetch_entries() && !upkeep.disk.is_low() {
             return Err(Erasing);
         }
         let (from, upto) = filler.missing_range();
         let offers = self.offers(Some((from, upto)), erasure).await;
         let fetch = self.keeper.plan_fetch(offers).await?;
         // The plan must not be one for a later checkpoint.
-        match fetch.filter(|_| past.log.missing().is_some_and(|last| last.index == upto)) {
+        match fetch.filter(|_| upkeep.log.missing().is_some_and(|last| last.index == upto)) {
             Some(Fetch::Missing { source, start: (entry, before), checkpoints })
-                if past.may_fetch_entries() =>
+                if upkeep.may_fetch_entries() =>
             {
                 self.last_source = Some(source);
                 let filler =
@@ -167,7 +169,7 @@ impl<L: LogStorage> Fetcher<L> {
                 for point in checkpoints {
                     self.fetch_checkpoint(source, point, erasure).await?;
                 }
-                transfer::fill(&past.others.peers, &past.disk, source, filler).await
+                transfer::fill(&upkeep.peers, &upkeep.disk, source, filler).await
             }
             Some(Fetch::GiveUp(why)) => {
                 tracing::warn!("giving up on history before the checkpoint: {why}");
@@ -179,16 +181,16 @@ impl<L: LogStorage> Fetcher<L> {
 
     /// Fetches parts for a log without a gap, as long as the plan names one.
     async fn fetch_parts(&mut self) -> Result<(), FetchError> {
-        let past = self.past.clone();
-        let is_young =
-            past.log.first() == RaftIndex(0) && past.log.sealed_bytes().is_none_or(|it| it == 0);
+        let upkeep = self.upkeep.clone();
+        let is_young = upkeep.log.first() == RaftIndex(0)
+            && upkeep.log.sealed_bytes().is_none_or(|it| it == 0);
         // Before that format, the machine may go back to a version that cannot read such files.
-        if is_young || past.published.format() < LogFormat::BYTES {
+        if is_young || upkeep.published.format() < LogFormat::BYTES {
             return Ok(());
         }
         let mut offers = self.offers(None, Index(0)).await;
         let (mut last, mut result) = (None, if offers.is_partial { Err(Silent) } else { Ok(()) });
-        while !offers.known.is_empty() && past.log.missing().is_none() {
+        while !offers.known.is_empty() && upkeep.log.missing().is_none() {
             let Some(fetch) = self.keeper.plan_fetch(offers.clone()).await? else { break };
             let is_repeated = last.replace(fetch.clone()).as_ref() == Some(&fetch);
             result = if is_repeated && matches!(fetch, Fetch::Checkpoint(..)) {
@@ -197,11 +199,11 @@ impl<L: LogStorage> Fetcher<L> {
                 self.fetch_part(&fetch).await
             };
             let Err(error) = &result else {
-                past.gaps.retry();
+                upkeep.gaps.retry();
                 continue;
             };
             if error.refusal() == Some(&PeerRefusal::NotReady) {
-                past.hurry_erasure();
+                upkeep.hurry_erasure();
                 result = Err(Erasing);
             }
             offers.known.retain(|node, _| Some(*node) != fetch.source());
@@ -210,14 +212,14 @@ impl<L: LogStorage> Fetcher<L> {
     }
 
     async fn fetch_part(&self, fetch: &Fetch) -> Result<(), FetchError> {
-        let past = &self.past;
+        let upkeep = &self.upkeep;
         let is_older = match fetch {
-            Fetch::Checkpoint(_, point) => point.index < past.oldest(),
+            Fetch::Checkpoint(_, point) => point.index < upkeep.before_oldest().0.next(),
             other => matches!(other, Fetch::Earlier(_)),
         };
-        past.kept.is_fetching.store(is_older, Ordering::Relaxed);
-        let _between_passes = past.erasure.log_files.lock().await;
-        match (fetch.clone(), past.redacted_upto()) {
+        upkeep.kept.is_fetching.store(is_older, Ordering::Relaxed);
+        let _between_passes = upkeep.erasure.log_files.lock().await;
+        match (fetch.clone(), upkeep.redacted_upto()) {
             (Fetch::Checkpoint(source, point), Some(erased)) => {
                 self.fetch_checkpoint(source, point, erased).await
             }
@@ -242,11 +244,12 @@ impl<L: LogStorage> Fetcher<L> {
         point: Point,
         erased: Index,
     ) -> Result<(), FetchError> {
-        let past = &self.past;
+        let upkeep = &self.upkeep;
         let request = Request::Fetch { part: HistoryPart::Checkpoint(point.entry), erased };
-        let conversation = past.others.peers.open_stream(source, &request, SILENCE).await?;
-        let draft = download(conversation, &past.checkpoints, &past.disk).await?;
-        let (store, last) = (past.checkpoints.clone(), RaftIndex(point.entry.0.saturating_sub(1)));
+        let conversation = upkeep.peers.open_stream(source, &request, SILENCE).await?;
+        let draft = download(conversation, &upkeep.checkpoints, &upkeep.disk).await?;
+        let (store, last) =
+            (upkeep.checkpoints.clone(), RaftIndex(point.entry.0.saturating_sub(1)));
         if !blocking(move || store.adopt(draft.path(), (last, point.index))).await? {
             return Err(FetchError::Unreadable("it is another checkpoint".to_owned()));
         }
@@ -255,11 +258,11 @@ impl<L: LogStorage> Fetcher<L> {
     }
 
     async fn prepend(&self, source: NodeId, erased: Index) -> Result<(), FetchError> {
-        let (past, log) = (&self.past, self.keeper.stored.log.clone());
-        let (first, before) = past.log.oldest();
+        let (upkeep, log) = (&self.upkeep, self.keeper.stored.log.clone());
+        let (first, before) = upkeep.log.oldest();
         let request = Request::Fetch { part: HistoryPart::Before(first, before), erased };
-        let (conversation, oldest) = ask_entries(&past.others.peers, source, &request).await?;
-        let draft = download(conversation, &past.checkpoints, &past.disk).await?;
+        let (conversation, oldest) = ask_entries(&upkeep.peers, source, &request).await?;
+        let draft = download(conversation, &upkeep.checkpoints, &upkeep.disk).await?;
         blocking(move || Ok(log.prepend(oldest.before, &mut entries_in(&draft)?)?)).await
     }
 
@@ -269,10 +272,10 @@ impl<L: LogStorage> Fetcher<L> {
         entries: Range<RaftIndex>,
         erased: Index,
     ) -> Result<(), FetchError> {
-        let (past, log, first) = (&self.past, self.keeper.stored.log.clone(), entries.start);
+        let (upkeep, log, first) = (&self.upkeep, self.keeper.stored.log.clone(), entries.start);
         let request = Request::Fetch { part: HistoryPart::Entries(entries), erased };
-        let (conversation, _) = ask_entries(&past.others.peers, source, &request).await?;
-        let draft = download(conversation, &past.checkpoints, &past.disk).await?;
+        let (conversation, _) = ask_entries(&upkeep.peers, source, &request).await?;
+        let draft = download(conversation, &upkeep.checkpoints, &upkeep.disk).await?;
         blocking(move || Ok(log.repair(first, &mut entries_in(&draft)?)?)).await
     }
 
@@ -283,15 +286,15 @@ impl<L: LogStorage> Fetcher<L> {
         source: NodeId,
         damaged: RaftIndex,
     ) -> Result<(), FetchError> {
-        let (erased, last) = *lock(&self.past.erasure.begun);
-        if erased <= self.past.erased() {
+        let (erased, last) = *lock(&self.upkeep.erasure.begun);
+        if erased <= self.upkeep.erased() {
             return Err(Erasing);
         }
         let log = self.keeper.stored.log.clone();
         if log.sealed_upto(last).is_none() {
             blocking(move || log.rewrite_last(last..last.next(), &|_, _| None)).await?;
         }
-        let files = self.past.log.files().into_iter().rev().map(|file| file.entries);
+        let files = self.upkeep.log.files().into_iter().rev().map(|file| file.entries);
         for entries in files.filter(|it| (damaged..=last.max(damaged)).contains(&it.start)) {
             self.repair(source, entries, erased).await?;
         }

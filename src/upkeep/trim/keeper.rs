@@ -1,4 +1,4 @@
-//! The keeper: carries out the [plans](crate::retention) for the files of a machine. All of it blocks.
+//! The keeper: carries out the [plans](crate::upkeep::plan) for the files of a machine. All of it blocks.
 //!
 //! ```text
 //! files ─▶ inventory ─▶ plan ─▶ check ─▶ one step ─▶ files …
@@ -6,25 +6,21 @@
 //!
 //! It works without Raft, so that it can free a full disk before Raft writes to it.
 
-use std::fs;
-use std::path::PathBuf;
 use std::time::Duration;
 
 use etcd_log::{Index, LogError, LogStorage, LogTime, RaftIndex, Retain};
 
-use super::checkpoint::{CheckpointDistance, CheckpointError, CheckpointFile};
-use super::data_dir::DataDir;
-use super::disk_space::BALLAST;
-use super::events::EventStore;
-use super::machine_storage::MachineStorage;
 use super::stocktaking::{GrantFile, Stocktaking};
-use crate::retention::{
-    AgeClock, Cause, Fetch, Inventory, Loss, Memory, Offers, Plan, Point, Settings, Step,
-    Unerasable, check_fetch, check_step, plan,
+use crate::redaction::Unerasable;
+use crate::retention::{AgeClock, Point, Settings};
+use crate::storage::checkpoint::{CheckpointDistance, CheckpointError, CheckpointFile};
+use crate::storage::events::EventStore;
+use crate::storage::machine_storage::MachineStorage;
+use crate::upkeep::plan::{
+    Cause, Fetch, Inventory, Loss, Memory, Offers, Plan, Step, check_fetch, check_step, plan,
 };
 use crate::util::clock::Clock;
 use crate::util::error_chain::ErrorChain;
-use crate::util::files::paths_in;
 use crate::util::rate_limit::RateLimit;
 
 /// The interval between equal log lines.
@@ -277,24 +273,6 @@ impl<L: LogStorage> Keeper<L> {
         }
         self.expired = oldest;
     }
-}
-
-/// Deletes one file that no history depends on, when the disk is too full to open the log and make a plan.
-/// Returns whether there was one.
-pub(crate) fn free_without_log(dir: &DataDir) -> bool {
-    let with_extension = |dir: PathBuf, extension: &str| {
-        let paths = paths_in(&dir).unwrap_or_default().into_iter();
-        // Of event files, the newest has no value that another one refers to.
-        paths.filter(|path| path.extension().is_some_and(|it| it == extension)).max()
-    };
-    let file = Some(dir.path().join(BALLAST))
-        .filter(|ballast| ballast.exists())
-        .or_else(|| with_extension(dir.checkpoints(), "tmp"))
-        .or_else(|| with_extension(dir.events(), "events"));
-    file.is_some_and(|path| {
-        tracing::warn!("no disk space to open the log: deleting {}", path.display());
-        fs::remove_file(path).is_ok()
-    })
 }
 
 /// Returns the entry before one that is not the first.

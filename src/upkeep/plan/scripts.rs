@@ -9,7 +9,7 @@
 //! upgrade volume=N                            restarts without a setting, as after release 0.6.0
 //! ```
 //!
-//! `UPDATE_GOLDENFILES=1 cargo test --lib retention::scripts` records the outputs again.
+//! `UPDATE_GOLDENFILES=1 cargo test --lib plan::scripts` records the outputs again.
 
 use std::error::Error;
 use std::fmt::Write as _;
@@ -39,7 +39,7 @@ fn all_scripts_are_tests() {
     scripts_are_tests::check(
         Path::new(env!("CARGO_MANIFEST_DIR")),
         "tests/scripts/retention",
-        "retention::scripts::retention",
+        "upkeep::plan::scripts::retention",
     );
 }
 

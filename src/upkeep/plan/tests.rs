@@ -7,6 +7,7 @@ use proptest::prelude::*;
 
 use super::model::{DAY, FILE, MIB, Machine};
 use super::*;
+use crate::retention::{HistoryLimit, Offer, Point};
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(12))]

@@ -10,7 +10,6 @@ use etcd_log::{Digest, Entry, Index, LogError, LogStorage, Payload, RaftIndex};
 use etcd_projections::{Bookmark, Commit, Erasure, Erasures, PartialState, Redaction, Survey};
 
 use super::{EraseError, Pace};
-use crate::retention::Unerasable;
 use crate::storage::checkpoint::{CheckpointFile, CheckpointStore, Contents, leads_into};
 use crate::storage::value_file::ValueFile;
 
@@ -28,6 +27,15 @@ pub struct Pass<'p, L> {
     pub checkpoints: &'p CheckpointStore,
     /// The pauses.
     pub pace: &'p mut Pace,
+}
+
+/// What an erasure cannot redact, and therefore has to go.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Unerasable {
+    /// Checkpoints from which the log cannot be replayed, each by the first entry after it.
+    pub checkpoints: Vec<RaftIndex>,
+    /// The last entry of the log that precedes all checkpoints.
+    pub log_upto: Option<RaftIndex>,
 }
 
 /// A span that was replayed.

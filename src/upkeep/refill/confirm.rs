@@ -10,49 +10,18 @@
 //! have been wrong, and then the events that depend on the lost part are wrong, too. Each part of
 //! the log is therefore replayed twice, first up to a check.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::sync::Mutex;
-use std::time::Duration;
 
-use etcd_log::{Digest, LogId, RaftIndex};
+use etcd_log::{Digest, RaftIndex};
 use etcd_projections::Position;
 use etcd_projections::ReplayError::Diverged;
-use tokio::time::Instant;
 
-use super::fill::ReplayThrottle;
-use super::handle::Past;
+use super::job::ReplayThrottle;
 use crate::state::replay::{Replay, ReplayError, SecondState};
-use crate::util::lock::lock;
-
-/// How long a wrong checkpoint is ignored. Then it is tried again, as the state of this machine may
-/// have been wrong instead.
-const IGNORED: Duration = Duration::from_mins(10);
+use crate::upkeep::handle::Upkeep;
 
 /// The number of commands to confirm at a time, if there are enough checks.
 const PART_COMMANDS: u64 = 20_000;
-
-/// The checkpoints that contradict the log, by their last entries.
-#[derive(Debug, Default)]
-pub(super) struct WrongCheckpoints(Mutex<BTreeMap<RaftIndex, Instant>>);
-
-impl WrongCheckpoints {
-    /// Notes that a checkpoint contradicts the log.
-    pub(super) fn add(&self, last: LogId) {
-        let entry = last.index;
-        tracing::warn!(
-            "ignoring the checkpoint at entry {entry}: replaying the log gives another state"
-        );
-        lock(&self.0).insert(entry, Instant::now());
-    }
-
-    /// Returns the last entries of the wrong checkpoints.
-    pub(super) fn entries(&self) -> BTreeSet<RaftIndex> {
-        let mut found = lock(&self.0);
-        found.retain(|_, since| since.elapsed() < IGNORED);
-        found.keys().copied().collect()
-    }
-}
 
 /// The result of confirming a state.
 pub(super) enum Confirmed {
@@ -67,7 +36,7 @@ pub(super) enum Confirmed {
     Unknown,
 }
 
-impl Past {
+impl Upkeep {
     /// Finds out how far the events that follow from a state are right. Events up to `stored` are
     /// not missing. `digest` is that of this machine's state at the end of the range.
     pub(super) async fn confirm(

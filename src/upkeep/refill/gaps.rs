@@ -19,7 +19,7 @@ use etcd_projections::Position;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
-use super::cursor::Cursor;
+use crate::state::cursor::Cursor;
 use crate::state::replay::ReplayError;
 use crate::storage::checkpoint::CheckpointFile;
 use crate::storage::events::EventStore;
@@ -28,10 +28,10 @@ use crate::util::lock::lock;
 
 /// The interval at which a request looks at the store again: not only the filling of gaps adds
 /// events to it.
-pub(super) const INTERVAL: Duration = Duration::from_millis(500);
+pub(crate) const INTERVAL: Duration = Duration::from_millis(500);
 
 /// The interval at which gaps are looked for while no request waits for one.
-pub(super) const IDLE_INTERVAL: Duration = Duration::from_secs(1);
+pub(crate) const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long a part that cannot be filled is left alone, unless the log or the store changes: if the
 /// log cannot be read, and if the store cannot be written.
@@ -39,7 +39,7 @@ const RETRY: (Duration, Duration) = (Duration::from_mins(10), Duration::from_min
 
 /// The gaps, and the requests that wait for them.
 #[derive(Debug, Default)]
-pub(super) struct Gaps {
+pub(crate) struct Gaps {
     shared: Mutex<Shared>,
     /// The number of times that events were stored, or could not be.
     progress: watch::Sender<u64>,
@@ -58,18 +58,18 @@ struct Shared {
 
 /// A part of a gap.
 #[derive(Clone, Debug)]
-pub(super) struct MissingPart {
+pub(crate) struct MissingPart {
     /// The whole gap.
-    pub(super) gap: Range<Position>,
+    pub(crate) gap: Range<Position>,
     /// The checkpoint at which the part begins; `None` at the start of the gap.
-    pub(super) from: Option<CheckpointFile>,
+    pub(crate) from: Option<CheckpointFile>,
     /// The part. The time of a checkpoint is not known, and replaced by the latest one.
-    pub(super) range: Range<Position>,
+    pub(crate) range: Range<Position>,
 }
 
 /// The first entry of the log and the epoch of the store. While both are the same, what could not
 /// be filled cannot be filled now.
-pub(super) type Sources = (RaftIndex, u64);
+pub(crate) type Sources = (RaftIndex, u64);
 
 #[derive(Debug)]
 struct UnfillablePart {
@@ -81,7 +81,7 @@ struct UnfillablePart {
 
 /// Why a part cannot be filled at the moment.
 #[derive(Clone, Debug)]
-pub(super) enum Unfillable {
+pub(crate) enum Unfillable {
     /// The log cannot be read.
     Log(Arc<ReplayError>),
     /// The event store cannot be written, or no checkpoint leads there.
@@ -107,7 +107,7 @@ impl Gaps {
     /// # Errors
     ///
     /// If that part cannot be filled.
-    pub(super) async fn until_stored(
+    pub(crate) async fn until_stored(
         &self,
         events: &EventStore,
         log: &LogSource,
@@ -143,17 +143,17 @@ impl Gaps {
     }
 
     /// Waits until a request waits for a gap, or until this time.
-    pub(super) async fn asked(&self, until: Instant) {
+    pub(crate) async fn asked(&self, until: Instant) {
         let _asked = tokio::time::timeout_at(until, self.asked.notified()).await;
     }
 
     /// Returns whether any request waits for a gap.
-    pub(super) fn is_awaited(&self) -> bool {
+    pub(crate) fn is_awaited(&self) -> bool {
         !lock(&self.shared).requested.is_empty()
     }
 
     /// Returns whether requests wait only for other parts, of which one can be filled.
-    pub(super) fn is_more_urgent(&self, events: &EventStore, part: &Range<Position>) -> bool {
+    pub(crate) fn is_more_urgent(&self, events: &EventStore, part: &Range<Position>) -> bool {
         if !self.is_awaited() {
             return false;
         }
@@ -169,7 +169,7 @@ impl Gaps {
 
     /// Returns the part to fill next: the one that a request has waited for longest, or else the
     /// newest.
-    pub(super) fn next(&self, parts: &[MissingPart], sources: Sources) -> Option<MissingPart> {
+    pub(crate) fn next(&self, parts: &[MissingPart], sources: Sources) -> Option<MissingPart> {
         let mut shared = lock(&self.shared);
         shared.has_retry = false;
         shared.unfillable.retain(|part| part.sources == sources && part.is_current());
@@ -182,19 +182,19 @@ impl Gaps {
     }
 
     /// Forgets which parts could not be filled, since the cause may be gone.
-    pub(super) fn retry(&self) {
+    pub(crate) fn retry(&self) {
         let mut shared = lock(&self.shared);
         shared.unfillable.clear();
         shared.has_retry = true;
     }
 
     /// Notes that more events are stored.
-    pub(super) fn note_stored(&self) {
+    pub(crate) fn note_stored(&self) {
         self.progress.send_modify(|times| *times += 1);
     }
 
     /// Notes that the last part cannot be filled at the moment, unless the cause may have gone meanwhile.
-    pub(super) fn note_unfillable(
+    pub(crate) fn note_unfillable(
         &self,
         range: Range<Position>,
         why: Unfillable,
@@ -222,7 +222,7 @@ impl Drop for WaiterSlot<'_> {
 }
 
 /// Returns the gaps before the newest position, oldest first.
-pub(super) fn find(events: &EventStore) -> Vec<Range<Position>> {
+pub(crate) fn find(events: &EventStore) -> Vec<Range<Position>> {
     let (mut end, mut gaps) = (Position::default(), Vec::new());
     let newest = events.newest();
     for range in events.ranges().into_iter().chain([newest..newest]) {
@@ -240,7 +240,7 @@ const OPEN: Position =
 
 /// Divides gaps at checkpoints, which are in order. A gap that ends at the newest position or later
 /// is open.
-pub(super) fn parts(
+pub(crate) fn parts(
     gaps: &[Range<Position>],
     checkpoints: &[CheckpointFile],
     newest: Position,

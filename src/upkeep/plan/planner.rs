@@ -7,33 +7,33 @@
 use etcd_log::{RaftIndex, Retain};
 
 use super::fetch::{Fetch, Offers};
-use super::inventory::{Inventory, LogPart, Memory, Point, Settings};
+use super::inventory::{Inventory, LogPart, Memory};
 use super::space::Space;
 use super::spacing::{Spacing, base_for, margin};
-use super::status::HistoryStatus;
+use crate::retention::{HistoryStatus, Point, Settings};
 
 /// What a machine does next.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Plan {
+pub(crate) struct Plan {
     /// The next change of its files. Afterwards it needs a new plan.
-    pub step: Option<Step>,
+    pub(crate) step: Option<Step>,
     /// What it fetches from another machine.
-    pub fetch: Option<Fetch>,
+    pub(crate) fetch: Option<Fetch>,
     /// The most log that the disk allows between two checkpoints, in bytes.
-    pub max_distance: u64,
+    pub(crate) max_distance: u64,
     /// Whether there is space to restore events that no request waits for.
-    pub restores_events: bool,
+    pub(crate) restores_events: bool,
     /// By how many bytes the directory can grow before something has to go.
-    pub headroom: u64,
+    pub(crate) headroom: u64,
     /// The status for operators.
-    pub status: HistoryStatus,
+    pub(crate) status: HistoryStatus,
     /// What the next plan has to know.
-    pub memory: Memory,
+    pub(crate) memory: Memory,
 }
 
 /// A change of the files.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Step {
+pub(crate) enum Step {
     /// Delete the checkpoints that these entries follow.
     RemoveCheckpoints(Vec<RaftIndex>),
     /// Delete the log up to an entry, even within a file.
@@ -57,7 +57,7 @@ pub enum Step {
 
 /// Why history is deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Cause {
+pub(crate) enum Cause {
     /// It is beyond the retention.
     Retention,
     /// It makes room for newer history.
@@ -65,7 +65,7 @@ pub enum Cause {
 }
 
 /// Decides what a machine does next. It fetches only if it knows the `offers` of the others.
-pub fn plan(settings: &Settings, has: &Inventory, offers: Option<&Offers>) -> Plan {
+pub(crate) fn plan(settings: &Settings, has: &Inventory, offers: Option<&Offers>) -> Plan {
     let space = Space::of(settings, has);
     let planner = Planner { settings, has, space, spacing: Spacing::of(settings, has, &space) };
     let step = planner.step();
