@@ -16,7 +16,7 @@ use super::world::World;
 
 /// The folders whose code runs in the simulation.
 const FOLDERS: &str =
-    "consensus erasure members node past peers replica state storage/checkpoint storage/events";
+    "consensus members node past peers redaction replica state storage/checkpoint storage/events upkeep";
 
 struct Counter(World);
 

@@ -54,7 +54,7 @@ pub(crate) fn check_step(settings: &Settings, has: &Inventory, step: &Step) -> R
     let new_base = has.points.iter().find(|point| remains(point));
     match (promised_base, new_base) {
         (Some(promised), Some(new)) if new.entry > promised.entry => {
-            check_new_base(settings, has, new)
+            check_new_base(settings, has, new, first_kept)
         }
         _ => Ok(()),
     }
@@ -89,13 +89,13 @@ pub(crate) fn check_fetch(
 }
 
 /// Checks that the history may begin at a later point than it does.
-fn check_new_base(settings: &Settings, has: &Inventory, base: &Point) -> Result<(), Loss> {
+fn check_new_base(settings: &Settings, has: &Inventory, base: &Point, first_kept: RaftIndex) -> Result<(), Loss> {
     let is_promise_kept = match settings.policy() {
         Retain::Forever => false,
         Retain::Bytes(max) => base.sealed_after >= max / 3,
         // By both clocks, since either may have jumped.
         Retain::Age(age) => {
-            let newest_deleted = has.sealed.iter().rfind(|file| file.entries.end <= base.entry);
+            let newest_deleted = has.sealed.iter().rfind(|file| file.entries.end <= first_kept);
             base.age(has.now) >= age && newest_deleted.is_none_or(|file| file.age >= age)
         }
     };
