@@ -10,7 +10,7 @@ use super::layout::Series;
 use super::series::StoredSeries;
 use super::store::BackupUrl;
 use super::task::{BackupTask, in_empty_dir, name_of};
-use crate::redaction::{EraseError, Pace, Progress};
+use crate::redaction::{EraseError, LogFiles, Pace, Progress};
 use crate::storage::checkpoint::CheckpointFile;
 use crate::util::lock::lock;
 
@@ -131,8 +131,7 @@ impl BackupTask {
         // What a later erasure has redacted must not precede the originals after this one.
         let mut before_store = || {
             pace.pause()?;
-            let is_same = !progress.is_rewriting
-                && !progress.is_mixed
+            let is_same = progress.files == LogFiles::Uniform
                 && Progress::read(&self.checkpoints) == *progress;
             is_same.then_some(()).ok_or(EraseError::Waiting("a later erasure"))
         };

@@ -20,7 +20,7 @@ use super::series::StoredSeries;
 use super::store::{BackupStore, BackupUrl};
 use super::{BackupError, remove};
 use crate::metrics::Metrics;
-use crate::redaction::Progress;
+use crate::redaction::{LogFiles, Progress};
 use crate::storage::checkpoint::{CheckpointFile, CheckpointStore, leads_into};
 use crate::util::blocking::blocking;
 use crate::util::error_chain::ErrorChain;
@@ -334,7 +334,7 @@ impl ActiveBackup {
     /// allows. Later ones are left for the next call, which lets this one end under constant
     /// writes.
     fn catch_up(&mut self, until: Option<Instant>) -> Result<BackupStatus, BackupError> {
-        if Progress::read(&self.task.checkpoints).is_mixed {
+        if Progress::read(&self.task.checkpoints).files == LogFiles::Mixed {
             return Err(BackupError::Erasing);
         }
         let end = self.task.end.unwrap_or_else(|| self.copier.settled());

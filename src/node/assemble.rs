@@ -16,7 +16,7 @@ use crate::consensus::{
 };
 use crate::memory::Memory;
 use crate::peers::Peers;
-use crate::redaction::Progress;
+use crate::redaction::{LogFiles, Progress};
 use crate::replica::data_limit::Limits;
 use crate::retention::Settings;
 use crate::state::log_clock::LogClock;
@@ -29,7 +29,7 @@ use crate::storage::disk_space::DiskSpace;
 use crate::storage::events::{EventStore, EventWriter};
 use crate::storage::machine_storage::MachineStorage;
 use crate::upkeep::BackfillSource;
-use crate::upkeep::{Keeper, Situation};
+use crate::upkeep::{Situation, Trimmer};
 use crate::util::blocking::busy;
 use crate::util::error_chain::ErrorChain;
 use crate::util::task;
@@ -91,7 +91,7 @@ pub async fn start<L: LogStorage>(
     parts.events = parts.events.map(|events| events.timed(write_times));
     parts.events.iter().for_each(|events| events.use_memory(&parts.memory));
     let reached = reached_time(&parts, &checkpoint);
-    let keeper = busy(true, || keeper(&parts, &checkpoint, reached));
+    let trimmer = busy(true, || trimmer(&parts, &checkpoint, reached));
     let NodeParts { identity, environment, stored, start, .. } = &parts;
     let StartPoint { file, starts_after, .. } = start;
     let current = Checkpoints::new(stored.checkpoints.clone(), &checkpoint, file.as_ref());
@@ -143,7 +143,7 @@ pub async fn start<L: LogStorage>(
     .await?;
     parts.events = parts.events.filter(|_| stores_events);
     let clock_file = parts.clock_file.take();
-    let node = Node::start(parts, keeper, consensus.clone(), peers, reader, log_clock);
+    let node = Node::start(parts, trimmer, consensus.clone(), peers, reader, log_clock);
     node.maintain_backup(reached);
     if let Some(file) = clock_file {
         task::spawn(node.clone().store_clock(file, stored_clock));
@@ -162,11 +162,15 @@ fn reached_time<L: LogStorage>(parts: &NodeParts<L>, start: &Checkpoint) -> LogT
     if logged == LogTime(0) { now } else { logged.min(now) }
 }
 
-/// Returns the keeper of the files. On a full disk, it first makes room for what Raft writes at its start.
-fn keeper<L: LogStorage>(parts: &NodeParts<L>, start: &Checkpoint, reached: LogTime) -> Keeper<L> {
+/// Returns the trimmer of the files. On a full disk, it first makes room for what Raft writes at its start.
+fn trimmer<L: LogStorage>(
+    parts: &NodeParts<L>,
+    start: &Checkpoint,
+    reached: LogTime,
+) -> Trimmer<L> {
     let NodeParts { stored, events, retention, checkpoint_distance, .. } = parts;
     let clock = parts.environment.clock.clone();
-    let mut keeper = Keeper::new(
+    let mut trimmer = Trimmer::new(
         stored.clone(),
         events.clone(),
         *retention,
@@ -180,17 +184,17 @@ fn keeper<L: LogStorage>(parts: &NodeParts<L>, start: &Checkpoint, reached: LogT
             applied,
             // Raft does not read sealed entries before the checkpoint.
             purged: applied,
-            is_mixed: Progress::read(&stored.checkpoints).is_mixed,
+            is_mixed: Progress::read(&stored.checkpoints).files == LogFiles::Mixed,
             backed_up: parts.backup_task.as_ref().and_then(BackupTask::backed_up),
             time: start.state.position().time,
             data_bytes: start.state.quotas().total(),
             ..Situation::default()
         };
-        if let Err(error) = keeper.tidy(&situation) {
+        if let Err(error) = trimmer.trim(&situation) {
             tracing::warn!("cannot free disk space: {}", ErrorChain(&error));
         }
     }
-    keeper
+    trimmer
 }
 
 /// Starts to store events. Without them, this machine cannot read the past.

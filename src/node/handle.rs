@@ -34,7 +34,7 @@ use crate::state::recent_commits::Receipt;
 use crate::storage::disk_space::DiskSpace;
 use crate::storage::log_stream::LogSource;
 use crate::storage::machine_storage::MachineStorage;
-use crate::upkeep::{Keeper, Upkeep, UpkeepOptions};
+use crate::upkeep::{Trimmer, Upkeep, UpkeepOptions};
 use crate::util::rate_limit::RateLimit;
 use crate::util::task;
 
@@ -77,7 +77,7 @@ impl Node {
     /// Starts the tasks of a machine, on top of its consensus engine.
     pub(super) fn start<L: LogStorage>(
         parts: NodeParts<L>,
-        keeper: Keeper<L>,
+        trimmer: Trimmer<L>,
         consensus: Consensus,
         peers: Peers,
         published: StateReader,
@@ -103,7 +103,7 @@ impl Node {
             events: parts.events.clone(),
             stored: parts.stored,
             backfill: parts.backfill,
-            keeper,
+            trimmer,
             backup: parts.backup_task.clone(),
             published: published.clone(),
             clock: log_clock.clone(),

@@ -22,7 +22,7 @@ use crate::state::log_clock::LogClock;
 use crate::state::published::StateReader;
 use crate::storage::events::EventStore;
 use crate::storage::log_stream::LogSource;
-use crate::upkeep::{Upkeep, gaps};
+use crate::upkeep::Upkeep;
 
 /// The delay before a request is tried again.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -185,11 +185,11 @@ impl Past {
             return Err(error);
         };
         // Read forwards, the gap begins after this command; read backwards, it ends with it.
-        let gaps = gaps::find(events);
+        let gaps = events.gaps();
         let is_missing = |cursor: &Cursor| gaps.iter().any(|gap| cursor.is_within(gap));
         let cursors = [at.index, at.index.next()].map(Cursor::Index);
         let cursor = cursors.into_iter().find(is_missing).unwrap_or(cursors[0]);
-        let stored = self.upkeep.gaps.until_stored(events, &self.log, cursor);
+        let stored = self.upkeep.until_stored(events, cursor);
         match deadline.timeout(stored).await {
             // What is missing in the log, too, may still arrive.
             Some(Err(_)) if !self.upkeep.is_fetching() => Err(error),

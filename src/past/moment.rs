@@ -8,7 +8,6 @@ use etcd_projections::Position;
 use super::error::PastError;
 use super::handle::Past;
 use crate::storage::events::EventStore;
-use crate::upkeep::gaps;
 use crate::util::point_in_time::Fixed;
 pub use crate::util::point_in_time::PointInTime;
 
@@ -148,5 +147,5 @@ impl Past {
 /// Returns the last command that is not stored. Gaps are filled backwards from there until a time
 /// is reached.
 pub(super) fn last_missing(events: &EventStore) -> Option<Index> {
-    gaps::find(events).last().map(|gap| gap.end.index)
+    events.gaps().last().map(|gap| gap.end.index)
 }

@@ -28,7 +28,7 @@ use super::watch_error::WatchError;
 use crate::memory::{Memory, Pool, Reservation};
 use crate::state::cursor::Cursor;
 use crate::storage::events::{EventStore, Interest, RecordKind};
-use crate::upkeep::gaps::Unfillable;
+use crate::upkeep::Unfillable;
 use crate::util::blocking::{blocking, with_cpu_time};
 use crate::util::task;
 
@@ -129,7 +129,7 @@ impl Past {
     async fn until_stored(&self, cursor: Cursor) -> Result<(), Unfillable> {
         loop {
             let stored = match &self.events {
-                Some(events) => self.upkeep.gaps.until_stored(events, &self.log, cursor).await,
+                Some(events) => self.upkeep.until_stored(events, cursor).await,
                 None => Err(Unfillable::Store),
             };
             match stored {
@@ -259,7 +259,7 @@ impl EventSource {
     /// Waits until this machine stores the event of a cursor.
     async fn until_stored_here(&self, cursor: Cursor) -> Result<(), WatchError> {
         let events = self.past.events.as_ref().ok_or(WatchError::NoStore)?;
-        match self.past.upkeep.gaps.until_stored(events, &self.past.log, cursor).await {
+        match self.past.upkeep.until_stored(events, cursor).await {
             Ok(()) => tokio::time::sleep(PAUSE).await,
             // The log of that time is still being fetched from another machine.
             Err(_) if self.past.upkeep.is_fetching() => tokio::time::sleep(RETRY).await,

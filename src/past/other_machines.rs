@@ -123,7 +123,7 @@ impl Past {
     /// Returns the last event that is missing here from the cursor on; `None` if none is.
     fn last_missing(&self, cursor: Cursor) -> Option<EventNumber> {
         let last = if let Some(events) = &self.events {
-            let gaps = crate::upkeep::gaps::find(events);
+            let gaps = events.gaps();
             gaps.into_iter().find(|gap| cursor.is_within(gap))?.end.event
         } else {
             let now = self.published.now();

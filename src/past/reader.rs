@@ -12,6 +12,7 @@
 use std::cmp::Ordering;
 use std::collections::{HashMap, VecDeque};
 use std::ops::Range;
+use std::time::Duration;
 
 use etcd_log::{EventNumber, KeyPath, KeyRange, LogTime};
 use etcd_projections::{KeyChange, KeyState, Position};
@@ -27,8 +28,10 @@ use crate::storage::events::{
     ChangeCursor, ChangedKey, ChangedKeys, Effect, EventSpan, EventStore, Interest, LookupError,
     Record, RecordKind, Subject,
 };
-use crate::upkeep::gaps;
 use crate::util::blocking::busy;
+
+/// The pause before the index is asked again after damage.
+const RETRY: Duration = Duration::from_millis(500);
 
 /// The approximate size of the events to read at once, and of the items to read ahead.
 const CHUNK_BYTES: usize = 1 << 20;
@@ -67,7 +70,7 @@ impl Reader {
         let is_missing =
             |gap: &Range<Position>| gap.start.event < span.upto && span.after < gap.end.event;
         if matches!(of, Subject::Subtree(_))
-            && let Some(gap) = gaps::find(&self.events).into_iter().find(is_missing)
+            && let Some(gap) = self.events.gaps().into_iter().find(is_missing)
         {
             return Err(PastError::NotStored { at: gap.end });
         }
@@ -89,7 +92,7 @@ impl Reader {
             match busy(true, || self.changed(Subject::Subtree(key), span)) {
                 Ok(found) => *changed = found,
                 Err(missing @ PastError::NotStored { .. }) => error = missing,
-                Err(_) => tokio::time::sleep(gaps::INTERVAL).await,
+                Err(_) => tokio::time::sleep(RETRY).await,
             }
         }
     }

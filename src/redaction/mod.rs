@@ -14,7 +14,7 @@ use crate::storage::checkpoint::CheckpointError;
 
 pub use pace::Pace;
 pub use pass::{Pass, Unerasable};
-pub use progress::Progress;
+pub use progress::{LogFiles, Progress};
 
 /// Why erased values are still in some files.
 #[derive(Debug, thiserror::Error)]
@@ -38,9 +38,6 @@ pub enum EraseError {
     /// The log lacks its oldest entries, and no checkpoint replaces them.
     #[error("no checkpoint covers the history before entry {0}")]
     NoStart(RaftIndex),
-    /// What cannot be redacted cannot be deleted either.
-    #[error("the machine would lose {0}")]
-    Unsafe(String),
     /// This has to happen first.
     #[error("still waiting for {0}")]
     Waiting(&'static str),

@@ -24,13 +24,61 @@ pub struct Progress {
     pub last: RaftIndex,
     /// For each recent pass, oldest first: what was done before it, and the first entry that it may have redacted.
     pub passes: Vec<(Index, RaftIndex)>,
-    /// Whether another pass has begun.
-    pub is_rewriting: bool,
-    /// Whether fetched entries may be redacted while later ones are not. Until the next pass, a replay across
-    /// them may go wrong, so the log must not be copied.
-    pub is_mixed: bool,
+    /// How far later erasures have got.
+    #[serde(flatten)]
+    pub files: LogFiles,
     /// The erasures that are done.
     pub erasures: Vec<Erasure>,
+}
+
+/// Whether all files of a log are redacted equally far. Only then may they be copied, or completed from elsewhere.
+///
+/// A redacted command works on any state, but an original one needs the values that it compares. So a replay fails
+/// where an original follows a redacted entry.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "StoredFlags", into = "StoredFlags")]
+pub enum LogFiles {
+    /// All are redacted exactly up to [`Progress::done`].
+    #[default]
+    Uniform,
+    /// A pass has begun. It works from the newest file to the oldest, so every replay succeeds.
+    Rewriting,
+    /// Fetched entries may be redacted while later ones are not, so a replay may fail until a pass has redacted these.
+    Mixed,
+}
+
+impl LogFiles {
+    /// Returns the state once a pass has begun.
+    pub fn with_pass(self) -> Self {
+        match self {
+            Self::Uniform | Self::Rewriting => Self::Rewriting,
+            Self::Mixed => Self::Mixed,
+        }
+    }
+}
+
+/// [`LogFiles`] as the file has it.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct StoredFlags {
+    is_rewriting: bool,
+    is_mixed: bool,
+}
+
+impl From<StoredFlags> for LogFiles {
+    fn from(flags: StoredFlags) -> Self {
+        match flags {
+            StoredFlags { is_mixed: true, .. } => Self::Mixed,
+            StoredFlags { is_rewriting: true, .. } => Self::Rewriting,
+            StoredFlags { .. } => Self::Uniform,
+        }
+    }
+}
+
+impl From<LogFiles> for StoredFlags {
+    fn from(files: LogFiles) -> Self {
+        Self { is_rewriting: files != LogFiles::Uniform, is_mixed: files == LogFiles::Mixed }
+    }
 }
 
 impl Progress {
@@ -71,6 +119,20 @@ fn path(checkpoints: &CheckpointStore) -> PathBuf {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn file_keeps_the_flags_of_earlier_releases() {
+        for (files, flags) in [
+            (LogFiles::Uniform, r#""isRewriting":false,"isMixed":false"#),
+            (LogFiles::Rewriting, r#""isRewriting":true,"isMixed":false"#),
+            (LogFiles::Mixed, r#""isRewriting":true,"isMixed":true"#),
+        ] {
+            let text = format!(r#"{{"done":7,"last":0,"passes":[],{flags},"erasures":[]}}"#);
+            let progress = Progress { done: Index(7), files, ..Progress::default() };
+            assert_eq!(serde_json::to_string(&progress).unwrap(), text);
+            assert_eq!(serde_json::from_str::<Progress>(&text).unwrap(), progress);
+        }
+    }
 
     #[test]
     fn copy_that_has_missed_passes_needs_the_entries_of_all() {

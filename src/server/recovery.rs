@@ -35,7 +35,7 @@ pub(crate) fn open_log(
     let options = WalOptions {
         must_exist,
         segment_bytes: options.segment_bytes,
-        // The keeper deletes history, since that depends on the checkpoints.
+        // The upkeep deletes history, since that depends on the checkpoints.
         retain: Retain::Forever,
         on_notice: Arc::new(|notice| log_notice(&notice)),
         on_commit: Arc::new(move |took| metrics.committed(took)),

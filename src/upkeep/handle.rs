@@ -1,17 +1,17 @@
-//! The handle through which the rest of a machine asks about the files of its history.
+//! The handle through which the rest of a machine asks about the files of its history, and asks for work.
 
 use std::ops::Deref;
 use std::sync::Arc;
 
-use super::refill::Gaps;
+use etcd_log::Index;
+use tokio::sync::watch;
+
+use super::refill::{RefillQueue, Unfillable};
 use super::starts::WrongCheckpoints;
-use super::status::{ErasureState, Kept};
-use crate::consensus::Consensus;
-use crate::peers::Peers;
-use crate::replica::Shutdown;
+use super::status::Status;
+use crate::state::cursor::Cursor;
 use crate::state::published::StateReader;
 use crate::storage::checkpoint::CheckpointStore;
-use crate::storage::disk_space::DiskSpace;
 use crate::storage::events::EventStore;
 use crate::storage::log_stream::LogSource;
 
@@ -24,18 +24,35 @@ pub(crate) struct Upkeep {
 /// The parts of [`Upkeep`].
 #[derive(Debug)]
 pub(crate) struct UpkeepParts {
-    pub(super) events: Option<EventStore>,
-    pub(crate) gaps: Gaps,
-    pub(super) erasure: ErasureState,
-    pub(super) kept: Kept,
+    pub(super) status: watch::Receiver<Status>,
+    /// The newest erasure that something waits for.
+    pub(super) hurried: watch::Sender<Index>,
+    pub(super) refill_queue: RefillQueue,
+    pub(super) wrong_checkpoints: WrongCheckpoints,
     pub(super) log: LogSource,
     pub(super) checkpoints: CheckpointStore,
-    pub(super) wrong_checkpoints: WrongCheckpoints,
-    pub(super) disk: DiskSpace,
     pub(super) published: StateReader,
-    pub(super) consensus: Consensus,
-    pub(super) peers: Peers,
-    pub(super) shutdown: Shutdown,
+}
+
+impl Upkeep {
+    /// Lets the pass for the pending erasures begin soon.
+    pub(crate) fn hurry_erasure(&self) {
+        let last = self.published.erasures().last();
+        self.hurried.send_if_modified(|hurried| std::mem::replace(hurried, last) != last);
+    }
+
+    /// Waits until an event is stored, and has the part with it restored first. Returns at once if it is in no gap.
+    ///
+    /// # Errors
+    ///
+    /// If that part cannot be restored.
+    pub(crate) async fn until_stored(
+        &self,
+        events: &EventStore,
+        requested: Cursor,
+    ) -> Result<(), Unfillable> {
+        self.refill_queue.until_stored(events, &self.log, requested).await
+    }
 }
 
 impl Deref for Upkeep {

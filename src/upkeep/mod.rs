@@ -1,8 +1,23 @@
 //! Upkeep: everything that deletes, rewrites or completes the files of the history.
+//!
+//! ```text
+//!                          ┌─▶ trim     deletes what the plan names, after an independent check
+//! task ◀──▶ phase          ├─▶ fetch    gets what the plan names from other machines
+//!   │  ╰── starts jobs ────┼─▶ erase    removes erased values from all files
+//!   ▼                      └─▶ refill   restores missing events from the log
+//! status ─▶ readers, other machines, the verdict
+//! ```
+//!
+//! Two parts decide, and both are pure: `plan` says *what* is deleted or fetched, and `phase` says *when* a job may
+//! run. Begin with `phase/rules.rs`. Jobs run concurrently, and report only to the task.
+//!
+//! Not here: reading the history (`past`), and how a file is redacted (`redaction`).
 
+mod context;
 mod erase;
 mod fetch;
 mod handle;
+mod phase;
 mod plan;
 mod refill;
 mod starts;
@@ -12,7 +27,7 @@ mod trim;
 
 pub use fetch::{BackfillSource, FillHistory};
 pub(crate) use handle::Upkeep;
-pub(crate) use refill::gaps;
+pub(crate) use refill::Unfillable;
 pub(crate) use starts::{ReplayStart, next_entry};
 pub(crate) use task::UpkeepOptions;
-pub(crate) use trim::{Keeper, Situation, free_without_log};
+pub(crate) use trim::{Situation, Trimmer, free_without_log};

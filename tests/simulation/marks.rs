@@ -15,8 +15,7 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 use super::world::World;
 
 /// The folders whose code runs in the simulation.
-const FOLDERS: &str =
-    "consensus members node past peers redaction replica state storage/checkpoint storage/events upkeep";
+const FOLDERS: &str = "consensus members node past peers redaction replica state storage/checkpoint storage/events upkeep";
 
 struct Counter(World);
 

@@ -11,7 +11,7 @@ use etcd::node::{
     WriteError,
 };
 use etcd::node::{Traversal, TreeView};
-use etcd::redaction::Progress;
+use etcd::redaction::{LogFiles, Progress};
 use etcd::security::Principal;
 use etcd_log::{Batch, Command, Entry, Index, KeyPath, RequestId};
 use etcd_projections::{KeyTree, State, TreeEntry, TreeEvent};
@@ -93,7 +93,9 @@ fn files(tree: &KeyTree, top: &KeyPath) -> Files {
 /// After the clients have stopped, compares what a machine serves of the past with its log.
 pub(crate) async fn compare(world: World, name: String, node: Node) {
     // A log with fetched, redacted entries before original ones cannot be replayed until its own pass.
-    while !world.is_quiet() || Progress::read(&world.stored(&name).checkpoint_store()).is_mixed {
+    while !world.is_quiet()
+        || Progress::read(&world.stored(&name).checkpoint_store()).files == LogFiles::Mixed
+    {
         tokio::time::sleep(PAUSE).await;
     }
     if world.is_damaged(&name) {

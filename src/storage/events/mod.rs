@@ -61,6 +61,7 @@ mod file;
 mod files;
 mod filler;
 mod filter;
+mod gaps;
 mod index;
 mod large_events;
 mod mask;

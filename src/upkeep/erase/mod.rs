@@ -1,5 +1,7 @@
 //! Erasing: removes erased values from the files of this machine.
+//!
+//! Not here: when a step runs (`phase`), and how a file is redacted (`redaction`).
 
-mod job;
+mod eraser;
 
-pub(super) use job::Eraser;
+pub(super) use eraser::Eraser;

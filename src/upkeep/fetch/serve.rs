@@ -17,7 +17,6 @@ use crate::upkeep::handle::Upkeep;
 use crate::upkeep::starts::next_entry;
 use crate::util::blocking::blocking;
 use crate::util::error_chain::ErrorChain;
-use crate::util::lock::lock;
 
 /// The size of the entries in one piece.
 const PIECE_BYTES: usize = 1 << 20;
@@ -39,7 +38,7 @@ impl Upkeep {
         if source.missing().is_some() {
             return Err(PeerRefusal::NoHistory);
         }
-        if self.is_rewriting() {
+        if self.withholds_entries() {
             self.hurry_erasure();
             return Err(PeerRefusal::NotReady);
         }
@@ -56,7 +55,7 @@ impl Upkeep {
         if self.log.missing().is_some() {
             return Err(PeerRefusal::NoHistory);
         }
-        let mut points = lock(&self.kept.points).clone();
+        let mut points = self.status.borrow().points.clone();
         if points.is_empty() {
             return Err(PeerRefusal::NotReady);
         }

@@ -17,7 +17,7 @@ use crate::peers::{
 use crate::retention::Offer;
 use crate::storage::checkpoint::{CheckpointError, CheckpointStore};
 use crate::storage::disk_space::DiskSpace;
-use crate::upkeep::trim::KeepError;
+use crate::upkeep::trim::TrimError;
 use crate::util::blocking::blocking;
 
 /// How long the other machine may be silent during a transfer.
@@ -38,7 +38,7 @@ pub(super) enum FetchError {
     #[error(transparent)]
     Checkpoint(#[from] CheckpointError),
     #[error(transparent)]
-    Keep(#[from] KeepError),
+    Trim(#[from] TrimError),
     #[error(transparent)]
     Io(#[from] IoError),
     #[error("received history cannot be read: {0}")]
@@ -47,8 +47,6 @@ pub(super) enum FetchError {
     Behind,
     #[error("an erasure has to end first")]
     Erasing,
-    #[error("a machine that may have more does not respond")]
-    Silent,
 }
 
 impl FetchError {

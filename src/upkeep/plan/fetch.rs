@@ -127,7 +127,7 @@ impl Planner<'_> {
         let is_new = |point: &Point| {
             missing.contains(&point.entry)
                 && !is_spare(point)
-                && point.entry >= has.memory.deleted_before
+                && point.entry >= has.carryover.deleted_before
                 && has.points.iter().all(|own| own.entry != point.entry)
         };
         Some(Fetch::Missing {
@@ -160,7 +160,7 @@ impl Planner<'_> {
     fn fetch_older(&self, source: NodeId, offer: &Offer) -> Option<Fetch> {
         let (has, base) = (self.has, self.has.base());
         let is_older = |point: &&Point| {
-            (has.memory.deleted_before..base.entry).contains(&point.entry)
+            (has.carryover.deleted_before..base.entry).contains(&point.entry)
                 && point.index < base.index
                 && !matches!(self.settings.policy(), Retain::Bytes(max) if point.sealed_after > max)
         };

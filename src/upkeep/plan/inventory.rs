@@ -40,7 +40,7 @@ pub(crate) struct LogPart {
 
 /// What one plan passes on to the next.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Memory {
+pub(crate) struct Carryover {
     /// The largest size that the directory was allowed to reach. It outlasts the process.
     pub(crate) granted: Option<u64>,
     /// The entry before which history was deleted on purpose, and is not fetched again.
@@ -93,7 +93,7 @@ pub(crate) struct Inventory {
     /// Whether writes are refused for lack of space.
     pub(crate) is_low: bool,
     /// What the last plan has passed on.
-    pub(crate) memory: Memory,
+    pub(crate) carryover: Carryover,
 }
 
 impl Inventory {

@@ -26,6 +26,6 @@ mod survival;
 mod tests;
 
 pub(crate) use fetch::{Fetch, Offers};
-pub(crate) use inventory::{Inventory, LogPart, Memory, add_lengths};
-pub(crate) use planner::{Cause, Plan, Step, plan};
+pub(crate) use inventory::{Carryover, Inventory, LogPart, add_lengths};
+pub(crate) use planner::{Cause, TrimPlan, TrimStep, plan};
 pub(crate) use survival::{Loss, check_fetch, check_step};

@@ -25,7 +25,7 @@ pub(super) struct Machine {
     /// The largest size of the directory.
     pub(super) peak: u64,
     /// What was deleted, oldest first.
-    pub(super) steps: Vec<Step>,
+    pub(super) steps: Vec<TrimStep>,
 }
 
 impl Machine {
@@ -80,23 +80,23 @@ impl Machine {
     }
 
     /// Deletes what the plans name. Returns the last one.
-    pub(super) fn tidy(&mut self) -> Plan {
+    pub(super) fn tidy(&mut self) -> TrimPlan {
         loop {
             self.measure();
             let (plan, has) = (plan(&self.settings, &self.has, None), &mut self.has);
             if let Some(step) = &plan.step {
                 assert_eq!(check_step(&self.settings, has, step), Ok(()), "{step:?}");
             }
-            has.memory = plan.memory;
+            has.carryover = plan.carryover;
             match &plan.step {
-                Some(Step::RemoveCheckpoints(entries)) => {
+                Some(TrimStep::RemoveCheckpoints(entries)) => {
                     assert!(
                         !entries.contains(&has.base().entry)
                             && !entries.contains(&has.newest().entry)
                     );
                     has.points.retain(|point| !entries.contains(&point.entry));
                 }
-                Some(Step::Shorten { before, base, .. }) => {
+                Some(TrimStep::Shorten { before, base, .. }) => {
                     has.points.retain(|point| point.entry >= *before);
                     let count = has.sealed.partition_point(|file| file.entries.end <= *before);
                     has.sealed.drain(..count.min(has.sealed.len() - 1));

@@ -7,16 +7,16 @@
 use etcd_log::{RaftIndex, Retain};
 
 use super::fetch::{Fetch, Offers};
-use super::inventory::{Inventory, LogPart, Memory};
+use super::inventory::{Carryover, Inventory, LogPart};
 use super::space::Space;
 use super::spacing::{Spacing, base_for, margin};
 use crate::retention::{HistoryStatus, Point, Settings};
 
 /// What a machine does next.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Plan {
+pub(crate) struct TrimPlan {
     /// The next change of its files. Afterwards it needs a new plan.
-    pub(crate) step: Option<Step>,
+    pub(crate) step: Option<TrimStep>,
     /// What it fetches from another machine.
     pub(crate) fetch: Option<Fetch>,
     /// The most log that the disk allows between two checkpoints, in bytes.
@@ -28,12 +28,12 @@ pub(crate) struct Plan {
     /// The status for operators.
     pub(crate) status: HistoryStatus,
     /// What the next plan has to know.
-    pub(crate) memory: Memory,
+    pub(crate) carryover: Carryover,
 }
 
 /// A change of the files.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Step {
+pub(crate) enum TrimStep {
     /// Delete the checkpoints that these entries follow.
     RemoveCheckpoints(Vec<RaftIndex>),
     /// Delete the log up to an entry, even within a file.
@@ -65,21 +65,21 @@ pub(crate) enum Cause {
 }
 
 /// Decides what a machine does next. It fetches only if it knows the `offers` of the others.
-pub(crate) fn plan(settings: &Settings, has: &Inventory, offers: Option<&Offers>) -> Plan {
+pub(crate) fn plan(settings: &Settings, has: &Inventory, offers: Option<&Offers>) -> TrimPlan {
     let space = Space::of(settings, has);
     let planner = Planner { settings, has, space, spacing: Spacing::of(settings, has, &space) };
     let step = planner.step();
-    let memory = planner.memory(step.as_ref());
-    let restored = memory.events_bytes.saturating_sub(has.events_bytes);
+    let carryover = planner.carryover(step.as_ref());
+    let restored = carryover.events_bytes.saturating_sub(has.events_bytes);
     let min_distance = (space.checkpoint / 4).max(2 * settings.segment_bytes);
-    Plan {
+    TrimPlan {
         step,
         fetch: offers.and_then(|offers| planner.fetch(offers)),
         max_distance: (space.capacity() / 2).max(min_distance),
         restores_events: space.need + restored <= space.ceiling,
         headroom: planner.allowed().min(space.ceiling).saturating_sub(space.need),
         status: planner.status(),
-        memory,
+        carryover,
     }
 }
 
@@ -97,7 +97,7 @@ impl Planner<'_> {
         if self.settings.retain.is_some() { self.space.ceiling } else { self.space.limit }
     }
 
-    fn step(&self) -> Option<Step> {
+    fn step(&self) -> Option<TrimStep> {
         self.remove_checkpoints()
             .or_else(|| self.cut_log())
             .or_else(|| self.shorten().filter(|step| !self.is_held(step)))
@@ -105,7 +105,7 @@ impl Planner<'_> {
             .or_else(|| self.shed_events())
     }
 
-    fn remove_checkpoints(&self) -> Option<Step> {
+    fn remove_checkpoints(&self) -> Option<TrimStep> {
         let Self { has, space, .. } = self;
         let mut entries = [&has.useless[..], &has.unerasable.checkpoints].concat();
         if entries.is_empty() {
@@ -114,23 +114,23 @@ impl Planner<'_> {
             let surplus = self.spacing.surplus(&has.points[pinned.saturating_sub(1)..], excess);
             entries.extend(surplus.iter().map(|point| point.entry));
         }
-        (!entries.is_empty()).then_some(Step::RemoveCheckpoints(entries))
+        (!entries.is_empty()).then_some(TrimStep::RemoveCheckpoints(entries))
     }
 
-    /// See [`Memory::pinned`].
+    /// See [`Carryover::pinned`].
     fn pinned(&self) -> Option<RaftIndex> {
         let has = self.has;
-        let while_mixed = has.is_mixed.then(|| has.memory.pinned.unwrap_or(has.newest().entry));
+        let while_mixed = has.is_mixed.then(|| has.carryover.pinned.unwrap_or(has.newest().entry));
         has.missing.as_ref().map(|missing| missing.end).or(while_mixed)
     }
 
-    fn cut_log(&self) -> Option<Step> {
+    fn cut_log(&self) -> Option<TrimStep> {
         let first = self.has.sealed.first()?.entries.start;
-        self.has.unerasable.log_upto.filter(|upto| first <= *upto).map(Step::CutLog)
+        self.has.unerasable.log_upto.filter(|upto| first <= *upto).map(TrimStep::CutLog)
     }
 
     /// Returns how the history would be shortened, if no backup needed it.
-    pub(super) fn shorten(&self) -> Option<Step> {
+    pub(super) fn shorten(&self) -> Option<TrimStep> {
         let has = self.has;
         let is_urgent = self.space.shortage() > 0;
         let by_retention = self.beyond_retention(is_urgent).map(|it| (it, Cause::Retention));
@@ -139,12 +139,12 @@ impl Planner<'_> {
         let base = *has.points.iter().find(|point| point.entry >= before)?;
         // Raft purges nothing while history is missing.
         let is_purgeable = has.missing.as_ref().is_none_or(|missing| before <= missing.end);
-        is_purgeable.then_some(Step::Shorten { before, base, cause, is_urgent })
+        is_purgeable.then_some(TrimStep::Shorten { before, base, cause, is_urgent })
     }
 
     /// Returns whether a step would delete what the backup lacks, although writes can continue.
-    pub(super) fn is_held(&self, step: &Step) -> bool {
-        matches!(step, Step::Shorten { base, is_urgent: false, .. }
+    pub(super) fn is_held(&self, step: &TrimStep) -> bool {
+        matches!(step, TrimStep::Shorten { base, is_urgent: false, .. }
             if self.has.backed_up.is_some_and(|last| last < base.index))
     }
 
@@ -186,7 +186,7 @@ impl Planner<'_> {
 
     /// Returns by how much the directory exceeds a limit that applies. Shed events make no room for more log.
     fn excess(&self) -> Option<u64> {
-        let shed = self.has.memory.events_bytes.saturating_sub(self.has.events_bytes);
+        let shed = self.has.carryover.events_bytes.saturating_sub(self.has.events_bytes);
         let excess = (self.space.need + shed).saturating_sub(self.space.limit);
         (self.settings.retain.is_none() && excess > 0).then_some(excess)
     }
@@ -208,7 +208,7 @@ impl Planner<'_> {
     }
 
     /// Checkpoints follow from writes. While those are refused, only a further one lets more history go.
-    fn write_checkpoint(&self) -> Option<Step> {
+    fn write_checkpoint(&self) -> Option<TrimStep> {
         let Self { has, settings, space, .. } = self;
         let newest = has.newest();
         let is_exceeded = matches!(settings.policy(), Retain::Bytes(max) if newest.log_after > max);
@@ -218,11 +218,11 @@ impl Planner<'_> {
         let fits =
             has.volume.is_none_or(|it| it.free.saturating_sub(it.reserve) > space.checkpoint);
         let is_needed = frees_space || has.points.is_empty();
-        (is_needed && fits && has.missing.is_none()).then_some(Step::WriteCheckpoint)
+        (is_needed && fits && has.missing.is_none()).then_some(TrimStep::WriteCheckpoint)
     }
 
     /// Events stay if writes would be refused without them, too: then at least the past can be read.
-    fn shed_events(&self) -> Option<Step> {
+    fn shed_events(&self) -> Option<TrimStep> {
         let Self { has, space, settings, .. } = self;
         let events = has.events_bytes + has.expiring_bytes;
         // Expiring files usually go by themselves, in the space of the next checkpoint.
@@ -233,31 +233,31 @@ impl Planner<'_> {
         };
         let shortage = (space.need + lingering).saturating_sub(space.ceiling);
         ((1..events).contains(&shortage) && events > 2 * settings.segment_bytes)
-            .then_some(Step::ShedEvents)
+            .then_some(TrimStep::ShedEvents)
     }
 
-    fn memory(&self, step: Option<&Step>) -> Memory {
+    fn carryover(&self, step: Option<&TrimStep>) -> Carryover {
         let Self { has, space, .. } = self;
         let has_margin = margin(self.settings, has).is_some();
-        let mut memory = Memory { pinned: self.pinned(), has_margin, ..has.memory };
-        memory.granted = has.volume.map(|_| space.granted).or(memory.granted);
+        let mut carryover = Carryover { pinned: self.pinned(), has_margin, ..has.carryover };
+        carryover.granted = has.volume.map(|_| space.granted).or(carryover.granted);
         match step {
-            Some(Step::Shorten { before, base, .. }) => {
+            Some(TrimStep::Shorten { before, base, .. }) => {
                 let deleted = if *base == has.base() { *before } else { base.entry };
-                memory.deleted_before = memory.deleted_before.max(deleted);
-                memory.events_bytes = memory.events_bytes.min(base.log_after);
+                carryover.deleted_before = carryover.deleted_before.max(deleted);
+                carryover.events_bytes = carryover.events_bytes.min(base.log_after);
             }
             // The base is damaged, and only an older one may be available.
-            Some(Step::RemoveCheckpoints(entries))
+            Some(TrimStep::RemoveCheckpoints(entries))
                 if entries.iter().any(|it| (has.first..has.base().entry).contains(it)) =>
             {
-                memory.deleted_before = RaftIndex(0);
+                carryover.deleted_before = RaftIndex(0);
             }
-            Some(Step::ShedEvents) => {
-                memory.events_bytes = memory.events_bytes.max(has.events_bytes);
+            Some(TrimStep::ShedEvents) => {
+                carryover.events_bytes = carryover.events_bytes.max(has.events_bytes);
             }
             _ => {}
         }
-        memory
+        carryover
     }
 }

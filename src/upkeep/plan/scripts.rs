@@ -20,7 +20,7 @@ use etcd_log::Index;
 use test_each_file::test_each_path;
 
 use super::model::{DAY, FILE, MIB, Machine};
-use super::{Memory, Step};
+use super::{Carryover, TrimStep};
 use crate::util::{scripts_are_tests, timeout};
 
 /// More files than any script writes before history is deleted.
@@ -96,7 +96,7 @@ impl goldenscript::Runner for Machine {
             Action::Upgrade { volume } => {
                 self.volume = volume * MIB;
                 self.settings.retain = None;
-                self.has.memory = Memory::default();
+                self.has.carryover = Carryover::default();
             }
         }
         Ok(self.summary())
@@ -111,7 +111,7 @@ impl Machine {
         for files in 1..=MAX_FILES as u64 {
             self.write(1, DAY);
             for step in self.steps.drain(..) {
-                let Step::Shorten { base, cause, is_urgent, .. } = step else { continue };
+                let TrimStep::Shorten { base, cause, is_urgent, .. } = step else { continue };
                 let urgent = if is_urgent { ", urgently" } else { "" };
                 let written = files * FILE / MIB;
                 writeln!(

@@ -34,7 +34,7 @@ pub(super) struct Space {
     pub(super) limit: u64,
     /// The size beyond which writes are about to be refused.
     pub(super) ceiling: u64,
-    /// See [`Memory::granted`](super::Memory::granted).
+    /// See [`Carryover::granted`](super::Carryover::granted).
     pub(super) granted: u64,
     /// The size of 100 bytes of sealed log together with their events.
     percent: u64,
@@ -70,7 +70,7 @@ impl Space {
         // would let writes continue.
         let must_shrink = (fixed + newest.bytes..need).contains(&ceiling);
         let initial = if must_shrink { ceiling - ceiling / 8 } else { need };
-        let granted = has.memory.granted.filter(fits_volume).unwrap_or(initial);
+        let granted = has.carryover.granted.filter(fits_volume).unwrap_or(initial);
         let limit = room.max(least).min(ceiling).max(granted);
 
         let percent = 100 + (has.events_bytes * 100 / has.base().log_after.max(1)).clamp(100, 200);

@@ -97,7 +97,7 @@ pub(super) fn margin(settings: &Settings, has: &Inventory) -> Option<u64> {
     let Some(Retain::Bytes(max)) = settings.retain else { return None };
     let margin = has.newest().bytes.saturating_sub(MIN_SPARE_BYTES).min(max / 8);
     let is_free = margin > 0 && has.sealed_bytes() <= max - margin;
-    (is_free || has.memory.has_margin).then_some(margin)
+    (is_free || has.carryover.has_margin).then_some(margin)
 }
 
 /// Returns the place of the oldest point that a retention needs. It leaves `min_points`, if there are so many.

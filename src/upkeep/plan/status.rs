@@ -32,7 +32,7 @@ impl Planner<'_> {
             Retain::Age(age) => (has.base().age(has.now) >= age, has.base().age(has.now) < age),
             Retain::Forever => (false, true),
         };
-        let has_deleted = has.memory.deleted_before > RaftIndex(0);
+        let has_deleted = has.carryover.deleted_before > RaftIndex(0);
         if has.missing.is_some() {
             HistoryLimit::Fetching
         } else if self.shorten().is_some_and(|step| self.is_held(&step)) {

@@ -8,7 +8,7 @@ use etcd_log::{RaftIndex, Retain};
 
 use super::fetch::{Fetch, Offers};
 use super::inventory::Inventory;
-use super::planner::Step;
+use super::planner::TrimStep;
 use crate::retention::{Point, Settings};
 
 /// What a deletion would lose.
@@ -26,13 +26,17 @@ pub(crate) enum Loss {
 }
 
 /// Checks a step before it is carried out.
-pub(crate) fn check_step(settings: &Settings, has: &Inventory, step: &Step) -> Result<(), Loss> {
+pub(crate) fn check_step(
+    settings: &Settings,
+    has: &Inventory,
+    step: &TrimStep,
+) -> Result<(), Loss> {
     let (first_kept, removed): (RaftIndex, &[RaftIndex]) = match step {
-        Step::RemoveCheckpoints(entries) => (has.first, entries),
-        Step::CutLog(upto) => (upto.next(), &[]),
-        Step::Shorten { before, .. } => (*before, &[]),
+        TrimStep::RemoveCheckpoints(entries) => (has.first, entries),
+        TrimStep::CutLog(upto) => (upto.next(), &[]),
+        TrimStep::Shorten { before, .. } => (*before, &[]),
         // The log can restore the events.
-        Step::ShedEvents | Step::WriteCheckpoint => return Ok(()),
+        TrimStep::ShedEvents | TrimStep::WriteCheckpoint => return Ok(()),
     };
     let remains = |point: &Point| point.entry >= first_kept && !removed.contains(&point.entry);
 
@@ -89,7 +93,12 @@ pub(crate) fn check_fetch(
 }
 
 /// Checks that the history may begin at a later point than it does.
-fn check_new_base(settings: &Settings, has: &Inventory, base: &Point, first_kept: RaftIndex) -> Result<(), Loss> {
+fn check_new_base(
+    settings: &Settings,
+    has: &Inventory,
+    base: &Point,
+    first_kept: RaftIndex,
+) -> Result<(), Loss> {
     let is_promise_kept = match settings.policy() {
         Retain::Forever => false,
         Retain::Bytes(max) => base.sealed_after >= max / 3,
@@ -100,7 +109,7 @@ fn check_new_base(settings: &Settings, has: &Inventory, base: &Point, first_kept
         }
     };
     let room = room_for_writes(settings, has);
-    let shed_events = has.memory.events_bytes.saturating_sub(has.events_bytes);
+    let shed_events = has.carryover.events_bytes.saturating_sub(has.events_bytes);
     let is_crowded = has.volume.is_some_and(|volume| room < volume.total / 4 + shed_events);
     // Only the default gives way to the disk.
     if !is_promise_kept && !(settings.retain.is_none() && is_crowded) {
@@ -146,7 +155,8 @@ mod tests {
     fn shorten_to(machine: &Machine, days: u32) -> Result<(), Loss> {
         let has = &machine.has;
         let base = *has.points.iter().rfind(|it| it.age(has.now) >= DAY * days).unwrap();
-        let step = Step::Shorten { before: base.entry, base, cause: Cause::Disk, is_urgent: true };
+        let step =
+            TrimStep::Shorten { before: base.entry, base, cause: Cause::Disk, is_urgent: true };
         check_step(&machine.settings, has, &step)
     }
 
@@ -156,18 +166,18 @@ mod tests {
         let newest = has.newest().entry;
         has.unerasable.checkpoints = vec![newest];
         has.unerasable.log_upto = Some(newest);
-        for step in [Step::RemoveCheckpoints(vec![newest]), Step::CutLog(newest)] {
+        for step in [TrimStep::RemoveCheckpoints(vec![newest]), TrimStep::CutLog(newest)] {
             assert_eq!(check_step(&settings, &has, &step), Err(Loss::State));
         }
         has.points.clear();
-        assert_eq!(check_step(&settings, &has, &Step::CutLog(RaftIndex(1))), Err(Loss::State));
+        assert_eq!(check_step(&settings, &has, &TrimStep::CutLog(RaftIndex(1))), Err(Loss::State));
     }
 
     #[test]
     fn base_is_no_spare_checkpoint() {
         let Machine { settings, mut has, .. } = machine(Some(Retain::Forever));
         has.points.remove(0);
-        let step = Step::RemoveCheckpoints(vec![has.base().entry]);
+        let step = TrimStep::RemoveCheckpoints(vec![has.base().entry]);
         assert_eq!(check_step(&settings, &has, &step), Err(Loss::Retained));
         has.unerasable.checkpoints = vec![has.base().entry];
         assert_eq!(check_step(&settings, &has, &step), Ok(()));

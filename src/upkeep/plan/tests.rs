@@ -78,7 +78,7 @@ fn spare_checkpoints_go_before_history() {
 fn upgraded_directory_keeps_its_size_unless_writes_would_be_refused() {
     let mut old = Machine::new(Some(Retain::Forever), 20 * MIB, 1 << 40);
     old.write(300, DAY);
-    (old.settings.retain, old.has.memory) = (None, Memory::default());
+    (old.settings.retain, old.has.carryover) = (None, Carryover::default());
     let mut crowded = Machine { volume: old.peak + 300 * MIB, ..old.clone() };
     assert_eq!(crowded.tidy().status.oldest_index, Index(1));
     crowded.write(300, DAY);
@@ -105,7 +105,7 @@ fn explicit_retention_is_kept_and_a_shortfall_is_reported_early() {
     assert!(machine.tidy().status.shortfall.unwrap().starts_with("--retain 10GiB needs about 21."));
     machine.write(55, DAY);
     let plan = machine.tidy();
-    assert_eq!((plan.status.oldest_index, plan.step), (Index(1), Some(Step::ShedEvents)));
+    assert_eq!((plan.status.oldest_index, plan.step), (Index(1), Some(TrimStep::ShedEvents)));
 
     let mut machine = Machine::new(Some(Retain::Age(30 * DAY)), 20 * MIB, 8 << 30);
     machine.write(23, DAY / 24);
@@ -143,7 +143,7 @@ fn upgraded_directory_keeps_its_history_until_it_exceeds_an_explicit_size() {
     let mut machine = Machine::new(Some(Retain::Forever), 200 * MIB, 6000 * MIB);
     machine.write(120, DAY);
     machine.settings.retain = Some(Retain::Bytes(1024 * MIB));
-    machine.has.memory = Memory::default();
+    machine.has.carryover = Carryover::default();
     assert_eq!(machine.tidy().status.oldest_index, Index(1));
     machine.write(8, DAY);
     assert_eq!(machine.tidy().status.oldest_index, Index(1));
@@ -209,6 +209,6 @@ fn deleted_history_is_fetched_again_only_for_a_longer_retention() {
         long.write(1, DAY);
         assert_eq!(short.fetch_from(&long), None);
     }
-    (short.settings, short.has.memory) = (long.settings, Memory::default());
+    (short.settings, short.has.carryover) = (long.settings, Carryover::default());
     assert_eq!(short.fetch_from(&long), Some(Fetch::Earlier(NodeId(2))));
 }

@@ -16,9 +16,8 @@ use etcd_log::{Digest, RaftIndex};
 use etcd_projections::Position;
 use etcd_projections::ReplayError::Diverged;
 
-use super::job::ReplayThrottle;
+use super::refiller::{Refiller, ReplayThrottle};
 use crate::state::replay::{Replay, ReplayError, SecondState};
-use crate::upkeep::handle::Upkeep;
 
 /// The number of commands to confirm at a time, if there are enough checks.
 const PART_COMMANDS: u64 = 20_000;
@@ -36,7 +35,7 @@ pub(super) enum Confirmed {
     Unknown,
 }
 
-impl Upkeep {
+impl Refiller {
     /// Finds out how far the events that follow from a state are right. Events up to `stored` are
     /// not missing. `digest` is that of this machine's state at the end of the range.
     pub(super) async fn confirm(
@@ -49,9 +48,9 @@ impl Upkeep {
     ) -> Result<Confirmed, ReplayError> {
         let Range { start, end } = range;
         let first = state.state().position().index;
-        let (mut replay, mut next) = (Replay::new(state, self.log.read(range)), start);
+        let (mut replay, mut next) = (Replay::new(state, self.upkeep.log.read(range)), start);
         let mut confirmed = None;
-        while throttle.pause(&self.gaps).await {
+        while throttle.pause(&self.upkeep.refill_queue).await {
             let checked = replay.state().checked();
             let step = match replay.next().await {
                 Ok(Some(step)) => step,

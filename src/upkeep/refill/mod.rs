@@ -1,7 +1,9 @@
 //! Refilling: restores the events that the event store lacks, by replaying the log.
 
 mod confirm;
-pub(crate) mod gaps;
-mod job;
+mod queue;
+mod refiller;
 
-pub(super) use gaps::Gaps;
+pub(super) use queue::RefillQueue;
+pub(crate) use queue::Unfillable;
+pub(super) use refiller::Refiller;

@@ -1,10 +1,10 @@
 //! Trimming: deletes the checkpoints, sealed files and events that the plan names.
 
-mod job;
-mod keeper;
+mod jobs;
 mod stocktaking;
+mod trimmer;
 mod without_log;
 
-pub(super) use job::KeeperTask;
-pub(crate) use keeper::{KeepError, Keeper, Situation, Tidied};
+pub(super) use jobs::TrimJobs;
+pub(crate) use trimmer::{Situation, TrimError, Trimmed, Trimmer};
 pub(crate) use without_log::free_without_log;

@@ -229,7 +229,7 @@ fn age(path: &Path, now: LogTime) -> Option<Duration> {
     (UNIX_EPOCH + Duration::from_nanos(now.0)).duration_since(written).ok()
 }
 
-/// The file `checkpoints/granted`, with [`crate::upkeep::plan::Memory::granted`] as a decimal number.
+/// The file `checkpoints/granted`, with [`crate::upkeep::plan::Carryover::granted`] as a decimal number.
 #[derive(Debug)]
 pub(crate) struct GrantFile {
     path: PathBuf,

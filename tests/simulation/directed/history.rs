@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use etcd::redaction::Progress;
+use etcd::redaction::{LogFiles, Progress};
 use etcd_log::{Command, Erase, KeyPath, KeyRange};
 
 use super::TIMEOUT;
@@ -99,7 +99,7 @@ fn history_that_arrives_after_a_failed_erasure_counts_as_mixed() {
         simulation.heal();
         simulation.run_until("it has a checkpoint", |this| !this.has_whole_history(&name));
         simulation.run_until("it has the history", |this| this.has_whole_history(&name));
-        assert!(Progress::read(&stored.checkpoint_store()).is_mixed);
+        assert_eq!(Progress::read(&stored.checkpoint_store()).files, LogFiles::Mixed);
         simulation.run_until("all have erased", |this| crate::erasures::are_done(&this.world));
     });
 }

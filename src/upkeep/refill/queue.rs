@@ -28,18 +28,17 @@ use crate::util::lock::lock;
 
 /// The interval at which a request looks at the store again: not only the filling of gaps adds
 /// events to it.
-pub(crate) const INTERVAL: Duration = Duration::from_millis(500);
+const INTERVAL: Duration = Duration::from_millis(500);
 
-/// The interval at which gaps are looked for while no request waits for one.
-pub(crate) const IDLE_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a part is left alone whose log cannot be read, unless the log or the store changes.
+const RETRY_AFTER_DAMAGE: Duration = Duration::from_mins(10);
 
-/// How long a part that cannot be filled is left alone, unless the log or the store changes: if the
-/// log cannot be read, and if the store cannot be written.
-const RETRY: (Duration, Duration) = (Duration::from_mins(10), Duration::from_mins(1));
+/// The same for a part that cannot be stored.
+const RETRY: Duration = Duration::from_mins(1);
 
 /// The gaps, and the requests that wait for them.
 #[derive(Debug, Default)]
-pub(crate) struct Gaps {
+pub(crate) struct RefillQueue {
     shared: Mutex<Shared>,
     /// The number of times that events were stored, or could not be.
     progress: watch::Sender<u64>,
@@ -93,14 +92,14 @@ pub(crate) enum Unfillable {
 impl UnfillablePart {
     fn is_current(&self) -> bool {
         let retry = match self.why {
-            Unfillable::Log(_) => RETRY.0,
-            Unfillable::Store | Unfillable::Erasing => RETRY.1,
+            Unfillable::Log(_) => RETRY_AFTER_DAMAGE,
+            Unfillable::Store | Unfillable::Erasing => RETRY,
         };
         self.since.elapsed() < retry
     }
 }
 
-impl Gaps {
+impl RefillQueue {
     /// Waits until an event is stored, and has the part with it filled first. Returns at once if it
     /// is in no gap.
     ///
@@ -116,7 +115,7 @@ impl Gaps {
         // Events that are stored from here on are not missed.
         let mut progress = self.progress.subscribe();
         let mut place = None;
-        while find(events).iter().any(|gap| requested.is_within(gap)) {
+        while events.gaps().iter().any(|gap| requested.is_within(gap)) {
             if let Some(why) = self.why_unfillable(requested, (log.first(), events.epoch())) {
                 return Err(why);
             }
@@ -142,9 +141,9 @@ impl Gaps {
         WaiterSlot { gaps: self, number }
     }
 
-    /// Waits until a request waits for a gap, or until this time.
-    pub(crate) async fn asked(&self, until: Instant) {
-        let _asked = tokio::time::timeout_at(until, self.asked.notified()).await;
+    /// Waits until another request waits for a gap.
+    pub(crate) async fn until_asked(&self) {
+        self.asked.notified().await;
     }
 
     /// Returns whether any request waits for a gap.
@@ -157,7 +156,8 @@ impl Gaps {
         if !self.is_awaited() {
             return false;
         }
-        let (gaps, shared) = (find(events), lock(&self.shared));
+        let gaps = events.gaps();
+        let shared = lock(&self.shared);
         let can_be_filled = |requested: &&Cursor| {
             let mut unfillable = shared.unfillable.iter().filter(|other| other.is_current());
             gaps.iter().any(|gap| requested.is_within(gap))
@@ -211,7 +211,7 @@ impl Gaps {
 
 /// The place of a waiting request.
 struct WaiterSlot<'g> {
-    gaps: &'g Gaps,
+    gaps: &'g RefillQueue,
     number: u64,
 }
 
@@ -219,19 +219,6 @@ impl Drop for WaiterSlot<'_> {
     fn drop(&mut self) {
         lock(&self.gaps.shared).requested.remove(&self.number);
     }
-}
-
-/// Returns the gaps before the newest position, oldest first.
-pub(crate) fn find(events: &EventStore) -> Vec<Range<Position>> {
-    let (mut end, mut gaps) = (Position::default(), Vec::new());
-    let newest = events.newest();
-    for range in events.ranges().into_iter().chain([newest..newest]) {
-        if end < range.start {
-            gaps.push(end..range.start);
-        }
-        end = end.max(range.end);
-    }
-    gaps
 }
 
 /// The end of a gap to which further events may be added.
@@ -286,7 +273,7 @@ mod tests {
     fn awaited_part_is_next_and_otherwise_the_newest() {
         let checkpoints = [10, 20, 30, 50].map(checkpoint);
         let parts = parts(&[at(0)..at(25), at(40)..at(50)], &checkpoints, at(60));
-        let (gaps, sources) = (Gaps::default(), (RaftIndex(0), 0));
+        let (gaps, sources) = (RefillQueue::default(), (RaftIndex(0), 0));
         let next = || range(gaps.next(&parts, sources));
         let mark = |index| {
             let part = parts.iter().find(|part| part.range.start.index == Index(index)).unwrap();
@@ -313,7 +300,7 @@ mod tests {
     /// Otherwise events that are dropped later would count as another part, which is tried at once.
     #[test]
     fn unfillable_part_at_the_end_includes_later_events() {
-        let (gaps, sources) = (Gaps::default(), (RaftIndex(0), 0));
+        let (gaps, sources) = (RefillQueue::default(), (RaftIndex(0), 0));
         let part = parts(&[at(40)..at(50)], &[], at(50)).remove(0);
         gaps.note_unfillable(part.range, Unfillable::Store, sources);
         assert!(gaps.why_unfillable(Cursor::Index(Index(55)), sources).is_some());
@@ -323,7 +310,7 @@ mod tests {
     /// A repair can end between a replay that meets the damage and the note of its failure.
     #[test]
     fn failure_from_before_a_repair_does_not_count() {
-        let (gaps, sources) = (Gaps::default(), (RaftIndex(0), 0));
+        let (gaps, sources) = (RefillQueue::default(), (RaftIndex(0), 0));
         let range = Position::default()..OPEN;
         let parts = [MissingPart { gap: range.clone(), from: None, range: range.clone() }];
         assert!(gaps.next(&parts, sources).is_some());

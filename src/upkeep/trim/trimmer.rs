@@ -1,4 +1,4 @@
-//! The keeper: carries out the [plans](crate::upkeep::plan) for the files of a machine. All of it blocks.
+//! The trimmer: carries out the [plans](crate::upkeep::plan) for the files of a machine. All of it blocks.
 //!
 //! ```text
 //! files ─▶ inventory ─▶ plan ─▶ check ─▶ one step ─▶ files …
@@ -17,7 +17,8 @@ use crate::storage::checkpoint::{CheckpointDistance, CheckpointError, Checkpoint
 use crate::storage::events::EventStore;
 use crate::storage::machine_storage::MachineStorage;
 use crate::upkeep::plan::{
-    Cause, Fetch, Inventory, Loss, Memory, Offers, Plan, Step, check_fetch, check_step, plan,
+    Carryover, Cause, Fetch, Inventory, Loss, Offers, TrimPlan, TrimStep, check_fetch, check_step,
+    plan,
 };
 use crate::util::clock::Clock;
 use crate::util::error_chain::ErrorChain;
@@ -45,14 +46,14 @@ pub(crate) struct Situation {
 
 impl Situation {
     /// Returns whether Raft has let go of the entries that a step deletes.
-    fn allows(&self, step: &Step) -> bool {
-        !matches!(step, Step::Shorten { before, .. } if self.purged < Some(last_before(*before)))
+    fn allows(&self, step: &TrimStep) -> bool {
+        !matches!(step, TrimStep::Shorten { before, .. } if self.purged < Some(last_before(*before)))
     }
 }
 
 /// Why a plan cannot be made or carried out.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum KeepError {
+pub(crate) enum TrimError {
     #[error(transparent)]
     Log(#[from] LogError),
     #[error(transparent)]
@@ -61,9 +62,9 @@ pub(crate) enum KeepError {
 
 /// The result of carrying out plans.
 #[derive(Debug)]
-pub(crate) struct Tidied {
+pub(crate) struct Trimmed {
     /// The last plan. Its step waits for Raft, or has had no effect yet.
-    pub(crate) plan: Plan,
+    pub(crate) plan: TrimPlan,
     /// The points that remain.
     pub(crate) points: Vec<Point>,
     /// What a planned deletion would have lost, so that it was refused.
@@ -72,7 +73,7 @@ pub(crate) struct Tidied {
 
 /// Makes the plans of a machine, and carries out their steps.
 #[derive(Debug)]
-pub(crate) struct Keeper<L> {
+pub(crate) struct Trimmer<L> {
     stored: MachineStorage<L>,
     events: Option<EventStore>,
     settings: Settings,
@@ -81,8 +82,10 @@ pub(crate) struct Keeper<L> {
     clock: Clock,
     /// Only for a retention by age.
     ages: Option<AgeClock>,
-    memory: Memory,
+    carryover: Carryover,
     grant: GrantFile,
+    /// The last entry of the newest checkpoint, as the log knows it.
+    covered: Option<RaftIndex>,
     /// The command before which events are deleted.
     expired: Index,
     /// What the last fetch of missing entries would have lost.
@@ -90,7 +93,7 @@ pub(crate) struct Keeper<L> {
     disk_notice: RateLimit,
 }
 
-impl<L: LogStorage> Keeper<L> {
+impl<L: LogStorage> Trimmer<L> {
     /// Takes over the files, whose ages count on from a time that is `reached`.
     pub(crate) fn new(
         stored: MachineStorage<L>,
@@ -101,7 +104,7 @@ impl<L: LogStorage> Keeper<L> {
         reached: LogTime,
     ) -> Self {
         let grant = GrantFile::read(&stored.checkpoints);
-        let mut keeper = Self {
+        let mut trimmer = Self {
             stored,
             events,
             settings,
@@ -112,20 +115,21 @@ impl<L: LogStorage> Keeper<L> {
                 Some(Retain::Age(age)) => Some(AgeClock::new(age, reached)),
                 _ => None,
             },
-            memory: Memory { granted: grant.bytes, ..Memory::default() },
+            carryover: Carryover { granted: grant.bytes, ..Carryover::default() },
             grant,
+            covered: None,
             expired: Index(0),
             refused_fetch: None,
             disk_notice: RateLimit::every(LOG_INTERVAL),
         };
         // Files that had expired before the start may refer to values that are deleted. A reader would
         // take that for damage.
-        keeper.expire_events();
-        keeper
+        trimmer.expire_events();
+        trimmer
     }
 
     /// Carries out steps until there is none, or one has no effect yet.
-    pub(crate) fn tidy(&mut self, now: &Situation) -> Result<Tidied, KeepError> {
+    pub(crate) fn trim(&mut self, now: &Situation) -> Result<Trimmed, TrimError> {
         let mut previous = None;
         loop {
             self.expire_events();
@@ -136,7 +140,7 @@ impl<L: LogStorage> Keeper<L> {
             if refused.is_some() {
                 plan.step = None;
             } else {
-                self.memory = plan.memory;
+                self.carryover = plan.carryover;
             }
 
             match &plan.step {
@@ -144,7 +148,7 @@ impl<L: LogStorage> Keeper<L> {
                 Some(_) | None => {
                     self.settle(&plan, &inventory.points);
                     let refused = refused.or(self.refused_fetch);
-                    return Ok(Tidied { plan, points: inventory.points, refused });
+                    return Ok(Trimmed { plan, points: inventory.points, refused });
                 }
             }
             previous = plan.step;
@@ -156,7 +160,7 @@ impl<L: LogStorage> Keeper<L> {
         &mut self,
         now: &Situation,
         offers: &Offers,
-    ) -> Result<Option<Fetch>, KeepError> {
+    ) -> Result<Option<Fetch>, TrimError> {
         let inventory = self.inventory(now)?;
         self.refused_fetch = None;
         let Some(fetch) = plan(&self.settings, &inventory, Some(offers)).fetch else {
@@ -184,7 +188,7 @@ impl<L: LogStorage> Keeper<L> {
         self.stocktaking.distrust();
     }
 
-    fn inventory(&mut self, now: &Situation) -> Result<Inventory, KeepError> {
+    fn inventory(&mut self, now: &Situation) -> Result<Inventory, TrimError> {
         let is_usable = |file: &CheckpointFile| {
             Some(file.raft_index) <= now.applied && !now.wrong.contains(&file.raft_index)
         };
@@ -209,31 +213,38 @@ impl<L: LogStorage> Keeper<L> {
             distance: self.distance.bytes(now.data_bytes),
             events_bytes,
             expiring_bytes: all_events.saturating_sub(events_bytes),
-            memory: self.memory,
+            carryover: self.carryover,
             ..files
         })
     }
 
     /// Puts the limits of a plan in force.
-    fn settle(&mut self, plan: &Plan, points: &[Point]) {
+    fn settle(&mut self, plan: &TrimPlan, points: &[Point]) {
+        let newest = points.last().filter(|point| point.bytes > 0);
+        let covered = newest.map(|point| last_before(point.entry));
+        if covered != self.covered {
+            self.covered = covered;
+            self.stored.log.note_checkpoints(covered, None);
+        }
         self.stored.checkpoints.set_max_distance(plan.max_distance);
         self.stored.log.limit_spare_segments(plan.max_distance / 2);
         // Without a checkpoint, there is no history to protect, and no directory for the file.
-        if let Some(granted) = plan.memory.granted.filter(|_| points.iter().any(|it| it.bytes > 0))
+        if let Some(granted) =
+            plan.carryover.granted.filter(|_| points.iter().any(|it| it.bytes > 0))
             && let Err(error) = self.grant.update(granted)
         {
             tracing::debug!("cannot record the size of the directory: {}", ErrorChain(&error));
         }
     }
 
-    fn carry_out(&mut self, step: &Step) -> Result<(), KeepError> {
+    fn carry_out(&mut self, step: &TrimStep) -> Result<(), TrimError> {
         let MachineStorage { log, checkpoints, .. } = &self.stored;
         match *step {
-            Step::RemoveCheckpoints(ref entries) => {
+            TrimStep::RemoveCheckpoints(ref entries) => {
                 checkpoints.remove(|file| entries.contains(&file.raft_index.next()))?;
             }
-            Step::CutLog(upto) => log.trim(upto)?,
-            Step::Shorten { before, base, cause, .. } => {
+            TrimStep::CutLog(upto) => log.trim(upto)?,
+            TrimStep::Shorten { before, base, cause, .. } => {
                 if !self.stocktaking.verify(base.entry) {
                     return Ok(());
                 }
@@ -246,7 +257,7 @@ impl<L: LogStorage> Keeper<L> {
                 checkpoints.remove(|file| file.raft_index.next() < before)?;
                 log.delete_before(before)?;
             }
-            Step::ShedEvents => {
+            TrimStep::ShedEvents => {
                 tracing::warn!(
                     "deleting stored events to free disk space; they will be restored from the log"
                 );
@@ -254,7 +265,7 @@ impl<L: LogStorage> Keeper<L> {
                     events.shed();
                 }
             }
-            Step::WriteCheckpoint => {}
+            TrimStep::WriteCheckpoint => {}
         }
         Ok(())
     }

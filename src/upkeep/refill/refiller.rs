@@ -6,7 +6,6 @@
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use etcd_log::{LogError, LogId, RaftIndex};
@@ -15,10 +14,12 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::confirm::Confirmed;
-use super::gaps::{self, Gaps, MissingPart, Unfillable};
+use super::queue::{self, MissingPart, RefillQueue, Sources, Unfillable};
 use crate::replica::Shutdown;
 use crate::state::replay::{Replay, ReplayError, SecondState};
+use crate::storage::disk_space::DiskSpace;
 use crate::storage::events::{EventFiller, EventStore, Record};
+use crate::upkeep::context::Context;
 use crate::upkeep::handle::Upkeep;
 use crate::upkeep::starts::{ReplayStart, next_entry};
 use crate::util::blocking::{blocking, spawn_busy};
@@ -33,16 +34,16 @@ const TIME_SLICE: Duration = Duration::from_millis(10);
 const PART_ENTRIES: u64 = 1000;
 
 /// The pauses of a long replay.
-pub(in crate::upkeep) struct ReplayThrottle {
+pub(super) struct ReplayThrottle {
     begun: Instant,
     shutdown: Shutdown,
 }
 
 impl ReplayThrottle {
     /// Pauses if it is time, unless a request waits. Returns `false` if the machine shuts down.
-    pub(in crate::upkeep) async fn pause(&mut self, gaps: &Gaps) -> bool {
+    pub(super) async fn pause(&mut self, queue: &RefillQueue) -> bool {
         if self.begun.elapsed() >= TIME_SLICE {
-            let pause = if gaps.is_awaited() { Duration::ZERO } else { self.begun.elapsed() };
+            let pause = if queue.is_awaited() { Duration::ZERO } else { self.begun.elapsed() };
             tokio::select! {
                 // Timers must not be polled while the runtime shuts down.
                 biased;
@@ -57,7 +58,6 @@ impl ReplayThrottle {
 
 /// A replay into a gap.
 struct Filling {
-    events: EventStore,
     /// The last entry of the checkpoint that it started from; `None` for the start of the log.
     began: Option<LogId>,
     /// The missing events.
@@ -91,84 +91,81 @@ impl From<ReplayError> for FillError {
     }
 }
 
-impl Upkeep {
-    /// Fills gaps in the event store until the machine shuts down.
-    pub(in crate::upkeep) async fn fill_gaps(self) {
-        let Some(events) = self.events.clone() else { return };
-        let (mut shutdown, mut had_space) = (self.shutdown.clone(), true);
-        let mut has_met_mixed_log = false;
-        loop {
-            let interval =
-                if self.gaps.is_awaited() { gaps::INTERVAL } else { gaps::IDLE_INTERVAL };
-            tokio::select! {
-                () = self.gaps.asked(self.consensus.next_beat(interval)) => {}
-                () = shutdown.begun() => return,
+/// Restores missing events.
+#[derive(Clone)]
+pub(crate) struct Refiller {
+    pub(super) upkeep: Upkeep,
+    events: EventStore,
+    disk: DiskSpace,
+    shutdown: Shutdown,
+}
+
+impl Refiller {
+    /// Works on the part that is next. Returns `false` if there is none.
+    pub(in crate::upkeep) async fn refill_next<L>(context: Context<L>) -> bool {
+        let Context { upkeep, stored, events, shutdown, .. } = context;
+        let Some(events) = events else { return false };
+        let this = Self { upkeep, events, disk: stored.disk, shutdown };
+
+        let sources = (this.upkeep.log.first(), this.events.epoch());
+        let parts = this.missing_parts().await;
+        let Some(part) = this.upkeep.refill_queue.next(&parts, sources) else { return false };
+        this.refill(part, sources).await;
+        true
+    }
+
+    /// Fills a part, or notes why it stays missing.
+    async fn refill(&self, part: MissingPart, sources: Sources) {
+        let queue = &self.upkeep.refill_queue;
+        let range = part.range.clone();
+        let was_mixed = self.upkeep.is_mixed();
+        let why = match self.fill(part).await {
+            // Original entries cannot be replayed after redacted ones, however right the checkpoint is.
+            Err(_) if was_mixed || self.upkeep.is_mixed() => Unfillable::Erasing,
+            Ok(Filled::GivenUp) => return,
+            Ok(Filled::AsFarAsPossible) => Unfillable::Store,
+            Err(FillError::WrongCheckpoint(last)) => {
+                return self.upkeep.wrong_checkpoints.add(last);
             }
-            let is_wanted =
-                || self.gaps.is_awaited() || !self.kept.is_short_of_space.load(Ordering::Relaxed);
-            while !shutdown.has_begun() && is_wanted() {
-                if !std::mem::replace(&mut had_space, EventFiller::has_space(&self.disk))
-                    && had_space
-                {
-                    self.gaps.retry();
-                }
-                let was_mixed = self.is_mixed();
-                if !was_mixed && std::mem::take(&mut has_met_mixed_log) {
-                    self.gaps.retry();
-                }
-                let sources = (self.log.first(), events.epoch());
-                let next = self.gaps.next(&self.missing_parts(&events).await, sources);
-                let Some(part) = next else { break };
-                let range = part.range.clone();
-                let why = match self.fill(&events, part).await {
-                    // Original entries cannot be replayed after redacted ones, however right the checkpoint is.
-                    Err(_) if was_mixed || self.is_mixed() => {
-                        has_met_mixed_log = true;
-                        Unfillable::Erasing
-                    }
-                    Ok(Filled::GivenUp) => continue,
-                    Ok(Filled::AsFarAsPossible) => Unfillable::Store,
-                    Err(FillError::WrongCheckpoint(last)) => {
-                        self.wrong_checkpoints.add(last);
-                        continue;
-                    }
-                    Err(FillError::Replay(error)) => {
-                        tracing::debug!("cannot restore events: {}", ErrorChain(&error));
-                        match error {
-                            ReplayError::Values(_) => Unfillable::Store,
-                            error => Unfillable::Log(Arc::new(error)),
-                        }
-                    }
-                };
-                self.gaps.note_stored();
-                self.kept.restored.notify_one();
-                let mut missing = self.missing_parts(&events).await.into_iter();
-                if missing.any(|part| part.range.start == range.start) {
-                    self.gaps.note_unfillable(range, why, sources);
+            Err(FillError::Replay(error)) => {
+                tracing::debug!("cannot restore events: {}", ErrorChain(&error));
+                match error {
+                    ReplayError::Values(_) => Unfillable::Store,
+                    error => Unfillable::Log(Arc::new(error)),
                 }
             }
+        };
+
+        queue.note_stored();
+        let missing = self.missing_parts().await;
+        if missing.iter().any(|part| part.range.start == range.start) {
+            queue.note_unfillable(range, why, sources);
         }
     }
 
     /// Returns the missing parts of the event store.
-    async fn missing_parts(&self, events: &EventStore) -> Vec<MissingPart> {
-        let (newest, gaps) = (events.newest(), gaps::find(events));
+    async fn missing_parts(&self) -> Vec<MissingPart> {
+        let newest = self.events.newest();
+        let gaps = self.events.gaps();
         if gaps.is_empty() {
             return Vec::new();
         }
-        let (checkpoints, leads) = (self.checkpoints.clone(), self.usable_checkpoints());
+
+        let checkpoints = self.upkeep.checkpoints.clone();
+        let is_usable = self.upkeep.usable_checkpoints();
         let listed = blocking(move || checkpoints.list().unwrap_or_default()).await;
-        let usable: Vec<_> = listed.into_iter().filter(leads).collect();
-        gaps::parts(&gaps, &usable, newest)
+        let usable: Vec<_> = listed.into_iter().filter(is_usable).collect();
+        queue::parts(&gaps, &usable, newest)
     }
 
-    async fn fill(&self, events: &EventStore, part: MissingPart) -> Result<Filled, FillError> {
+    async fn fill(&self, part: MissingPart) -> Result<Filled, FillError> {
+        let events = &self.events;
         if !EventFiller::has_space(&self.disk) {
             return Ok(Filled::AsFarAsPossible);
         }
-        let _writing = self.erasure.event_files.lock().await;
-        let _memory = self.published.count_copy();
-        let (this, wanted) = (self.clone(), part.clone());
+        let _memory = self.upkeep.published.count_copy();
+        let this = self.clone();
+        let wanted = part.clone();
         let start = blocking(move || this.start_of(&wanted)).await?;
         let Some(start) = start else { return Ok(Filled::AsFarAsPossible) };
         // Later events are stored as they are applied.
@@ -183,8 +180,9 @@ impl Upkeep {
         };
         let ReplayStart { applied: began, state } = start;
         let throttle = ReplayThrottle { begun: Instant::now(), shutdown: self.shutdown.clone() };
-        let mut replay = Filling { events: events.clone(), began, missing, filler, throttle };
-        let (this, (sender, done)) = (self.clone(), oneshot::channel());
+        let mut replay = Filling { began, missing, filler, throttle };
+        let this = self.clone();
+        let (sender, done) = oneshot::channel();
         spawn_busy(async move {
             let result = this.replay_into(&mut replay, (state, next_entry(began))).await;
             replay.filler.finish();
@@ -196,16 +194,18 @@ impl Upkeep {
 
     /// Returns the state from which to replay. Blocks.
     fn start_of(&self, part: &MissingPart) -> Result<Option<ReplayStart>, ReplayError> {
-        let (start, is_whole) = (part.gap.start, self.log.first() == RaftIndex(0));
+        let start = part.gap.start;
+        let is_whole = self.upkeep.log.first() == RaftIndex(0);
         let mut found = match &part.from {
-            Some(from) => self.newest_start(|file| file.raft_index <= from.raft_index)?,
-            None => self.start_before(start)?,
+            Some(from) => self.upkeep.newest_start(|file| file.raft_index <= from.raft_index)?,
+            None => self.upkeep.start_before(start)?,
         };
         if found.is_none() && part.from.is_none() && !is_whole {
-            found =
-                self.newest_start(|file| (file.index, file.event) <= (start.index, start.event))?;
+            found = self
+                .upkeep
+                .newest_start(|file| (file.index, file.event) <= (start.index, start.event))?;
         }
-        Ok(found.or_else(|| is_whole.then(|| self.start_of_log())))
+        Ok(found.or_else(|| is_whole.then(|| self.upkeep.start_of_log())))
     }
 
     /// Replays the log into a gap, part by part.
@@ -215,7 +215,7 @@ impl Upkeep {
         mut reached: Reached,
     ) -> Result<Filled, FillError> {
         while reached.0.state().position() < filling.missing.end {
-            if self.gaps.is_more_urgent(&filling.events, &filling.missing) {
+            if self.upkeep.refill_queue.is_more_urgent(&self.events, &filling.missing) {
                 return Ok(Filled::GivenUp);
             }
             if !EventFiller::has_space(&self.disk) {
@@ -237,7 +237,7 @@ impl Upkeep {
         reached: Reached,
     ) -> Result<Option<(Reached, RaftIndex)>, FillError> {
         let (end, digest) = {
-            let now = self.published.now();
+            let now = self.upkeep.published.now();
             (next_entry(now.applied), now.state.digest())
         };
         let Filling { began, missing, throttle, .. } = filling;
@@ -247,8 +247,7 @@ impl Upkeep {
             return Ok(Some(((state, next), upto)));
         };
         loop {
-            let (range, stored) = (next..end, missing.start);
-            match self.confirm(state.clone(), range, digest, stored, throttle).await {
+            match self.confirm(state.clone(), next..end, digest, missing.start, throttle).await {
                 Ok(Confirmed::Upto(upto)) => return Ok(Some(((state, next), upto))),
                 Ok(Confirmed::Passed(passed, entry)) => (state, next) = (*passed, entry),
                 Ok(Confirmed::Wrong) => return Err(FillError::WrongCheckpoint(began)),
@@ -268,9 +267,9 @@ impl Upkeep {
         upto: RaftIndex,
     ) -> Result<Option<Reached>, FillError> {
         let Filling { missing, filler, throttle, .. } = filling;
-        let mut replay = Replay::new(state, self.log.read(next..upto));
+        let mut replay = Replay::new(state, self.upkeep.log.read(next..upto));
         while next < upto && replay.state().position() < missing.end {
-            if !throttle.pause(&self.gaps).await {
+            if !throttle.pause(&self.upkeep.refill_queue).await {
                 return Ok(None);
             }
             let before = replay.state().position();
@@ -288,7 +287,7 @@ impl Upkeep {
                 let records =
                     Record::of_batch(&step.commits, batch, step.entry.id.node, replay.state());
                 if filler.push(before, records) {
-                    self.gaps.note_stored();
+                    self.upkeep.refill_queue.note_stored();
                 }
             }
         }
@@ -298,6 +297,6 @@ impl Upkeep {
     /// Returns whether a received checkpoint has replaced the log that was being read.
     fn is_replaced(&self, error: &ReplayError) -> bool {
         matches!(error, ReplayError::Log(LogError::NoLongerKept { .. }))
-            && self.log.missing().is_some()
+            && self.upkeep.log.missing().is_some()
     }
 }
