@@ -124,6 +124,7 @@ tests:
       - {series: 'etcd_condition{instance="files-vanished", code="files-vanished", severity="any"}', values: '0x9 1x29 0x20'}
       - {series: 'etcd_condition{instance="disk-full", code="disk-full", severity="any"}', values: '0x9 1x29 0x20'}
       - {series: 'etcd_condition{instance="disk-stalled", code="disk-stalled", severity="any"}', values: '0x9 1x29 0x20'}
+      - {series: 'etcd_condition{instance="data-outgrows-disk", code="data-outgrows-disk", severity="any"}', values: '0x9 1x29 0x20'}
       - {series: 'etcd_condition{instance="retain-does-not-fit", code="retain-does-not-fit", severity="any"}', values: '0x9 1x29 0x20'}
       - {series: 'etcd_condition{instance="archive-damaged", code="archive-damaged", severity="any"}', values: '0x9 1x29 0x20'}
       - {series: 'etcd_condition{instance="events-not-stored", code="events-not-stored", severity="any"}', values: '0x9 1x29 0x20'}
@@ -156,6 +157,7 @@ tests:
           - {labels: 'ALERTS{alertname="EtcdFilesVanished", alertstate="firing", instance="files-vanished", severity="page"}', value: 1}
           - {labels: 'ALERTS{alertname="EtcdDiskFull", alertstate="firing", instance="disk-full", severity="page"}', value: 1}
           - {labels: 'ALERTS{alertname="EtcdDiskStalled", alertstate="firing", instance="disk-stalled", severity="page"}', value: 1}
+          - {labels: 'ALERTS{alertname="EtcdDataOutgrowsDisk", alertstate="firing", instance="data-outgrows-disk", severity="ticket"}', value: 1}
           - {labels: 'ALERTS{alertname="EtcdRetainDoesNotFit", alertstate="firing", instance="retain-does-not-fit", severity="ticket"}', value: 1}
           - {labels: 'ALERTS{alertname="EtcdArchiveDamaged", alertstate="firing", instance="archive-damaged", severity="ticket"}', value: 1}
           - {labels: 'ALERTS{alertname="EtcdEventsNotStored", alertstate="firing", instance="events-not-stored", severity="ticket"}', value: 1}

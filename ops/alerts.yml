@@ -102,6 +102,15 @@ groups:
           todo: "Check the disk, and the programs that share it. The machine stops after a minute."
           runbook: docs/runbooks.md#the-disk-is-slow
 
+      - alert: EtcdDataOutgrowsDisk
+        expr: max without (code, severity) (etcd_condition{code="data-outgrows-disk"}) == 1
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: "the disk of {{ $labels.instance }} is too small for its data, and writes will be rejected once it is full"
+          todo: "Enlarge the volume, or delete keys. For the sizes, run etcd status."
+          runbook: docs/runbooks.md#the-disk-is-full
+
       - alert: EtcdRetainDoesNotFit
         expr: max without (code, severity) (etcd_condition{code="retain-does-not-fit"}) == 1
         for: 15m

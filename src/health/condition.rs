@@ -105,6 +105,8 @@ codes! {
 
     /// The quota of all keys is nearly used up.
     QuotaNear = "quota-near", Warning;
+    /// The disk is too small for the checkpoints of the data.
+    DataOutgrowsDisk = "data-outgrows-disk", Warning;
     /// The disk is too small for `--retain`.
     RetainDoesNotFit = "retain-does-not-fit", Warning;
     /// A trusted CA has expired, or soon will.

@@ -30,6 +30,8 @@ pub(crate) struct Facts {
     /// The name of a file of the data directory that is gone.
     pub(crate) vanished_file: Option<String>,
     pub(crate) is_disk_low: bool,
+    /// `None` before the first plan.
+    pub(crate) disk_for_data: Option<DiskForData>,
     pub(crate) is_disk_hanging: bool,
     pub(crate) lacks_event_store: bool,
     pub(crate) damaged_file: Option<String>,
@@ -71,6 +73,13 @@ pub(crate) struct Facts {
     pub(crate) has_mirror_flag: bool,
     /// `None` unless the cluster is a mirror.
     pub(crate) mirror: Option<MirrorFacts>,
+}
+
+/// The disk space for the data, without any history, in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct DiskForData {
+    pub(crate) needed: u64,
+    pub(crate) available: u64,
 }
 
 /// Another member, and what is wrong with it.

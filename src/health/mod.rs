@@ -21,6 +21,6 @@ mod tests;
 mod verdict;
 
 pub use condition::{Code, Condition, Severity};
-pub(crate) use facts::{AbsentLimit, Facts, Member, MemberFault, MirrorFacts, Usage};
+pub(crate) use facts::{AbsentLimit, DiskForData, Facts, Member, MemberFault, MirrorFacts, Usage};
 pub use facts::{BackupAge, Limit, LimitKind};
 pub(crate) use verdict::{conditions, duration_text};

@@ -6,7 +6,9 @@ use bytesize::ByteSize;
 use chrono::{DateTime, Utc};
 
 use super::condition::{Code, Condition};
-use super::facts::{AbsentLimit, Facts, Limit, LimitKind, Member, MemberFault, MirrorFacts, Usage};
+use super::facts::{
+    AbsentLimit, DiskForData, Facts, Limit, LimitKind, Member, MemberFault, MirrorFacts, Usage,
+};
 use super::remedy::{REPLACE, START_EMPTY};
 
 /// For how many election timeouts there may be no leader. Usually one is elected before.
@@ -139,6 +141,18 @@ impl Verdict<'_> {
                 Code::DiskFull,
                 "disk nearly full: writes are refused",
                 "free some space, or restart the machine with a lower --retain",
+            );
+        } else if let Some(DiskForData { needed, available }) = facts.disk_for_data
+            && needed > available
+        {
+            self.add(
+                Code::DataOutgrowsDisk,
+                format!(
+                    "its data needs about {} of disk and has {}, so writes will be refused",
+                    ByteSize(needed),
+                    ByteSize(available)
+                ),
+                "enlarge the volume, or delete keys",
             );
         }
         if facts.is_disk_hanging {

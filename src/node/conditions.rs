@@ -48,6 +48,7 @@ impl Node {
             has_vote: consensus.is_voter(consensus.me()),
             vanished_file,
             is_disk_low: inner.disk.is_low(),
+            disk_for_data: inner.upkeep.disk_for_data(),
             is_disk_hanging: inner.log.is_hanging(),
             lacks_event_store: !inner.past.stores_events(),
             damaged_file: inner.log.damaged_file(),

@@ -23,7 +23,7 @@ use crate::past::{Past, PastOptions};
 use crate::peers::Peers;
 use crate::replica::data_limit::DataLimits;
 use crate::replica::error::{Unavailable, WriteError};
-use crate::replica::keep_alive::{has_space, is_renewal};
+use crate::replica::precedence::{has_space, is_renewal};
 use crate::replica::proposed::Proposed;
 use crate::replica::proposer::{Proposer, ProposerContext};
 use crate::replica::shutdown::Shutdown;

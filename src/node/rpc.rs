@@ -8,7 +8,7 @@ use etcd_log::{Check, ClusterId, Command, LogId, LogTime, MemberRole, NodeId, Ra
 use super::handle::{Inner, Node};
 use crate::consensus::{CheckpointHeader, Role};
 use crate::peers::{Handler, Incoming, PeerRefusal, ProposalError, Request, Response};
-use crate::replica::keep_alive::has_space;
+use crate::replica::precedence::has_space;
 use crate::replica::proposer;
 use crate::state::published::Published;
 

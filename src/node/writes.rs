@@ -19,8 +19,8 @@ use super::redact::{key_with_previous, redact, redacted_event};
 use crate::metrics::ShedReason;
 use crate::past::PastError;
 use crate::replica::error::{ReadError, Unavailable, WriteError};
-use crate::replica::keep_alive::keeps_alive;
 use crate::replica::permit::authored;
+use crate::replica::precedence::keeps_alive;
 use crate::security::{Principal, generate_token};
 use crate::state::recent_commits::Receipt;
 

@@ -58,19 +58,25 @@ pub struct Details {
 
 /// Describes the history that a cluster loses with a machine, from the details of those that have responded.
 pub fn history_lost_with(name: &str, mut machines: BTreeMap<String, Details>) -> Option<String> {
-    let removed = machines.remove(name).and_then(|details| details.history);
+    let removed = machines.remove(name);
     let others = machines.into_values().filter_map(|details| details.history);
     let longest = others.min_by_key(|history| history.oldest_index)?;
     let last = Index(longest.oldest_index.0.checked_sub(1)?);
-    match removed.map(|history| history.oldest_index) {
-        Some(first) if first <= last => Some(format!(
-            "only machine {name} is known to have the history from {first} to {last}; keep its data directory or its backup to read that"
-        )),
-        None if longest.limit == HistoryLimit::Fetching => Some(format!(
-            "machine {name} may be the only one with the history up to {last}, which is still being fetched; keep its data directory or its backup to read that"
-        )),
-        _ => None,
-    }
+
+    let finding = match removed.map(|details| details.history) {
+        Some(Some(history)) if history.oldest_index <= last => format!(
+            "only machine {name} is known to have the history from {} to {last}",
+            history.oldest_index
+        ),
+        Some(None) if last > Index(0) => format!(
+            "machine {name} may be the only one with the history up to {last}: its release does not report what it has"
+        ),
+        None if longest.limit == HistoryLimit::Fetching => format!(
+            "machine {name} may be the only one with the history up to {last}, which is still being fetched"
+        ),
+        Some(_) | None => return None,
+    };
+    Some(format!("{finding}; keep its data directory or its backup to read that"))
 }
 
 /// How far a machine is with the erasures, each of which is named by its command.

@@ -3,9 +3,9 @@
 
 pub(crate) mod data_limit;
 pub(crate) mod error;
-pub(crate) mod keep_alive;
 mod large_command;
 pub(crate) mod permit;
+pub(crate) mod precedence;
 pub(crate) mod proposed;
 pub(crate) mod proposer;
 pub(crate) mod read_barrier;

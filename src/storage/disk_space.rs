@@ -41,6 +41,9 @@ const LONG_INTERVAL: Duration = Duration::from_secs(1);
 /// the long interval.
 const AMPLE_BYTES: u64 = 16 << 30;
 
+/// The interval between warnings that the free space is unknown. On some file systems, it always is.
+const UNKNOWN_WARNING_INTERVAL: Duration = Duration::from_hours(24);
+
 /// The name of the ballast file.
 pub(crate) const BALLAST: &str = "ballast";
 
@@ -98,13 +101,13 @@ impl Default for Monitor {
             dir: None,
             measure: measure_file_system,
             ballast: 0,
-            unknown_warning: RateLimit::default(),
+            unknown_warning: RateLimit::every(UNKNOWN_WARNING_INTERVAL),
         }
     }
 }
 
 impl DiskSpace {
-    /// Returns whether there is space for writes that keep what exists, such as extensions of leases.
+    /// Returns whether there is space for writes that add nothing, such as deletions and extensions of leases.
     /// They are small, and also accepted while half the reserve is free.
     pub fn has_half_reserve(&self) -> bool {
         !self.is_low() || self.monitor.free.load(Ordering::Relaxed) >= self.monitor.reserve / 2
@@ -303,6 +306,10 @@ impl Ballast {
 
 pub(crate) fn measure_file_system(dir: &Path) -> io::Result<(u64, u64)> {
     let disk = rustix::fs::statvfs(dir)?;
+    // Such as ramfs, and some file systems in user space or on the network.
+    if disk.f_blocks == 0 {
+        return Err(io::Error::new(io::ErrorKind::Unsupported, "the file system reports no size"));
+    }
     // As with `df`, the blocks that only root may use do not count.
     let total = disk.f_blocks.saturating_sub(disk.f_bfree).saturating_add(disk.f_bavail);
     Ok((disk.f_bavail.saturating_mul(disk.f_frsize), total.saturating_mul(disk.f_frsize)))

@@ -3,7 +3,7 @@
 use std::ops::Deref;
 use std::sync::Arc;
 
-use etcd_log::Index;
+use etcd_log::{Index, RaftIndex};
 use tokio::sync::watch;
 
 use super::refill::{RefillQueue, Unfillable};
@@ -27,6 +27,8 @@ pub(crate) struct UpkeepParts {
     pub(super) status: watch::Receiver<Status>,
     /// The newest erasure that something waits for.
     pub(super) hurried: watch::Sender<Index>,
+    /// The point before which an operator has given up damaged history.
+    pub(super) abandoned_before: watch::Sender<Option<RaftIndex>>,
     pub(super) refill_queue: RefillQueue,
     pub(super) wrong_checkpoints: WrongCheckpoints,
     pub(super) log: LogSource,

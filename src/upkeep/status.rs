@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use super::handle::Upkeep;
 use super::phase::Erasing;
 use super::plan::Loss;
+use crate::health::DiskForData;
 use crate::redaction::LogFiles;
 use crate::retention::{HistoryLimit, HistoryStatus, Point};
 
@@ -20,6 +21,7 @@ pub(super) struct Status {
     pub(super) history: HistoryStatus,
     /// Its points; none before the first plan.
     pub(super) points: Vec<Point>,
+    pub(super) disk_for_data: Option<DiskForData>,
     /// What a planned deletion would have lost.
     pub(super) refused: Option<Loss>,
     pub(super) erasing: Erasing,
@@ -35,6 +37,11 @@ impl Upkeep {
             history.limit = HistoryLimit::Fetching;
         }
         history
+    }
+
+    /// Returns the disk space for the data alone; `None` before the first plan.
+    pub(crate) fn disk_for_data(&self) -> Option<DiskForData> {
+        self.status.borrow().disk_for_data
     }
 
     /// Returns what a planned deletion would lose, while it is refused for that.

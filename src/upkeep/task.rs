@@ -125,6 +125,7 @@ impl<L: LogStorage> Task<L> {
         let status = watch::Sender::new(Status {
             history: HistoryStatus::default(),
             points: Vec::new(),
+            disk_for_data: None,
             refused: None,
             erasing: phase.erasing.clone(),
             expects_older_history: false,
@@ -133,6 +134,7 @@ impl<L: LogStorage> Task<L> {
             status: status.subscribe(),
             // How long the pending erasures have waited is not known.
             hurried: watch::Sender::new(published.erasures().last()),
+            abandoned_before: watch::Sender::new(None),
             refill_queue: RefillQueue::default(),
             wrong_checkpoints: WrongCheckpoints::default(),
             log: LogSource::new(stored.log.clone()),
@@ -279,6 +281,7 @@ impl<L: LogStorage> Task<L> {
                 self.status.send_modify(|status| {
                     status.history.clone_from(&plan.status);
                     status.points = points;
+                    status.disk_for_data = Some(plan.disk_for_data);
                     status.refused = refused;
                 });
                 self.plan = Some(plan);

@@ -5,12 +5,15 @@ use std::fs::{self, File};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::thread;
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use tempfile::TempDir;
 use xxhash_rust::xxh3::xxh3_128;
 
+use crate::support::conditions::{until_condition, until_healthy};
 use crate::support::require::{RELEASE_0_6, Tool, require};
 use crate::support::{Server, WAIT_TIMEOUT, etcd, eventually, program};
 
@@ -50,6 +53,14 @@ impl SmallDisk {
         Self::try_mount().unwrap()
     }
 
+    /// Mounts a file system that reports no size.
+    fn without_size() -> Self {
+        let disk = Self::mount();
+        assert!(run(Command::new("umount").arg(disk.path())));
+        assert!(run(Command::new("mount").args(["-t", "ramfs", "none"]).arg(disk.path())));
+        disk
+    }
+
     fn try_mount() -> Option<Self> {
         let disk = Self { dir: TempDir::new().unwrap() };
         let image = disk.dir.path().join("image");
@@ -76,6 +87,11 @@ impl SmallDisk {
             while filler.write_all(&[1; 1024]).is_ok() {}
             filler.sync_all().unwrap();
         }
+    }
+
+    fn free_bytes(&self) -> u64 {
+        let disk = rustix::fs::statvfs(self.path()).unwrap();
+        disk.f_bavail * disk.f_frsize
     }
 
     fn ballast(&self) -> bool {
@@ -188,6 +204,87 @@ fn machine_with_a_disk_full_of_history_recovers_with_less_retention() {
     assert!(line.starts_with("Watch From Index: 1 Is No Longer Kept; The Oldest Is "), "{line}");
     assert!(server.stop("-TERM").0.success());
     verify(&disk.data());
+}
+
+/// Adds keys below `/big` until the machine refuses them for good. Returns their number.
+fn add_keys_until_refused(server: &Server) -> u64 {
+    let mut count = 0;
+    let mut refusals = 0;
+    // Meanwhile it deletes all that it can.
+    while refusals < 30 {
+        match server.post(&format!("/v1/keys/big/{count}"), &[("value", &value(count))]).status {
+            200 => count += 1,
+            507 => {
+                refusals += 1;
+                thread::sleep(Duration::from_millis(100));
+            }
+            status => panic!("status {status}"),
+        }
+    }
+    count
+}
+
+#[test]
+#[ignore = "needs root, to mount a small disk"]
+fn data_that_has_filled_the_disk_can_be_deleted() {
+    let disk = SmallDisk::mount();
+    let server = Server::start_with(&disk.data(), &[&ARGS[..14], &["-n", "node1"]].concat());
+    assert!(call_lease(&server, "grant", r#"{"ID":7,"TTL":600}"#).contains(r#""TTL":"600""#));
+    let count = add_keys_until_refused(&server);
+    until_condition(&server, "node1", "disk-full");
+
+    assert_eq!(server.delete("/v1/keys/big/0").status, 200);
+    assert!(!call_lease(&server, "revoke", r#"{"ID":7}"#).contains("error"));
+    let compaction = server.agent(WAIT_TIMEOUT).post(format!("{}/v3/kv/compaction", server.url));
+    assert_eq!(compaction.send(r#"{"revision":2}"#).unwrap().status(), 200);
+    for number in 1..count {
+        assert_eq!(server.delete(&format!("/v1/keys/big/{number}")).status, 200);
+    }
+    eventually("writes are accepted again", || !is_refused(&server));
+    until_healthy(&server);
+
+    let log = server.stop("-TERM").1.join("\n");
+    let (before_refusal, _) = log.split_once("[disk-full]").unwrap();
+    assert!(before_refusal.contains("[data-outgrows-disk]"), "{log}");
+    verify(&disk.data());
+}
+
+#[test]
+#[ignore = "needs root, to mount a small disk"]
+fn file_system_that_reports_no_size_accepts_writes() {
+    let disk = SmallDisk::without_size();
+    let server = Server::start_with(&disk.data(), &ARGS);
+    assert!(!is_refused(&server));
+    let status = etcd(&["status", "-u", &server.url]).output().unwrap();
+    let printed = String::from_utf8(status.stdout).unwrap();
+    assert!(status.status.success() && !printed.contains("of disk free"), "{printed}");
+}
+
+#[test]
+#[ignore = "builds release 0.6.0 first"]
+fn upgrade_from_release_0_6_deletes_no_history_while_writes_are_accepted() {
+    let disk = SmallDisk::mount();
+    let release = require(&RELEASE_0_6);
+    let without_retention = &ARGS[..14];
+    let server =
+        Server::start_command(program(release, without_retention).arg("-d").arg(disk.data()));
+    let mut written = 0;
+    // That is two segments more than the reserve.
+    while disk.free_bytes() > 10_500_000 {
+        assert_eq!(server.post("/v1/keys/k", &[("value", &value(written))]).status, 200);
+        written += 1;
+    }
+    assert!(server.stop("-TERM").0.success());
+
+    let server = Server::start_with(&disk.data(), without_retention);
+    assert!(!is_refused(&server));
+    eventually("a plan is carried out, and leaves the history complete", || {
+        let status = etcd(&["status", "-u", &server.url]).output().unwrap();
+        let printed = String::from_utf8(status.stdout).unwrap();
+        printed.contains("since #1 at ") && printed.contains(", complete")
+    });
+    assert_eq!(server.get("/v1/watch/k?index=1").status, 200);
+    check(&server, written);
 }
 
 #[test]

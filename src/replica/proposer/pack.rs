@@ -114,12 +114,12 @@ impl Task {
     fn select_requests(&mut self) -> (Vec<Queued>, BatchSelection) {
         let only_small = self.after_large && self.waiting.iter().any(Queued::is_small);
         let was_full = std::mem::take(&mut self.after_disk_full);
-        let only_renewals = was_full && self.waiting.iter().any(Queued::is_renewal);
+        let only_for_reserve = was_full && self.waiting.iter().any(Queued::may_use_reserve);
         let (mut commands, mut bytes, mut deletions, mut is_full) = (0, 0, 0, false);
         let fits = |request: &mut Queued| {
             if is_full
                 || (only_small && !request.is_small())
-                || (only_renewals && !request.is_renewal())
+                || (only_for_reserve && !request.may_use_reserve())
             {
                 return false;
             }

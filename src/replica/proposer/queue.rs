@@ -21,8 +21,8 @@ use super::written_size;
 use crate::memory::MemoryPlan;
 use crate::peers::{ProposalError, Response};
 use crate::replica::error::{Unavailable, WriteError};
-use crate::replica::keep_alive::is_renewal;
 use crate::replica::large_command::BATCH_DELETIONS;
+use crate::replica::precedence::may_use_reserve;
 use crate::state::published::StateReader;
 use crate::util::blocking::{LONG_BYTES, busy_limited};
 
@@ -57,8 +57,8 @@ pub(super) enum Queued {
         arrived: Instant,
         /// The only term in which it may be proposed, if it is bound to one.
         only_in: Option<Term>,
-        /// Whether it extends a lease or a TTL.
-        is_renewal: bool,
+        /// Whether a leader accepts it on a disk that is nearly full.
+        may_use_reserve: bool,
         /// Whether it is a revert, or a part of one.
         reverts: bool,
     },
@@ -98,8 +98,8 @@ impl Queued {
     }
 
     /// Returns whether the request extends a lease or a TTL. A leader accepts these when its disk is nearly full.
-    pub(super) fn is_renewal(&self) -> bool {
-        matches!(self, Self::Command { is_renewal: true, .. })
+    pub(super) fn may_use_reserve(&self) -> bool {
+        matches!(self, Self::Command { may_use_reserve: true, .. })
     }
 
     /// Returns whether the request is quick to write and to send.
@@ -166,14 +166,22 @@ impl Queue {
         command: Command,
         only_in: Option<Term>,
     ) -> Result<QueueTicket, WriteError> {
-        let (arrived, is_renewal) = (Instant::now(), is_renewal(&command));
+        let arrived = Instant::now();
+        let may_use_reserve = may_use_reserve(&command);
         let (is_long, reverts) = (command.size() > LONG_BYTES, reverts(&command));
         let bytes = busy_limited(is_long, || command.written_size()).await;
         let space = self.space(bytes, bytes <= SMALL_BYTES).await;
         let deletions = self.deletions(std::slice::from_ref(&command));
         let (queued, ticket) = share(command, space);
-        let request =
-            Queued::Command { queued, bytes, deletions, arrived, only_in, is_renewal, reverts };
+        let request = Queued::Command {
+            queued,
+            bytes,
+            deletions,
+            arrived,
+            only_in,
+            may_use_reserve,
+            reverts,
+        };
         // There is nearly always a slot, and the future that waits for one is large.
         if let Err(unsent) = self.requests.try_send(request) {
             let sending = Box::pin(self.requests.send(unsent.into_inner()));

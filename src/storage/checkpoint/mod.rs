@@ -16,3 +16,4 @@ pub use schedule::CheckpointDistance;
 pub(crate) use schedule::MAX_REPLAY;
 pub use store::CheckpointStore;
 pub use writer::CheckpointWriter;
+pub(crate) use writer::max_checkpoint_bytes;

@@ -153,7 +153,7 @@ impl CheckpointWriter {
 
     /// Returns the disk space that a checkpoint probably needs: that of the last, unless the state has shrunk.
     fn space_needed(&self, state: &State) -> u64 {
-        self.last_bytes.load(Ordering::Relaxed).clamp(1, state.footprint() + RING_BYTES as u64)
+        self.last_bytes.load(Ordering::Relaxed).clamp(1, max_checkpoint_bytes(state))
     }
 
     /// Passes a checkpoint to the writer. Returns `false` without waiting if the writer is busy.
@@ -179,6 +179,11 @@ impl fmt::Debug for CheckpointWriter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("CheckpointWriter").field("schedule", &self.schedule).finish_non_exhaustive()
     }
+}
+
+/// Returns the size that a checkpoint of a state has at most.
+pub(crate) fn max_checkpoint_bytes(state: &State) -> u64 {
+    state.footprint() + RING_BYTES as u64
 }
 
 /// Returns the size of the newest existing checkpoint.

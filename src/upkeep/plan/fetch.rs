@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::time::Duration;
 
 use etcd_log::{Index, NodeId, RaftIndex, Retain};
 
+use super::inventory::Inventory;
 use super::planner::Planner;
 use super::spacing::base_for;
-use crate::retention::{Offer, Point};
+use crate::retention::{Offer, Point, Settings};
 
 /// The offers of the other machines.
 #[derive(Clone, Debug, Default)]
@@ -57,8 +59,13 @@ impl Fetch {
     }
 }
 
+/// Decides what a machine fetches next.
+pub(crate) fn plan_fetch(settings: &Settings, has: &Inventory, offers: &Offers) -> Option<Fetch> {
+    Planner::new(settings, has).fetch(offers)
+}
+
 impl Planner<'_> {
-    pub(super) fn fetch(&self, offers: &Offers) -> Option<Fetch> {
+    fn fetch(&self, offers: &Offers) -> Option<Fetch> {
         let has = self.has;
         if has.is_low {
             // Sealed files do not go because another program has filled the volume.
@@ -127,7 +134,7 @@ impl Planner<'_> {
         let is_new = |point: &Point| {
             missing.contains(&point.entry)
                 && !is_spare(point)
-                && point.entry >= has.carryover.deleted_before
+                && point.entry >= has.carryover.deleted_before()
                 && has.points.iter().all(|own| own.entry != point.entry)
         };
         Some(Fetch::Missing {
@@ -140,7 +147,7 @@ impl Planner<'_> {
     /// Returns the base and the landmarks that this machine would keep of a history.
     fn wanted(&self, points: &[Point]) -> Vec<Point> {
         let Self { settings, has, space, .. } = self;
-        let points = &points[base_for(settings, points, has, 2)..];
+        let points = &points[base_for(settings, points, has, 2, |point| self.age_of(point))..];
         let length = points.first().map_or(0, |base| base.log_after);
         let mut landmarks = self.spacing.at_least(length).landmarks(points);
         let need = |landmarks: &[Point]| {
@@ -156,11 +163,20 @@ impl Planner<'_> {
         landmarks
     }
 
+    /// Returns the age of an offered point. After the logged time has jumped ahead, the points before the jump seem
+    /// older than they are. Their times are still right, so the clock tells their age.
+    fn age_of(&self, point: &Point) -> Duration {
+        let has = self.has;
+        let is_before_jump = point.time <= has.clock;
+        point.age(if is_before_jump { has.clock.min(has.now) } else { has.now })
+    }
+
     /// Extends the history to the next older landmark: first the log, and then its checkpoint.
     fn fetch_older(&self, source: NodeId, offer: &Offer) -> Option<Fetch> {
-        let (has, base) = (self.has, self.has.base());
+        let has = self.has;
+        let base = has.base();
         let is_older = |point: &&Point| {
-            (has.carryover.deleted_before..base.entry).contains(&point.entry)
+            (has.carryover.deleted_before()..base.entry).contains(&point.entry)
                 && point.index < base.index
                 && !matches!(self.settings.policy(), Retain::Bytes(max) if point.sealed_after > max)
         };

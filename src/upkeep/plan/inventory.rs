@@ -12,19 +12,28 @@ use crate::storage::disk_space::Volume;
 /// Sets the size of the log after each point. Files count whole, since they can only be deleted whole.
 pub(crate) fn add_lengths(points: &mut [Point], files: &[LogFile]) {
     let mut files = files.iter().rev().peekable();
-    let (mut all, mut sealed, mut oldest) = (0, 0, None);
+    let mut all = 0;
+    let mut sealed = 0;
+    let mut containing = None;
     for point in points.iter_mut().rev() {
         while let Some(file) = files.next_if(|file| file.entries.end > point.entry) {
             all += file.bytes;
             sealed += if file.sealed.is_some() { file.bytes } else { 0 };
-            oldest = Some(file);
+            containing = Some(file);
         }
-        (point.log_after, point.sealed_after) = (all, sealed);
-        point.overhang = oldest.filter(|file| file.sealed.is_some()).map_or(0, |file| {
-            let Range { start, end } = file.entries;
-            file.bytes * point.entry.0.saturating_sub(start.0) / (end.0 - start.0).max(1)
-        });
+        point.log_after = all;
+        point.sealed_after = sealed;
+        point.overhang = containing.map_or(0, |file| overhang(file, point.entry));
     }
+}
+
+/// See [`Point::overhang`].
+fn overhang(file: &LogFile, entry: RaftIndex) -> u64 {
+    if file.sealed.is_none() {
+        return 0;
+    }
+    let Range { start, end } = file.entries;
+    file.bytes * entry.0.saturating_sub(start.0) / (end.0 - start.0).max(1)
 }
 
 /// A sealed file.
@@ -43,14 +52,41 @@ pub(crate) struct LogPart {
 pub(crate) struct Carryover {
     /// The largest size that the directory was allowed to reach. It outlasts the process.
     pub(crate) granted: Option<u64>,
-    /// The entry before which history was deleted on purpose, and is not fetched again.
-    pub(crate) deleted_before: RaftIndex,
+    /// What an earlier release has left. There is no grant meanwhile.
+    pub(crate) inheritance: Option<Inheritance>,
+    /// The history that was deleted on purpose, and is not fetched again.
+    pub(crate) deleted: Option<Deleted>,
     /// The size of the event store before a part of it had to go.
     pub(crate) events_bytes: u64,
     /// The checkpoints up to this entry stay: the log before it is incomplete, or mixed.
     pub(crate) pinned: Option<RaftIndex>,
     /// Whether the sealed files have left the margin of an explicit size free at some time since the start.
     pub(crate) has_margin: bool,
+}
+
+impl Carryover {
+    /// Returns the entry before which nothing is fetched.
+    pub(super) fn deleted_before(&self) -> RaftIndex {
+        self.deleted.map_or(RaftIndex(0), |deleted| deleted.before)
+    }
+}
+
+/// A directory as an earlier release has left it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Inheritance {
+    /// Its size, with the next checkpoint.
+    pub(super) size: u64,
+    /// The size of the log that could be read.
+    pub(super) log: u64,
+}
+
+/// History that was deleted on purpose.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Deleted {
+    /// The first entry after it.
+    pub(super) before: RaftIndex,
+    /// The size that the directory was allowed then.
+    pub(super) allowed: u64,
 }
 
 /// What a machine has.
@@ -70,14 +106,20 @@ pub(crate) struct Inventory {
     pub(crate) useless: Vec<RaftIndex>,
     /// What an erasure has left.
     pub(crate) unerasable: Unerasable,
-    /// Whether redacted entries may precede original ones.
+    /// The point before which an operator has given up the history, since it is damaged.
+    pub(crate) abandoned_before: Option<RaftIndex>,
+    /// Whether the log is [mixed](crate::redaction::LogFiles::Mixed).
     pub(crate) is_mixed: bool,
     /// The last command in the continuous backup, if there is one.
     pub(crate) backed_up: Option<Index>,
     /// The current logged time.
     pub(crate) now: LogTime,
+    /// The time on the clock of this machine. The logged time stays ahead of it after a jump.
+    pub(crate) clock: LogTime,
     /// The size of the keys and values.
     pub(crate) data_bytes: u64,
+    /// The size that a checkpoint of them has at most, if that is known.
+    pub(crate) max_checkpoint: Option<u64>,
     /// The usual amount of log between two checkpoints.
     pub(crate) distance: u64,
     /// The size of all segments.
@@ -99,6 +141,17 @@ pub(crate) struct Inventory {
 impl Inventory {
     pub(super) fn sealed_bytes(&self) -> u64 {
         self.sealed.iter().map(|file| file.bytes).sum()
+    }
+
+    /// Returns the size of all that grows with the length of the history.
+    pub(super) fn history_bytes(&self) -> u64 {
+        let checkpoints: u64 = self.points.iter().map(|point| point.bytes).sum();
+        self.sealed_bytes() + self.events_bytes + checkpoints
+    }
+
+    /// Returns the size of the events that had to go, and are not restored yet.
+    pub(super) fn shed_bytes(&self) -> u64 {
+        self.carryover.events_bytes.saturating_sub(self.events_bytes)
     }
 
     pub(super) fn base(&self) -> Point {

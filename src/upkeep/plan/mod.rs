@@ -25,7 +25,7 @@ mod survival;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use fetch::{Fetch, Offers};
+pub(crate) use fetch::{Fetch, Offers, plan_fetch};
 pub(crate) use inventory::{Carryover, Inventory, LogPart, add_lengths};
-pub(crate) use planner::{Cause, TrimPlan, TrimStep, plan};
+pub(crate) use planner::{Cause, TrimPlan, TrimStep, plan_trim};
 pub(crate) use survival::{Loss, check_fetch, check_step};

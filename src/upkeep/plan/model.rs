@@ -57,6 +57,7 @@ impl Machine {
         for _ in 0..files {
             let (start, has) = (self.end(), &mut self.has);
             has.now = has.now.plus_seconds(interval.as_secs());
+            has.clock = has.clock.plus_seconds(interval.as_secs());
             has.sealed.iter_mut().for_each(|file| file.age += interval);
             has.sealed.push(LogPart {
                 entries: start..start.next(),
@@ -83,7 +84,8 @@ impl Machine {
     pub(super) fn tidy(&mut self) -> TrimPlan {
         loop {
             self.measure();
-            let (plan, has) = (plan(&self.settings, &self.has, None), &mut self.has);
+            let plan = plan_trim(&self.settings, &self.has);
+            let has = &mut self.has;
             if let Some(step) = &plan.step {
                 assert_eq!(check_step(&self.settings, has, step), Ok(()), "{step:?}");
             }
@@ -131,6 +133,6 @@ impl Machine {
         let (first, points) = (source.has.first, source.has.points.clone());
         let offer = Offer { entries: first..source.end(), before: Index(first.0), points };
         let offers = Offers { known: [(NodeId(2), offer)].into(), ..Offers::default() };
-        plan(&self.settings, &self.has, Some(&offers)).fetch
+        plan_fetch(&self.settings, &self.has, &offers)
     }
 }

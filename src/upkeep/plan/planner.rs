@@ -1,4 +1,4 @@
-//! The plan: what is deleted, written or fetched next.
+//! What is deleted or written next.
 //!
 //! What costs least goes first: useless checkpoints, spare ones, history beyond the retention, and then history
 //! beyond the limit of the directory. If writes would still be refused, stored events go, since the log can
@@ -6,19 +6,19 @@
 
 use etcd_log::{RaftIndex, Retain};
 
-use super::fetch::{Fetch, Offers};
-use super::inventory::{Carryover, Inventory, LogPart};
+use super::inventory::{Carryover, Deleted, Inventory, LogPart};
 use super::space::Space;
 use super::spacing::{Spacing, base_for, margin};
+use crate::health::DiskForData;
 use crate::retention::{HistoryStatus, Point, Settings};
 
-/// What a machine does next.
+/// What a machine does next with its own files.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct TrimPlan {
     /// The next change of its files. Afterwards it needs a new plan.
     pub(crate) step: Option<TrimStep>,
-    /// What it fetches from another machine.
-    pub(crate) fetch: Option<Fetch>,
+    /// The bounds that have led to it.
+    pub(crate) space: Space,
     /// The most log that the disk allows between two checkpoints, in bytes.
     pub(crate) max_distance: u64,
     /// Whether there is space to restore events that no request waits for.
@@ -27,6 +27,8 @@ pub(crate) struct TrimPlan {
     pub(crate) headroom: u64,
     /// The status for operators.
     pub(crate) status: HistoryStatus,
+    /// What the data alone needs, and what the volume has for it.
+    pub(crate) disk_for_data: DiskForData,
     /// What the next plan has to know.
     pub(crate) carryover: Carryover,
 }
@@ -62,23 +64,30 @@ pub(crate) enum Cause {
     Retention,
     /// It makes room for newer history.
     Disk,
+    /// It is damaged, and an operator has given it up.
+    Damage,
 }
 
-/// Decides what a machine does next. It fetches only if it knows the `offers` of the others.
-pub(crate) fn plan(settings: &Settings, has: &Inventory, offers: Option<&Offers>) -> TrimPlan {
-    let space = Space::of(settings, has);
-    let planner = Planner { settings, has, space, spacing: Spacing::of(settings, has, &space) };
+/// Decides what a machine does next with its own files.
+pub(crate) fn plan_trim(settings: &Settings, has: &Inventory) -> TrimPlan {
+    let planner = Planner::new(settings, has);
+    let space = planner.space;
     let step = planner.step();
     let carryover = planner.carryover(step.as_ref());
-    let restored = carryover.events_bytes.saturating_sub(has.events_bytes);
+
+    // Closer checkpoints would be most of what the machine writes.
     let min_distance = (space.checkpoint / 4).max(2 * settings.segment_bytes);
+    // History goes up to a checkpoint, so at least two must lie within what fits.
+    let max_distance = (space.capacity() / 2).max(min_distance);
+    let shed_bytes = carryover.events_bytes.saturating_sub(has.events_bytes);
     TrimPlan {
         step,
-        fetch: offers.and_then(|offers| planner.fetch(offers)),
-        max_distance: (space.capacity() / 2).max(min_distance),
-        restores_events: space.need + restored <= space.ceiling,
+        space,
+        max_distance,
+        restores_events: space.need + shed_bytes <= space.ceiling,
         headroom: planner.allowed().min(space.ceiling).saturating_sub(space.need),
         status: planner.status(),
+        disk_for_data: DiskForData { needed: space.need_of_data(), available: space.ceiling },
         carryover,
     }
 }
@@ -91,114 +100,175 @@ pub(super) struct Planner<'p> {
     pub(super) spacing: Spacing,
 }
 
-impl Planner<'_> {
+impl<'p> Planner<'p> {
+    pub(super) fn new(settings: &'p Settings, has: &'p Inventory) -> Self {
+        let space = Space::of(settings, has);
+        Self { settings, has, space, spacing: Spacing::of(settings, has, &space) }
+    }
+
     /// Returns the size that the directory may have.
     pub(super) fn allowed(&self) -> u64 {
         if self.settings.retain.is_some() { self.space.ceiling } else { self.space.limit }
     }
 
     fn step(&self) -> Option<TrimStep> {
-        self.remove_checkpoints()
+        self.drop_damage()
+            .or_else(|| self.remove_checkpoints())
             .or_else(|| self.cut_log())
             .or_else(|| self.shorten().filter(|step| !self.is_held(step)))
             .or_else(|| self.write_checkpoint())
             .or_else(|| self.shed_events())
     }
 
+    /// Deletes exactly what the operator was shown. It comes first, since its base may be a spare checkpoint.
+    fn drop_damage(&self) -> Option<TrimStep> {
+        let has = self.has;
+        let before = has.abandoned_before?;
+        let damaged = has.damaged.as_ref()?;
+        let base = *has.points.iter().find(|point| point.entry == before)?;
+        let is_deletable = self.files_before(&base).iter().any(|file| file.entries == *damaged);
+        if !is_deletable || has.missing.is_some() {
+            return None;
+        }
+        Some(TrimStep::Shorten { before, base, cause: Cause::Damage, is_urgent: true })
+    }
+
     fn remove_checkpoints(&self) -> Option<TrimStep> {
-        let Self { has, space, .. } = self;
+        let has = self.has;
         let mut entries = [&has.useless[..], &has.unerasable.checkpoints].concat();
         if entries.is_empty() {
-            let pinned = has.points.partition_point(|point| Some(point.entry) <= self.pinned());
-            let excess = space.need.saturating_sub(space.limit.min(space.ceiling));
-            let surplus = self.spacing.surplus(&has.points[pinned.saturating_sub(1)..], excess);
-            entries.extend(surplus.iter().map(|point| point.entry));
+            entries = self.surplus_checkpoints();
         }
-        (!entries.is_empty()).then_some(TrimStep::RemoveCheckpoints(entries))
+        if entries.is_empty() { None } else { Some(TrimStep::RemoveCheckpoints(entries)) }
+    }
+
+    fn surplus_checkpoints(&self) -> Vec<RaftIndex> {
+        let Self { has, space, .. } = self;
+        let pinned = has.points.partition_point(|point| Some(point.entry) <= self.pinned());
+        // The first of these always stays.
+        let candidates = &has.points[pinned.saturating_sub(1)..];
+        let excess = space.need.saturating_sub(space.limit.min(space.ceiling));
+        self.spacing.surplus(candidates, excess).iter().map(|point| point.entry).collect()
     }
 
     /// See [`Carryover::pinned`].
     fn pinned(&self) -> Option<RaftIndex> {
         let has = self.has;
-        let while_mixed = has.is_mixed.then(|| has.carryover.pinned.unwrap_or(has.newest().entry));
-        has.missing.as_ref().map(|missing| missing.end).or(while_mixed)
+        match &has.missing {
+            Some(missing) => Some(missing.end),
+            None if has.is_mixed => Some(has.carryover.pinned.unwrap_or(has.newest().entry)),
+            None => None,
+        }
     }
 
     fn cut_log(&self) -> Option<TrimStep> {
         let first = self.has.sealed.first()?.entries.start;
-        self.has.unerasable.log_upto.filter(|upto| first <= *upto).map(TrimStep::CutLog)
+        let upto = self.has.unerasable.log_upto?;
+        (first <= upto).then_some(TrimStep::CutLog(upto))
     }
 
     /// Returns how the history would be shortened, if no backup needed it.
     pub(super) fn shorten(&self) -> Option<TrimStep> {
         let has = self.has;
         let is_urgent = self.space.shortage() > 0;
-        let by_retention = self.beyond_retention(is_urgent).map(|it| (it, Cause::Retention));
-        let (before, cause) =
-            by_retention.or_else(|| Some((self.beyond_limit(is_urgent)?, Cause::Disk)))?;
-        let base = *has.points.iter().find(|point| point.entry >= before)?;
+        let (before, cause) = match self.beyond_retention(is_urgent) {
+            Some(before) => (before, Cause::Retention),
+            None => (self.beyond_limit(is_urgent)?, Cause::Disk),
+        };
+
         // Raft purges nothing while history is missing.
-        let is_purgeable = has.missing.as_ref().is_none_or(|missing| before <= missing.end);
-        is_purgeable.then_some(TrimStep::Shorten { before, base, cause, is_urgent })
+        if has.missing.as_ref().is_some_and(|missing| before > missing.end) {
+            return None;
+        }
+        let base = *has.points.iter().find(|point| point.entry >= before)?;
+        Some(TrimStep::Shorten { before, base, cause, is_urgent })
     }
 
     /// Returns whether a step would delete what the backup lacks, although writes can continue.
     pub(super) fn is_held(&self, step: &TrimStep) -> bool {
-        matches!(step, TrimStep::Shorten { base, is_urgent: false, .. }
-            if self.has.backed_up.is_some_and(|last| last < base.index))
+        let TrimStep::Shorten { base, is_urgent: false, .. } = step else { return false };
+        self.has.backed_up.is_some_and(|last| last < base.index)
     }
 
     /// Returns the end of the oldest files, if the retention does not need them.
     fn beyond_retention(&self, is_urgent: bool) -> Option<RaftIndex> {
-        let (has, policy) = (self.has, self.settings.policy());
+        let Self { settings, has, .. } = self;
+        let excess = self.excess_over_retention()?;
         // A second point lets the machine start if the newest checkpoint is damaged.
-        let wanted = base_for(self.settings, &has.points, has, if is_urgent { 1 } else { 2 });
-        let excess = match policy {
-            Retain::Bytes(max) => has
-                .sealed_bytes()
-                .checked_sub(max - margin(self.settings, has).unwrap_or(0))
-                .filter(|it| *it > 0),
+        let min_points = if is_urgent { 1 } else { 2 };
+        let wanted = base_for(settings, &has.points, has, min_points, |point| point.age(has.now));
+
+        // One step at a time: the files that no base leads to, or else those up to the next point.
+        let mut points = has.points.iter().take(wanted + 1);
+        let last = match self.before_base(excess) {
+            Some(file) => file,
+            None => points.find_map(|point| self.files_before(point).last())?,
+        };
+
+        // A logged time that has jumped ahead deletes nothing that this machine has written.
+        if let Retain::Age(age) = settings.policy()
+            && last.age <= age
+        {
+            return None;
+        }
+        Some(last.entries.end)
+    }
+
+    /// Returns by how many bytes the sealed files exceed the retention, if they do. For an age, any number may go.
+    fn excess_over_retention(&self) -> Option<u64> {
+        let Self { settings, has, .. } = self;
+        match settings.policy() {
+            Retain::Bytes(max) => {
+                let allowed = max - margin(settings, has).unwrap_or(0);
+                let sealed = has.sealed_bytes();
+                (sealed > allowed).then(|| sealed - allowed)
+            }
             Retain::Age(age) => (has.base().age(has.now) > age).then_some(u64::MAX),
             Retain::Forever => None,
-        }?;
-        let mut points = has.points.iter().take(wanted + 1);
-        let last = self
-            .before_base(excess)
-            .or_else(|| points.find_map(|it| self.files_before(it).last()))?;
-        // A logged time that has jumped ahead deletes nothing that this machine has written.
-        let is_old = !matches!(policy, Retain::Age(age) if last.age <= age);
-        is_old.then_some(last.entries.end)
+        }
     }
 
     /// Returns where the history has to begin at least, if the directory is too large.
     fn beyond_limit(&self, is_urgent: bool) -> Option<RaftIndex> {
         let has = self.has;
-        if let Some(last) = self.before_base(self.excess()?) {
+        let excess = self.excess_over_limit()?;
+        if let Some(last) = self.before_base(excess) {
             return Some(last.entries.end);
         }
+
         let frees_space =
             |pair: &&[Point]| pair[0].bytes > 0 || !self.files_before(&pair[1]).is_empty();
         let next = has.points.windows(2).find(frees_space)?[1];
         // Where landmarks are missing, the directory rather grows for a while than loses nearly all.
-        let leaves_enough = next != has.newest() && next.log_after >= has.base().log_after / 4;
+        let least_log = match self.space.inheritance {
+            Some(inheritance) => inheritance.log,
+            None => has.base().log_after / 4,
+        };
+        let leaves_enough = next != has.newest() && next.log_after >= least_log;
         (leaves_enough || is_urgent).then_some(next.entry)
     }
 
     /// Returns by how much the directory exceeds a limit that applies. Shed events make no room for more log.
-    fn excess(&self) -> Option<u64> {
-        let shed = self.has.carryover.events_bytes.saturating_sub(self.has.events_bytes);
-        let excess = (self.space.need + shed).saturating_sub(self.space.limit);
-        (self.settings.retain.is_none() && excess > 0).then_some(excess)
+    fn excess_over_limit(&self) -> Option<u64> {
+        let need = self.space.need + self.has.shed_bytes();
+        if self.settings.retain.is_some() || need <= self.space.limit {
+            return None;
+        }
+        Some(need - self.space.limit)
     }
 
     /// Returns the last of the files before the base that go to free so many bytes. The others become readable
     /// if another machine has a checkpoint for them.
-    fn before_base(&self, mut excess: u64) -> Option<&LogPart> {
-        let is_in_excess = |file: &&LogPart| {
-            let left = excess.saturating_sub(file.bytes);
-            std::mem::replace(&mut excess, left) > 0
-        };
-        self.files_before(&self.has.base()).iter().take_while(is_in_excess).last()
+    fn before_base(&self, excess: u64) -> Option<&LogPart> {
+        let files = self.files_before(&self.has.base());
+        let mut freed = 0;
+        for file in files {
+            freed += file.bytes;
+            if freed >= excess {
+                return Some(file);
+            }
+        }
+        files.last()
     }
 
     /// Returns the sealed files that can go if a point is the base. The newest one never can.
@@ -210,15 +280,21 @@ impl Planner<'_> {
     /// Checkpoints follow from writes. While those are refused, only a further one lets more history go.
     fn write_checkpoint(&self) -> Option<TrimStep> {
         let Self { has, settings, space, .. } = self;
+        let fits = has
+            .volume
+            .is_none_or(|volume| volume.free.saturating_sub(volume.reserve) > space.checkpoint);
+        if !fits || has.missing.is_some() {
+            return None;
+        }
+
         let newest = has.newest();
-        let is_exceeded = matches!(settings.policy(), Retain::Bytes(max) if newest.log_after > max);
-        let frees_space = has.is_low
-            && (is_exceeded || self.excess().is_some())
-            && newest.log_after > 2 * settings.segment_bytes;
-        let fits =
-            has.volume.is_none_or(|it| it.free.saturating_sub(it.reserve) > space.checkpoint);
-        let is_needed = frees_space || has.points.is_empty();
-        (is_needed && fits && has.missing.is_none()).then_some(TrimStep::WriteCheckpoint)
+        let exceeds_size =
+            matches!(settings.policy(), Retain::Bytes(max) if newest.log_after > max);
+        let may_delete = exceeds_size || self.excess_over_limit().is_some();
+        // It lets the log before it go, and after a deletion it replaces a larger checkpoint.
+        let would_free = newest.log_after + newest.bytes.saturating_sub(space.checkpoint);
+        let makes_room = has.is_low && may_delete && would_free > 2 * settings.segment_bytes;
+        (makes_room || has.points.is_empty()).then_some(TrimStep::WriteCheckpoint)
     }
 
     /// Events stay if writes would be refused without them, too: then at least the past can be read.
@@ -232,32 +308,62 @@ impl Planner<'_> {
             has.expiring_bytes.saturating_sub(space.checkpoint)
         };
         let shortage = (space.need + lingering).saturating_sub(space.ceiling);
-        ((1..events).contains(&shortage) && events > 2 * settings.segment_bytes)
-            .then_some(TrimStep::ShedEvents)
+        let helps = shortage > 0 && shortage < events && events > 2 * settings.segment_bytes;
+        helps.then_some(TrimStep::ShedEvents)
     }
 
     fn carryover(&self, step: Option<&TrimStep>) -> Carryover {
-        let Self { has, space, .. } = self;
-        let has_margin = margin(self.settings, has).is_some();
-        let mut carryover = Carryover { pinned: self.pinned(), has_margin, ..has.carryover };
-        carryover.granted = has.volume.map(|_| space.granted).or(carryover.granted);
+        let Self { settings, has, space, .. } = self;
+        let mut next = Carryover {
+            inheritance: space.inheritance,
+            deleted: self.deleted(step),
+            pinned: self.pinned(),
+            has_margin: margin(settings, has).is_some(),
+            ..has.carryover
+        };
+
+        // The first step that has left as much as was inherited ends the protection.
+        if let Some(TrimStep::Shorten { base, cause: Cause::Disk, .. }) = step
+            && *base != has.base()
+        {
+            next.inheritance = None;
+        }
+        if has.volume.is_some() && next.inheritance.is_none() {
+            next.granted = Some(space.granted);
+        }
+
+        match step {
+            Some(TrimStep::Shorten { base, .. }) => {
+                next.events_bytes = next.events_bytes.min(base.log_after);
+            }
+            Some(TrimStep::ShedEvents) => {
+                next.events_bytes = next.events_bytes.max(has.events_bytes);
+            }
+            Some(_) | None => {}
+        }
+        next
+    }
+
+    /// Returns what is not fetched again after a step. Otherwise it would be fetched and deleted in turn.
+    fn deleted(&self, step: Option<&TrimStep>) -> Option<Deleted> {
+        let has = self.has;
         match step {
             Some(TrimStep::Shorten { before, base, .. }) => {
-                let deleted = if *base == has.base() { *before } else { base.entry };
-                carryover.deleted_before = carryover.deleted_before.max(deleted);
-                carryover.events_bytes = carryover.events_bytes.min(base.log_after);
+                let before = if *base == has.base() { *before } else { base.entry };
+                let before = before.max(has.carryover.deleted_before());
+                Some(Deleted { before, allowed: self.allowed() })
             }
             // The base is damaged, and only an older one may be available.
             Some(TrimStep::RemoveCheckpoints(entries))
-                if entries.iter().any(|it| (has.first..has.base().entry).contains(it)) =>
+                if entries.iter().any(|entry| (has.first..has.base().entry).contains(entry)) =>
             {
-                carryover.deleted_before = RaftIndex(0);
+                None
             }
-            Some(TrimStep::ShedEvents) => {
-                carryover.events_bytes = carryover.events_bytes.max(has.events_bytes);
-            }
-            _ => {}
+            // Once the directory may be clearly larger, some of it fits again.
+            Some(_) | None => has
+                .carryover
+                .deleted
+                .filter(|then| self.allowed() <= then.allowed + then.allowed / 8),
         }
-        carryover
     }
 }

@@ -6,7 +6,7 @@
 //! next                                        writes until history is deleted, and shows each deletion
 //! volume N   others N                         sets the size of the volume, and what other programs take of it
 //! backup-stops                                the continuous backup gets nothing more
-//! upgrade volume=N                            restarts without a setting, as after release 0.6.0
+//! upgrade volume=N                            restarts without a setting, and with the few checkpoints of release 0.6.0
 //! ```
 //!
 //! `UPDATE_GOLDENFILES=1 cargo test --lib plan::scripts` records the outputs again.
@@ -97,6 +97,10 @@ impl goldenscript::Runner for Machine {
                 self.volume = volume * MIB;
                 self.settings.retain = None;
                 self.has.carryover = Carryover::default();
+                let points = &self.has.points;
+                let kept = [0, points.len() / 2, points.len() - 2, points.len() - 1];
+                self.has.points = kept.map(|place| points[place]).into();
+                self.has.points.dedup();
             }
         }
         Ok(self.summary())

@@ -71,11 +71,16 @@ impl Spacing {
         let all: u64 = points.iter().filter(|it| is_spare(it)).map(|it| it.bytes).sum();
         let mut budget = self.spare_bytes.min(all.saturating_sub(excess));
         let end = points.last().map_or(0, |newest| newest.index.0);
-        let (mut surplus, mut next) = (Vec::new(), end);
-        for (age, pair) in points.windows(2).rev().enumerate() {
-            let (before, point) = (pair[0], pair[1]);
+
+        // From the newest to the oldest. `next` is the command of the last point that stays.
+        let mut surplus = Vec::new();
+        let mut next = end;
+        for (rank, pair) in points.windows(2).rev().enumerate() {
+            let &[before, point] = pair else { unreachable!("a window has two points") };
+            // Without it, a replay would run from the point before it to the next. Older replays may be longer.
             let replay = next.saturating_sub(before.index.0);
-            let is_useful = age < NEWEST || replay > (end.saturating_sub(next) / 2).min(MAX_REPLAY);
+            let max_replay = (end.saturating_sub(next) / 2).min(MAX_REPLAY);
+            let is_useful = rank < NEWEST || replay > max_replay;
             if is_spare(&point) {
                 if !is_useful || point.bytes > budget {
                     surplus.push(point);
@@ -106,6 +111,7 @@ pub(super) fn base_for(
     points: &[Point],
     has: &Inventory,
     min_points: usize,
+    age_of: impl Fn(&Point) -> Duration,
 ) -> usize {
     let place = match settings.policy() {
         Retain::Forever => 0,
@@ -116,7 +122,7 @@ pub(super) fn base_for(
             let is_short = points.get(fitting).is_some_and(|it| it.sealed_after < max / 3);
             fitting.saturating_sub(is_short.into())
         }
-        Retain::Age(age) => points.partition_point(|it| it.age(has.now) > age).saturating_sub(1),
+        Retain::Age(age) => points.iter().rposition(|point| age_of(point) > age).unwrap_or(0),
     };
     place.min(points.len().saturating_sub(min_points))
 }

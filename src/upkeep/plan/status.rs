@@ -32,7 +32,7 @@ impl Planner<'_> {
             Retain::Age(age) => (has.base().age(has.now) >= age, has.base().age(has.now) < age),
             Retain::Forever => (false, true),
         };
-        let has_deleted = has.carryover.deleted_before > RaftIndex(0);
+        let has_deleted = has.carryover.deleted.is_some();
         if has.missing.is_some() {
             HistoryLimit::Fetching
         } else if self.shorten().is_some_and(|step| self.is_held(&step)) {
@@ -51,7 +51,7 @@ impl Planner<'_> {
     /// Estimates the size of a directory with so much sealed log.
     fn need_of(&self, sealed: u64) -> u64 {
         let space = &self.space;
-        space.fixed + 4 * space.checkpoint + space.with_events(sealed) + sealed / 8
+        space.need_of_data() + space.with_events(sealed) + sealed / 8
     }
 
     fn shortfall(&self, retain: Retain) -> Option<String> {
@@ -71,7 +71,8 @@ impl Planner<'_> {
             }
             Retain::Forever => base.sealed_after + base.sealed_after / 4,
         };
-        let (need, room) = (self.need_of(sealed), self.space.ceiling / 8 * 7);
+        let need = self.need_of(sealed);
+        let room = self.space.ceiling / 8 * 7;
         (need > room).then(|| {
             format!(
                 "--retain {} needs about {} of disk and has {}, so writes will be refused; enlarge the volume, or lower or remove --retain",

@@ -49,12 +49,13 @@ pub(crate) fn check_step(
         return Err(Loss::State);
     }
 
-    // An erasure outranks the retention: what it cannot redact has to go.
-    let is_erased = |point: &Point| {
+    // An erasure and an operator outrank the retention.
+    let is_released = |point: &Point| {
         has.unerasable.checkpoints.contains(&point.entry)
             || Some(point.entry) <= has.unerasable.log_upto
+            || Some(point.entry) < has.abandoned_before
     };
-    let promised_base = has.points.iter().find(|point| !is_erased(point));
+    let promised_base = has.points.iter().find(|point| !is_released(point));
     let new_base = has.points.iter().find(|point| remains(point));
     match (promised_base, new_base) {
         (Some(promised), Some(new)) if new.entry > promised.entry => {
@@ -109,8 +110,7 @@ fn check_new_base(
         }
     };
     let room = room_for_writes(settings, has);
-    let shed_events = has.carryover.events_bytes.saturating_sub(has.events_bytes);
-    let is_crowded = has.volume.is_some_and(|volume| room < volume.total / 4 + shed_events);
+    let is_crowded = has.volume.is_some_and(|volume| room < volume.total / 4 + has.shed_bytes());
     // Only the default gives way to the disk.
     if !is_promise_kept && !(settings.retain.is_none() && is_crowded) {
         return Err(Loss::Retained);

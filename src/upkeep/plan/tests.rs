@@ -192,7 +192,7 @@ fn new_machine_counts_only_the_entries_that_it_fetches() {
         new.tidy();
         new.has.points.push(point(450));
         new.has.missing = Some(RaftIndex(0)..RaftIndex(450));
-        let fetch = plan(&new.settings, &new.has, Some(&offers)).fetch;
+        let fetch = plan_fetch(&new.settings, &new.has, &offers);
         assert!(
             matches!(fetch, Some(Fetch::Missing { start: (RaftIndex(380), _), .. })),
             "{fetch:?}"
@@ -211,4 +211,47 @@ fn deleted_history_is_fetched_again_only_for_a_longer_retention() {
     }
     (short.settings, short.has.carryover) = (long.settings, Carryover::default());
     assert_eq!(short.fetch_from(&long), Some(Fetch::Earlier(NodeId(2))));
+}
+
+#[test]
+fn deleted_history_is_fetched_again_once_there_is_more_space() {
+    let mut source = Machine::new(None, MIB, 1 << 40);
+    let mut member = Machine { others: 3 << 30, ..Machine::new(None, MIB, 4 << 30) };
+    for _ in 0..150 {
+        source.write(1, DAY);
+        member.write(1, DAY);
+        assert_eq!(member.fetch_from(&source), None);
+    }
+    assert_eq!(member.tidy().status.limit, HistoryLimit::Disk);
+
+    let enlarged = Machine { volume: 40 << 30, ..member.clone() };
+    let relieved = Machine { others: 0, ..member };
+    for mut member in [enlarged, relieved] {
+        member.tidy();
+        assert_eq!(member.fetch_from(&source), Some(Fetch::Earlier(NodeId(2))));
+    }
+}
+
+#[test]
+fn new_machine_fetches_the_whole_age_after_the_logged_time_has_jumped() {
+    let retain = Some(Retain::Age(30 * DAY));
+    for jump in [Duration::ZERO, 10 * DAY, 400 * DAY] {
+        let mut source = Machine::new(retain, MIB, 1 << 40);
+        source.write(100, DAY);
+        source.has.now = source.has.now.plus_seconds(jump.as_secs());
+        source.write(3, DAY);
+
+        let newest = source.has.newest();
+        let mut new = Machine::new(retain, MIB, 1 << 40);
+        new.tidy();
+        new.has.now = source.has.now;
+        new.has.clock = source.has.clock;
+        new.has.points.push(newest);
+        new.has.missing = Some(RaftIndex(0)..newest.entry);
+        let Some(Fetch::Missing { start: (start, _), .. }) = new.fetch_from(&source) else {
+            panic!()
+        };
+        let days = source.end().0 - start.0;
+        assert!((30..40).contains(&days), "{days} days after a jump of {jump:?}");
+    }
 }

@@ -10,6 +10,7 @@ use super::trimmer::{Situation, TrimError, Trimmed, Trimmer, last_before};
 use crate::backup::BackupTask;
 use crate::redaction::Unerasable;
 use crate::state::log_clock::LogClock;
+use crate::storage::checkpoint::max_checkpoint_bytes;
 use crate::upkeep::context::Context;
 use crate::upkeep::plan::{Fetch, Offers, TrimStep};
 use crate::util::blocking::blocking;
@@ -104,16 +105,21 @@ impl<L: LogStorage> TrimJobs<L> {
 
     fn situation(&self) -> Situation {
         let Context { consensus, upkeep, .. } = &self.context;
-        let data_bytes = upkeep.published.now().state.quotas().total();
+        let (data_bytes, max_checkpoint) = {
+            let now = upkeep.published.now();
+            (now.state.quotas().total(), max_checkpoint_bytes(&now.state))
+        };
         Situation {
             applied: upkeep.published.applied().map(|id| id.index),
             purged: consensus.purged(),
             wrong: upkeep.wrong_checkpoints.entries().into_iter().collect(),
             unerasable: Unerasable::default(),
+            abandoned_before: *upkeep.abandoned_before.borrow(),
             is_mixed: upkeep.is_mixed(),
             backed_up: self.backup.as_ref().and_then(BackupTask::backed_up),
             time: self.clock.now(upkeep.published.logged()),
             data_bytes,
+            max_checkpoint: Some(max_checkpoint),
         }
     }
 }

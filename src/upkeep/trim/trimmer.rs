@@ -18,7 +18,7 @@ use crate::storage::events::EventStore;
 use crate::storage::machine_storage::MachineStorage;
 use crate::upkeep::plan::{
     Carryover, Cause, Fetch, Inventory, Loss, Offers, TrimPlan, TrimStep, check_fetch, check_step,
-    plan,
+    plan_fetch, plan_trim,
 };
 use crate::util::clock::Clock;
 use crate::util::error_chain::ErrorChain;
@@ -37,11 +37,13 @@ pub(crate) struct Situation {
     /// The last entries of the checkpoints that contradict the log.
     pub(crate) wrong: Vec<RaftIndex>,
     pub(crate) unerasable: Unerasable,
+    pub(crate) abandoned_before: Option<RaftIndex>,
     pub(crate) is_mixed: bool,
     pub(crate) backed_up: Option<Index>,
     /// The logged time.
     pub(crate) time: LogTime,
     pub(crate) data_bytes: u64,
+    pub(crate) max_checkpoint: Option<u64>,
 }
 
 impl Situation {
@@ -134,7 +136,7 @@ impl<L: LogStorage> Trimmer<L> {
         loop {
             self.expire_events();
             let inventory = self.inventory(now)?;
-            let mut plan = plan(&self.settings, &inventory, None);
+            let mut plan = plan_trim(&self.settings, &inventory);
             let checked = plan.step.as_ref().map(|it| check_step(&self.settings, &inventory, it));
             let refused = checked.and_then(Result::err);
             if refused.is_some() {
@@ -144,7 +146,10 @@ impl<L: LogStorage> Trimmer<L> {
             }
 
             match &plan.step {
-                Some(step) if plan.step != previous && now.allows(step) => self.carry_out(step)?,
+                Some(step) if plan.step != previous && now.allows(step) => {
+                    tracing::debug!("trimming: {step:?} within {:?}", plan.space);
+                    self.carry_out(step)?;
+                }
                 Some(_) | None => {
                     self.settle(&plan, &inventory.points);
                     let refused = refused.or(self.refused_fetch);
@@ -163,7 +168,7 @@ impl<L: LogStorage> Trimmer<L> {
     ) -> Result<Option<Fetch>, TrimError> {
         let inventory = self.inventory(now)?;
         self.refused_fetch = None;
-        let Some(fetch) = plan(&self.settings, &inventory, Some(offers)).fetch else {
+        let Some(fetch) = plan_fetch(&self.settings, &inventory, offers) else {
             return Ok(None);
         };
         let Err(loss) = check_fetch(&self.settings, &inventory, offers, &fetch) else {
@@ -209,7 +214,10 @@ impl<L: LogStorage> Trimmer<L> {
             is_low: self.stored.disk.is_low(),
             backed_up: now.backed_up,
             now: now.time,
+            clock: self.clock.now(),
+            abandoned_before: now.abandoned_before,
             data_bytes: now.data_bytes,
+            max_checkpoint: now.max_checkpoint,
             distance: self.distance.bytes(now.data_bytes),
             events_bytes,
             expiring_bytes: all_events.saturating_sub(events_bytes),
@@ -252,6 +260,9 @@ impl<L: LogStorage> Trimmer<L> {
                     tracing::info!(
                         "the data directory has reached its share of the disk: the oldest history makes room for the newest; enlarge the volume to keep more"
                     );
+                }
+                if cause == Cause::Damage {
+                    tracing::warn!("giving up the damaged history up to command {}", base.index);
                 }
                 // First what needs no write to the log: the disk may have no free block.
                 checkpoints.remove(|file| file.raft_index.next() < before)?;
