@@ -27,7 +27,7 @@ use crate::util::printable::Printable;
 use crate::util::rate_limit::RateLimit;
 
 /// The routes that are counted separately; the last one stands for all others.
-pub(super) const ROUTES: [&str; 38] = [
+pub(super) const ROUTES: [&str; 39] = [
     "/v1/keys",
     "/v1/testAndSet",
     "/v1/list",
@@ -40,6 +40,7 @@ pub(super) const ROUTES: [&str; 38] = [
     "/v1/decode",
     "/v1/auth",
     "/v1/backup",
+    "/v1/damage",
     "/v1/quotas",
     "/v1/erase",
     "/v1/retention",

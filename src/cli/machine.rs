@@ -6,6 +6,7 @@ use clap::Subcommand;
 
 use super::cluster_arg::ClusterArg;
 use super::output::wait;
+use crate::tools::damage;
 use crate::tools::machines::{self, MachineChange};
 
 #[derive(Debug, Subcommand)]
@@ -42,7 +43,20 @@ pub(super) enum MachineCommand {
         #[command(flatten)]
         cluster: ClusterArg,
     },
+    /// Delete old history with a damaged file that no machine has
+    #[command(after_help = DROP_DAMAGED)]
+    DropDamaged {
+        /// Delete the history up to this command, as shown without the flag
+        #[arg(long, value_name = "INDEX")]
+        up_to: Option<u64>,
+        #[command(flatten)]
+        cluster: ClusterArg,
+    },
 }
+
+const DROP_DAMAGED: &str = "\
+Without --up-to, the command only says what would go. It concerns the one
+machine that runs in the directory of -d, by default ./default.etcd.";
 
 /// The columns of the list of machines.
 const COLUMNS: &str = "\
@@ -62,6 +76,13 @@ impl MachineCommand {
             Self::List { cluster } => {
                 let mut client = cluster.endpoint()?;
                 return wait(async |out| machines::list(&mut client, out).await);
+            }
+            Self::DropDamaged { up_to, cluster } => {
+                let mut client = cluster.endpoint_or_socket()?;
+                return wait(async |out| match up_to {
+                    Some(last) => damage::drop_up_to(&mut client, last, out).await,
+                    None => damage::show(&mut client, out).await,
+                });
             }
             Self::Lead { name, cluster } => (MachineChange::Lead, name, cluster),
             Self::Promote { name, cluster } => (MachineChange::Promote, name, cluster),

@@ -177,7 +177,7 @@ impl Verdict<'_> {
             self.add(
                 Code::ArchiveDamaged,
                 format!("sealed file damaged: {file}"),
-                "start the machines that are down, from which it is fetched; if none has it, restore it from a copy",
+                "start the machines that are down, from which it is fetched; if none has it, restore it from a copy, or run etcd machine drop-damaged -d DIR",
             );
         }
         if let Some(loss) = &facts.refused_deletion {

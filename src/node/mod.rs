@@ -12,6 +12,7 @@ mod client;
 mod cluster_events;
 mod condition_log;
 mod conditions;
+mod damage;
 mod details;
 mod erase;
 mod founding;
@@ -67,4 +68,5 @@ pub use crate::replica::{ReadError, ReadPermit, Shutdown, Unavailable, View, Wri
 pub(crate) use crate::past::{Measure, StateError, Top, TopQuery, check_complete};
 pub use crate::state::cursor::Cursor;
 pub(crate) use accounts::Accounts;
+pub(crate) use damage::DropError;
 pub(crate) use redact::is_removed;

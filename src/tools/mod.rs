@@ -7,6 +7,7 @@ pub mod bench;
 pub mod certificates;
 pub(crate) mod check;
 mod client;
+pub(crate) mod damage;
 pub mod erase;
 pub mod force_new_cluster;
 pub mod import;

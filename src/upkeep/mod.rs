@@ -14,6 +14,7 @@
 //! Not here: reading the history (`past`), and how a file is redacted (`redaction`).
 
 mod context;
+mod damage;
 mod erase;
 mod fetch;
 mod handle;
@@ -25,6 +26,7 @@ mod status;
 mod task;
 mod trim;
 
+pub(crate) use damage::{DamageError, DamagedHistory};
 pub use fetch::{BackfillSource, FillHistory};
 pub(crate) use handle::Upkeep;
 pub(crate) use refill::Unfillable;

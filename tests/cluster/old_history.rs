@@ -12,7 +12,7 @@ use super::erasing::{MARKER, assert_clean, files_with_marker, run, set, until_st
 use crate::support::cluster::Cluster;
 use crate::support::conditions::{until_condition, until_healthy};
 use crate::support::require::{RELEASE_0_6, require};
-use crate::support::{Server, eventually};
+use crate::support::{Server, eventually, refusal};
 
 pub(super) const SMALL: [&str; 6] =
     ["--segment-bytes", "16KiB", "--checkpoint-bytes", "24KiB", "-m", "2"];
@@ -222,6 +222,38 @@ fn lone_machine_reports_a_deleted_file_until_it_is_put_back() {
     until_condition(server, "node1", "archive-damaged");
     fs::rename(&aside, &sealed[1]).unwrap();
     until_healthy(server);
+}
+
+#[test]
+#[ignore = "slow"]
+fn erasure_continues_once_a_damaged_file_that_no_machine_has_is_given_up() {
+    let mut cluster = Cluster::start_each(1, |_| retain("1MiB"), None);
+    write_history(cluster.server(0));
+    let dir = cluster.dir(0);
+    let command = ["machine", "drop-damaged", "-d", dir.to_str().unwrap()];
+    assert!(refusal(&command).contains("no sealed file is known to be damaged"));
+    damage(&mut cluster, 0, "archive", "sealed");
+    let server = cluster.server(0);
+    run(&["erase", "/secret", "-u", &server.url]);
+    until_condition(server, "node1", "not-erased");
+    until_condition(server, "node1", "archive-damaged");
+
+    let shown = run(&command);
+    let (_, last) = shown.trim_end().split_once("add --up-to ").unwrap();
+    assert_eq!(server.post("/v1/damage", &[("upto", last)]).status, 403);
+    assert!(refusal(&[&command[..], &["--up-to", "1"]].concat()).contains("would have to go"));
+    assert_eq!(server.get("/v1/damage").status, 403);
+    assert!(run(&command).contains(&format!("all history up to command #{last},")), "none is gone");
+
+    run(&[&command[..], &["--up-to", last]].concat());
+    until_status(server, ": done", 1);
+    until_healthy(server);
+    assert_eq!(files_with_marker(&dir), [] as [PathBuf; 0]);
+    let next = last.parse::<u64>().unwrap() + 1;
+    eventually("the history after it is readable", || {
+        server.get(&format!("/v1/keys/cfg?at={next}")).status == 200
+    });
+    verify(&mut cluster, 0);
 }
 
 #[test]

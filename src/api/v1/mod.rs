@@ -5,6 +5,7 @@ mod admin;
 pub(super) mod api_request;
 mod commits;
 mod conditional;
+mod damage;
 mod decode;
 mod erase;
 mod escapes;
@@ -148,6 +149,7 @@ async fn respond(client: &Client, request: &mut ApiRequest) -> Result<Response, 
         ("/v1/retention", _) if rest.len() <= 1 => {
             Box::pin(erase::retention(client, request)).await
         }
+        ("/v1/damage", _) if rest.is_empty() => Box::pin(damage::route(client, request)).await,
         ("/v1/mirror", _) => Box::pin(mirror::route(client, request)).await,
         ("/v1/auth", _) => {
             let path = rest.to_owned();
