@@ -47,11 +47,11 @@ function ranking(id, titles, rows, cells, by, total) {
 }
 
 /** Says why numbers are not exact. `sampled` names those that a sample affects. */
-function accuracy({ sample, exact }, sampled, what) {
+function accuracy({ sample, exact, gaps }, sampled, what) {
   if (exact) return null;
   const share = sample.toLocaleString(undefined, { style: "percent", maximumSignificantDigits: 2, roundingMode: "floor" });
   return el("p.then.inexact", sample < 1 ? `${sampled} are estimates, from a sample of ${share} of the ${what}.`
-    : "There are too many keys to count each. Rows may be too low, or missing.");
+    : gaps ? "The mirror has gaps in this time." : "There are too many keys to count each. Rows may be too low, or missing.");
 }
 
 function written(writes, by, { prefix, key }) {

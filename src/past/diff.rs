@@ -16,7 +16,7 @@ use itertools::Itertools as _;
 use super::deadline::Deadline;
 use super::error::PastError;
 use super::handle::Past;
-use super::mirror_gaps::{check_complete, check_outside_gaps};
+use super::mirror_gaps::check_complete;
 use super::moment::{PointInTime, Reached};
 use super::reader::{Items, Reader};
 use crate::memory::Hold;
@@ -76,11 +76,8 @@ impl Past {
         timeout: Duration,
     ) -> Result<Diff, PastError> {
         self.look(Deadline::after(timeout), move |past, reader, view| {
-            let at = |it| {
-                let found =
-                    past.position_at(&reader.events, it, Reached::new(view.position, now))?;
-                check_outside_gaps(&view.tree, (it, now), found).map(|()| found)
-            };
+            let reached = Reached::of(&view, now);
+            let at = |moment| past.position_at(&reader.events, moment, &reached);
             let newest = || Ok(check_complete(&view.tree).map(|()| view.position)?);
             let (begin, end) = (at(from)?, to.map_or_else(newest, at)?);
             match to {

@@ -43,7 +43,7 @@ impl Past {
         timeout: Duration,
     ) -> Result<EraseBound, PastError> {
         let find = move |past: &Self, reader: Reader, view: View| {
-            past.position_at(&reader.events, before, Reached::new(view.position, now))
+            past.bound_at(&reader.events, before, &Reached::of(&view, now))
         };
         let Position { index, event, .. } = self.look(Deadline::after(timeout), find).await?;
         Ok(EraseBound { index, event })
@@ -59,9 +59,8 @@ impl Past {
     ) -> Result<Erasable, PastError> {
         self.look(Deadline::after(timeout), move |past, reader, view| {
             let events = &reader.events;
-            let reached = Reached::new(view.position, now);
-            let end =
-                before.map_or(Ok(view.position), |it| past.position_at(events, it, reached))?;
+            let reached = &Reached::of(&view, now);
+            let end = before.map_or(Ok(view.position), |it| past.bound_at(events, it, reached))?;
             let since = Some(past.oldest()).filter(|oldest| *oldest > Index(1));
             let mut found =
                 Erasable { current: view.tree.count(&range), since, ..Erasable::default() };
@@ -98,8 +97,8 @@ impl Past {
             let Some(revision) = of_mirror.or_else(|| compacted(&view.tree)) else {
                 return Ok(None);
             };
-            let reached = Reached::new(view.position, now);
-            let old = match past.position_at(events, PointInTime::Time(then), reached) {
+            let reached = &Reached::of(&view, now);
+            let old = match past.bound_at(events, PointInTime::Time(then), reached) {
                 Err(PastError::Gone { .. }) if noted.time <= then => noted,
                 found => found?,
             };

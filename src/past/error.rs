@@ -1,12 +1,12 @@
 //! Why a request about the past failed.
 
 use etcd_log::{Erased, Index, LogTime, Revision};
-use etcd_projections::{Denied, Gap as MirrorGap, Position, Refusal};
+use etcd_projections::{Denied, Gap, Position, Refusal};
 
 use super::PointInTime;
 use crate::memory::Shortage;
 use crate::replica::{Unavailable, WriteError};
-use crate::storage::events::Gap;
+use crate::storage::events::EventGap;
 
 /// Why a request about the past failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -44,7 +44,7 @@ pub enum PastError {
         /// The requested point in time.
         moment: PointInTime,
         /// The gap.
-        gap: Box<MirrorGap>,
+        gap: Box<Gap>,
     },
     /// The changes of a user are requested from a mirror.
     #[error("a mirror knows no users")]
@@ -141,8 +141,8 @@ impl From<Denied> for PastError {
     }
 }
 
-impl From<Gap> for PastError {
-    fn from(gap: Gap) -> Self {
+impl From<EventGap> for PastError {
+    fn from(gap: EventGap) -> Self {
         Self::NotStored { at: gap.at }
     }
 }

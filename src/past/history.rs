@@ -9,8 +9,7 @@ use etcd_projections::{Gap, Position, TreeChange, TreeEvent};
 use super::deadline::Deadline;
 use super::error::PastError;
 use super::handle::Past;
-use super::mirror_gaps::gaps_within;
-use super::moment::{PointInTime, Reached};
+use super::moment::{PointInTime, Reached, Span};
 use super::reader::Reader;
 use crate::memory::Hold;
 use crate::replica::{Permit, View};
@@ -123,9 +122,9 @@ impl Past {
         view: View,
     ) -> Result<PastEvents, PastError> {
         let (newest, applied) = (view.position, view.applied);
-        let gaps = view.tree.mirror().map(|mirror| mirror.gaps.clone()).unwrap_or_default();
+        let reached = &Reached::of(&view, now);
         // The permit is held up to the end of this. After that, only one chunk at a time is in memory.
-        let (reached, _permit) = (Reached::new(newest, now), view.into_permit(0));
+        let _permit = view.into_permit(0);
         let begin = match query.from {
             Some(from) => self.position_before(&events, from, reached)?,
             None => self.position_before_all(&events)?,
@@ -136,7 +135,7 @@ impl Past {
         {
             return Err(PastError::Backwards { from, to });
         }
-        let gaps = gaps_within(gaps, begin, query.to.map(|to| to.fixed(now)));
+        let Span { begin, end, gaps } = reached.span(begin, end, query.to);
         let interest = Interest::Below(query.key.clone());
         let (reader, end) = if query.reverse {
             (events.before(end, interest), begin)

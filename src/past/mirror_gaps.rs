@@ -5,25 +5,55 @@ use etcd_log::{LogTime, Revision};
 use etcd_projections::{Gap, KeyTree, Mirror, Position};
 
 use super::error::PastError;
-use super::moment::PointInTime;
 use super::revert_query::Undone;
 use crate::replica::Unavailable;
 use crate::state::cursor::Cursor;
-use crate::util::point_in_time::Fixed;
+use crate::util::point_in_time::{Fixed, PointInTime};
 
-/// Refuses the state at a point in time, if a gap hides it. It has this position. A relative one refers to `now`.
-pub(crate) fn check_outside_gaps(
-    tree: &KeyTree,
-    (moment, now): (PointInTime, LogTime),
-    at: Position,
-) -> Result<(), PastError> {
-    let hides = |gap: &&Gap| match moment.fixed(now) {
-        Fixed::Index(_) => gap.hides_position(at),
-        Fixed::Time(time) => gap.hides_time(time) || gap.hides_position(at),
-        Fixed::Revision(revision) => gap.hides_revision(revision),
-    };
-    let gap = tree.mirror().and_then(|mirror| mirror.gaps.iter().find(hides));
-    gap.map_or(Ok(()), |gap| Err(PastError::InGap { moment, gap: Box::new(*gap) }))
+/// The gaps that a state knows of; none unless it is that of a mirror.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct KnownGaps(Vec<Gap>);
+
+impl KnownGaps {
+    pub(crate) fn of(tree: &KeyTree) -> Self {
+        Self(tree.mirror().map(|mirror| mirror.gaps.clone()).unwrap_or_default())
+    }
+
+    /// Refuses the state at a point in time, if a gap hides it. It has this position. A relative one refers to `now`.
+    pub(crate) fn check_outside(
+        &self,
+        moment: PointInTime,
+        now: LogTime,
+        at: Position,
+    ) -> Result<(), PastError> {
+        let hides = |gap: &&Gap| match moment.fixed(now) {
+            Fixed::Index(_) => gap.hides_position(at),
+            Fixed::Time(time) => gap.hides_time(time) || gap.hides_position(at),
+            Fixed::Revision(revision) => gap.hides_revision(revision),
+        };
+        match self.0.iter().find(hides) {
+            Some(gap) => Err(PastError::InGap { moment, gap: Box::new(*gap) }),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the gaps that overlap a span. `has_begun` says whether that has begun at a position. It ends at `to`,
+    /// which may be within a gap and yet before its first command.
+    pub(crate) fn within(
+        &self,
+        has_begun: impl Fn(Position) -> bool,
+        to: Option<Fixed>,
+    ) -> Vec<Gap> {
+        let overlaps = |gap: &&Gap| {
+            let begins_in_time = to.is_none_or(|to| match to {
+                Fixed::Index(index) => gap.start.position.index < index,
+                Fixed::Time(time) => gap.since < time,
+                Fixed::Revision(revision) => gap.start.revision < revision,
+            });
+            begins_in_time && gap.end.is_none_or(|end| has_begun(end.position))
+        };
+        self.0.iter().filter(overlaps).copied().collect()
+    }
 }
 
 /// Refuses to read the keys of a mirror while they are being listed: the source has never had that state.
@@ -53,22 +83,9 @@ pub(super) fn check_undone(
         }
         Undone::Commands { from, to, .. } => (*from, *to),
     };
-    check_outside_gaps(tree, (before, now), begin)?;
-    last.map_or(Ok(()), |last| check_outside_gaps(tree, (last, now), end))
-}
-
-/// Returns the gaps that overlap the history after a position, up to a point in time. That may be within a gap and
-/// yet before its first command.
-pub(super) fn gaps_within(mut gaps: Vec<Gap>, begin: Position, to: Option<Fixed>) -> Vec<Gap> {
-    gaps.retain(|gap| {
-        let has_begun = to.is_none_or(|to| match to {
-            Fixed::Index(index) => gap.start.position.index < index,
-            Fixed::Time(time) => gap.since < time,
-            Fixed::Revision(revision) => gap.start.revision < revision,
-        });
-        has_begun && gap.end.is_none_or(|end| end.position.index > begin.index)
-    });
-    gaps
+    let gaps = KnownGaps::of(tree);
+    gaps.check_outside(before, now, begin)?;
+    last.map_or(Ok(()), |last| gaps.check_outside(last, now, end))
 }
 
 /// Returns the position at which a listing has completed a revision, if one has.

@@ -66,7 +66,7 @@ pub use error::PastError;
 pub use handle::Past;
 pub(crate) use handle::{PastOptions, in_turn};
 pub use history::{HistoryQuery, PastEvents};
-pub(crate) use mirror_gaps::{check_complete, check_outside_gaps, end_of_listing};
+pub(crate) use mirror_gaps::{KnownGaps, check_complete, end_of_listing};
 pub use moment::PointInTime;
 pub use range_view::RangeView;
 pub use range_watch::{RangeLookup, RangeWatch};

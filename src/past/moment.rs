@@ -3,32 +3,51 @@
 //! Times between the newest logged time and the current time refer to the newest state.
 
 use etcd_log::{Index, LogTime};
-use etcd_projections::Position;
+use etcd_projections::{Gap, Position};
 
 use super::error::PastError;
 use super::handle::Past;
+use super::mirror_gaps::KnownGaps;
+use crate::replica::View;
 use crate::storage::events::EventStore;
 use crate::util::point_in_time::Fixed;
 pub use crate::util::point_in_time::PointInTime;
 
-/// The end of the log for a request.
-#[derive(Clone, Copy, Debug)]
+/// The end of the log for a request, with the gaps of a mirror before it.
+#[derive(Clone, Debug)]
 pub(super) struct Reached {
     /// The newest position.
     pub(super) newest: Position,
     /// The current time, to which relative points in time refer: no earlier than that position.
     now: LogTime,
+    gaps: KnownGaps,
+}
+
+/// A part of the history. Only [`Reached::span`] makes one, so it always has its gaps.
+#[derive(Clone, Debug)]
+pub(super) struct Span {
+    pub(super) begin: Position,
+    pub(super) end: Position,
+    /// The gaps of a mirror in it, oldest first.
+    pub(super) gaps: Vec<Gap>,
 }
 
 impl Reached {
-    pub(super) fn new(newest: Position, now: LogTime) -> Self {
-        Self { newest, now: now.max(newest.time) }
+    pub(super) fn of(view: &View, now: LogTime) -> Self {
+        let newest = view.position;
+        Self { newest, now: now.max(newest.time), gaps: KnownGaps::of(&view.tree) }
+    }
+
+    /// Returns the history between two positions. The second is that of `to`, or the newest.
+    pub(super) fn span(&self, begin: Position, end: Position, to: Option<PointInTime>) -> Span {
+        let has_begun = |position: Position| position.index > begin.index;
+        Span { begin, end, gaps: self.gaps.within(has_begun, to.map(|to| to.fixed(self.now))) }
     }
 
     /// Returns the index, the time or the revision of a point in time. Fails if one of the first two is
     /// in the future.
-    fn fixed(self, moment: PointInTime) -> Result<Fixed, PastError> {
-        let Self { newest, now } = self;
+    fn fixed(&self, moment: PointInTime) -> Result<Fixed, PastError> {
+        let Self { newest, now, .. } = *self;
         let fixed = moment.fixed(now);
         let is_future = match fixed {
             Fixed::Index(index) => index > newest.index,
@@ -41,12 +60,25 @@ impl Reached {
 
 impl Past {
     /// Returns the position of the state at a point in time, but not after the newest position of
-    /// the request. Reads at most one block.
+    /// the request. Refuses a state that a gap of a mirror hides.
     pub(super) fn position_at(
         &self,
         events: &EventStore,
         moment: PointInTime,
-        reached: Reached,
+        reached: &Reached,
+    ) -> Result<Position, PastError> {
+        let position = self.bound_at(events, moment, reached)?;
+        reached.gaps.check_outside(moment, reached.now, position)?;
+        Ok(position)
+    }
+
+    /// Returns that position also within a gap. It may bound a [`Span`] or an erasure, but its keys must not be
+    /// served. Reads at most one block.
+    pub(super) fn bound_at(
+        &self,
+        events: &EventStore,
+        moment: PointInTime,
+        reached: &Reached,
     ) -> Result<Position, PastError> {
         let found = match reached.fixed(moment)? {
             Fixed::Index(index) => events.position_at_index(index),
@@ -62,14 +94,14 @@ impl Past {
         &self,
         events: &EventStore,
         moment: PointInTime,
-        reached: Reached,
+        reached: &Reached,
     ) -> Result<Position, PastError> {
         let newest = reached.newest;
         let found = match reached.fixed(moment)? {
             Fixed::Index(index) if index == newest.index => Some(newest),
             Fixed::Index(index) => events.position_before_index(index.next()),
             Fixed::Time(_) | Fixed::Revision(_) => {
-                return self.position_at(events, moment, reached);
+                return self.bound_at(events, moment, reached);
             }
         };
         self.known(events, moment, found.map(|found| found.min(newest)), false)
@@ -102,7 +134,7 @@ impl Past {
         &self,
         events: &EventStore,
         moment: PointInTime,
-        reached: Reached,
+        reached: &Reached,
     ) -> Result<Position, PastError> {
         let found = match reached.fixed(moment)? {
             Fixed::Index(Index(0)) | Fixed::Time(LogTime(0)) => Some(Position::default()),

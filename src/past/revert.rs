@@ -41,7 +41,7 @@ use etcd_projections::{Position, Refusal, RequestRecord, is_reserved};
 use super::deadline::Deadline;
 use super::error::PastError;
 use super::handle::Past;
-use super::mirror_gaps::{check_outside_gaps, check_undone};
+use super::mirror_gaps::{KnownGaps, check_undone};
 use super::moment::{PointInTime, Reached};
 use super::reader::Reader;
 use super::revert_key::Conflict;
@@ -268,10 +268,10 @@ impl Past {
     ) -> Result<Plan, PastError> {
         self.look(deadline, move |past, reader, view| {
             let (base, applied) = (view.position, view.applied);
-            let span = past.undone_span(&reader.events, &query, Reached::new(base, now));
+            let span = past.undone_span(&reader.events, &query, &Reached::of(&view, now));
             if let Err(PastError::BeforeFirst { moment }) = span {
                 // A mirror knows no empty state, and names its oldest one instead.
-                check_outside_gaps(&view.tree, (moment, now), Position::default())?;
+                KnownGaps::of(&view.tree).check_outside(moment, now, Position::default())?;
             }
             let span = span?;
             check_undone(&view.tree, (&query.undone, now), span)?;
@@ -294,10 +294,10 @@ impl Past {
         &self,
         events: &EventStore,
         query: &RevertQuery,
-        reached: Reached,
+        reached: &Reached,
     ) -> Result<(Position, Position), PastError> {
         let (from, to, by, begin) = match &query.undone {
-            Undone::After(at) => (*at, None, &None, self.position_at(events, *at, reached)?),
+            Undone::After(at) => (*at, None, &None, self.bound_at(events, *at, reached)?),
             Undone::Commands { from, to, by } => {
                 (*from, *to, by, self.position_before(events, *from, reached)?)
             }
@@ -314,8 +314,8 @@ impl Past {
         }
         if is_too_early && by.is_none() && matches!(query.undone, Undone::Commands { .. }) {
             // All that was taken over from etcd has the time of the first command, however old it is.
-            let first = self.position_at(events, PointInTime::Index(Index(1)), reached)?;
-            let taken_over = self.position_at(events, PointInTime::Time(first.time), reached)?;
+            let first = self.bound_at(events, PointInTime::Index(Index(1)), reached)?;
+            let taken_over = self.bound_at(events, PointInTime::Time(first.time), reached)?;
             return Ok((taken_over, end.max(taken_over)));
         }
         Ok((begin, end))

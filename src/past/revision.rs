@@ -8,7 +8,7 @@ use etcd_projections::Position;
 use super::deadline::Deadline;
 use super::error::PastError;
 use super::handle::Past;
-use super::mirror_gaps::{check_outside_gaps, end_of_listing};
+use super::mirror_gaps::{KnownGaps, end_of_listing};
 use super::moment::{PointInTime, last_missing};
 use super::range_view::RangeView;
 use super::reader::Reader;
@@ -37,11 +37,8 @@ impl Past {
         let attempt = |reader: Reader, view: View| async move {
             let (past, range) = (self.clone(), range.clone());
             let looking = deadline.within(move || {
-                check_outside_gaps(
-                    &view.tree,
-                    (PointInTime::Revision(revision), view.time),
-                    view.position,
-                )?;
+                let moment = PointInTime::Revision(revision);
+                KnownGaps::of(&view.tree).check_outside(moment, view.time, view.position)?;
                 let last =
                     past.last_event_of(&reader.events, revision, end_of(&view), |_| false)?;
                 RangeView::at(reader, view, range, (revision, last.event))

@@ -23,7 +23,7 @@ use super::commits::CommitsError;
 use super::deadline::Deadline;
 use super::error::PastError;
 use super::handle::Past;
-use super::mirror_gaps::{check_complete, check_outside_gaps};
+use super::mirror_gaps::check_complete;
 use super::moment::{PointInTime, Reached};
 use super::reader::Reader;
 use super::tree_view::{Traversal, TreeView};
@@ -113,9 +113,7 @@ impl Past {
                 check_complete(&view.tree)?;
                 return Ok(view.position);
             };
-            let then = past.position_at(&reader.events, at, Reached::new(view.position, now))?;
-            check_outside_gaps(&view.tree, (at, now), then)?;
-            Ok(then)
+            past.position_at(&reader.events, at, &Reached::of(&view, now))
         };
         let then = self.look(Deadline::after(TIMEOUT), find).await?;
         let ((turn, memory), past) = (self.admit_replay().await, self.clone());

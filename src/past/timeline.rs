@@ -46,12 +46,12 @@ impl Past {
         let dividing = self.look(deadline, move |past, reader, view| {
             let (events, newest) = (reader.events, view.position);
             let skipped = Skipped::of(&view.tree).index;
+            let reached = &Reached::of(&view, newest.time);
             let _permit = view.into_permit(0);
-            let reached = Reached::new(newest, newest.time);
             let oldest = if skipped < past.oldest() {
                 past.position_before_all(&events)?
             } else {
-                past.position_at(&events, PointInTime::Index(skipped), reached)?
+                past.bound_at(&events, PointInTime::Index(skipped), reached)?
             };
             let commands = newest.index.0 - oldest.index.0;
             let parts = (parts as u64).min(commands);

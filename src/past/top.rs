@@ -24,8 +24,9 @@ use super::error::PastError;
 use super::handle::Past;
 use super::moment::{PointInTime, Reached};
 use crate::memory::Hold;
+use crate::replica::View;
 use crate::storage::events::EventStore;
-use writes::Bound;
+use writes::{Bound, TimedSpan};
 
 pub(crate) use counter::Measure;
 pub(crate) use query::TopQuery;
@@ -66,11 +67,11 @@ impl Past {
     ) -> Result<Top, PastError> {
         self.look(Deadline::after(timeout), move |past, reader, view| {
             let (position, applied) = (view.position, view.applied);
-            let span = past.span_of(&reader.events, &query, position, now.max(position.time))?;
+            let span = past.span_of(&reader.events, &query, &view, now.max(position.time))?;
             reader.hold.add(COUNTERS_BYTES)?;
             let data = data::count(&view.tree, &query, &ranges, reader.deadline)?;
             let _permit = view.into_permit(0);
-            let writes = writes::count(&reader, &query, &ranges, span)?;
+            let writes = writes::count(&reader, &query, &ranges, &span)?;
             let (report, hold) = (TopReport { writes, data }, reader.hold);
             hold.forget(COUNTERS_BYTES);
             hold.add(report.name_bytes() * BYTES_PER_NAME_BYTE)?;
@@ -79,16 +80,18 @@ impl Past {
         .await
     }
 
-    /// Returns the beginning and the end of the span of a query.
+    /// Returns the span of a query.
     fn span_of(
         &self,
         events: &EventStore,
         query: &TopQuery,
-        newest: Position,
+        view: &View,
         now: LogTime,
-    ) -> Result<[Bound; 2], PastError> {
+    ) -> Result<TimedSpan, PastError> {
+        let reached = Reached::of(view, now);
+        let newest = reached.newest;
         let at = |moment: PointInTime| -> Result<Bound, PastError> {
-            let position = self.position_at(events, moment, Reached::new(newest, now))?;
+            let position = self.bound_at(events, moment, &reached)?;
             Ok(Bound { position, time: moment.time(now).unwrap_or(position.time) })
         };
         let given = query.from.map(at).transpose()?;
@@ -110,6 +113,10 @@ impl Past {
         let is_start = begin.position.index == Index(0);
         let first = is_start.then(|| events.position_at_index(Index(1))).flatten();
         let time = first.map_or(begin.time, |first| first.time.max(begin.time));
-        Ok([Bound { position: begin.position.min(end.position), time: time.min(end.time) }, end])
+        Ok(TimedSpan {
+            span: reached.span(begin.position.min(end.position), end.position, query.to),
+            from: time.min(end.time),
+            to: end.time,
+        })
     }
 }

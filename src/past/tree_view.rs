@@ -11,7 +11,6 @@ use itertools::{Either, Itertools as _};
 use super::deadline::Deadline;
 use super::error::PastError;
 use super::handle::Past;
-use super::mirror_gaps::check_outside_gaps;
 use super::moment::{PointInTime, Reached};
 use super::reader::{Items, Reader, Refreshes, Unread, merge};
 use crate::memory::Hold;
@@ -90,9 +89,7 @@ impl Past {
         self.once_stored(deadline, |reader, view| async move {
             let (past, key) = (self.clone(), scope.directory());
             let looking = deadline.within(move || {
-                let then =
-                    past.position_at(&reader.events, moment, Reached::new(view.position, now))?;
-                check_outside_gaps(&view.tree, (moment, now), then)?;
+                let then = past.position_at(&reader.events, moment, &Reached::of(&view, now))?;
                 TreeView::at(reader, view, key, then)
             });
             let view = looking.await?.within(scope);

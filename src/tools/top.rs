@@ -5,12 +5,11 @@ use std::time::Duration;
 
 use bytesize::ByteSize;
 use etcd_follow::{Client, Method, Request, StatusCode};
-use etcd_log::GapCause;
 use serde_json::Number;
 
 use super::client::{LONG_TIMEOUT, SERVER_TIMEOUT_SECONDS};
 use super::keys::KeyError;
-use super::{mirror, table};
+use super::table;
 use crate::past::{DataReport, Measure, TopQuery, TopReport, WritesReport};
 use crate::util::printable::Printable;
 use crate::util::scope::Scope;
@@ -30,24 +29,15 @@ pub(crate) async fn show(
     }
     let body = response.check()?.body;
     let TopReport { writes, data } = serde_json::from_slice(&body)?;
-    warn_of_gaps(client, &writes).await;
+    for gap in &writes.gaps {
+        tracing::warn!("{}", gap.text());
+    }
     if json {
         return Ok(out.write_all(&body)?);
     }
     print_writes(writes, out)?;
     writeln!(out)?;
     Ok(print_data(data, out)?)
-}
-
-/// Logs the gaps of a mirror in the span of a report, unless they lack only times.
-async fn warn_of_gaps(client: &mut Client, WritesReport { from, to, .. }: &WritesReport) {
-    for gap in mirror::read(client).await.into_iter().flat_map(|status| status.gaps) {
-        let is_within =
-            gap.from.index.0 < to.index && gap.to.is_none_or(|end| end.index.0 > from.index);
-        if is_within && (gap.cause != GapCause::Late || gap.to.is_none()) {
-            tracing::warn!("{}", gap.text());
-        }
-    }
 }
 
 fn request(query: &TopQuery) -> Request {
@@ -68,11 +58,15 @@ fn request(query: &TopQuery) -> Request {
 }
 
 fn print_writes(writes: WritesReport, out: &mut dyn Write) -> io::Result<()> {
-    let WritesReport { from, to, sample, exact, changes, bytes, prefixes, keys, users } = writes;
+    let WritesReport { from, to, sample, exact, gaps, changes, bytes, prefixes, keys, users } =
+        writes;
     writeln!(out, "written  {}, {}", counted(changes, "change"), ByteSize(bytes))?;
     writeln!(out, "after    #{}, {}", from.index, Printable(&from.time))?;
     writeln!(out, "up to    #{}, {}", to.index, Printable(&to.time))?;
-    print_accuracy("all numbers", &sample, exact, out)?;
+    if !gaps.is_empty() {
+        writeln!(out, "note     changes in the gaps of the mirror are missing")?;
+    }
+    print_accuracy("all numbers", &sample, exact || !gaps.is_empty(), out)?;
     let prefixes = prefixes.into_iter().map(|it| cells(it.changes, it.bytes, it.prefix));
     print_table(["CHANGES", "BYTES", "PREFIX"], prefixes, out)?;
     let keys = keys.into_iter().map(|it| cells(it.changes, it.bytes, it.key));

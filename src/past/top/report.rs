@@ -3,6 +3,8 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Number;
 
+use crate::peers::GapStatus;
+
 /// The top writers and the largest data.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct TopReport {
@@ -17,8 +19,11 @@ pub(crate) struct WritesReport {
     pub(crate) to: ReportedBound,
     /// The share that was read.
     pub(crate) sample: Number,
-    /// Whether all was read, and no eviction from a counter can have changed a table.
+    /// Whether all was read, no eviction from a counter can have changed a table, and there is no gap.
     pub(crate) exact: bool,
+    /// The gaps of a mirror, whose changes are missing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) gaps: Vec<GapStatus>,
     pub(crate) changes: u64,
     pub(crate) bytes: u64,
     pub(crate) prefixes: Vec<PrefixWrites>,

@@ -1,12 +1,13 @@
 //! Counts the changes of a span by prefix, key and user.
 
-use etcd_log::{KeyRange, LogTime};
-use etcd_projections::Position;
+use etcd_log::{GapCause, KeyRange, LogTime};
+use etcd_projections::{Gap, Position};
 
 use super::counter::{Counter, MAX_BYTES, Measure, Row, Usage, shortened};
 use super::query::TopQuery;
 use super::report::{KeyWrites, PrefixWrites, ReportedBound, UserWrites, WritesReport, share};
 use crate::past::error::PastError;
+use crate::past::moment::Span;
 use crate::past::reader::Reader;
 use crate::storage::events::Written;
 
@@ -21,15 +22,22 @@ pub(super) struct Bound {
     pub(super) time: LogTime,
 }
 
+/// A span with the times of its ends, as in [`Bound`].
+pub(super) struct TimedSpan {
+    pub(super) span: Span,
+    pub(super) from: LogTime,
+    pub(super) to: LogTime,
+}
+
 /// Counts the changes in some ranges, which are sorted and do not overlap. It blocks on disk reads.
 pub(super) fn count(
     reader: &Reader,
     query: &TopQuery,
     ranges: &[KeyRange],
-    [from, to]: [Bound; 2],
+    TimedSpan { span, from, to }: &TimedSpan,
 ) -> Result<WritesReport, PastError> {
     let check = || reader.deadline.check().map_err(PastError::from);
-    let sample = reader.events.sample(&(from.position..to.position), ranges, MAX_WORK, check)?;
+    let sample = reader.events.sample(&(span.begin..span.end), ranges, MAX_WORK, check)?;
     let (mut total, mut prefixes) = (Usage::default(), query.prefixes(query.sort));
     let [mut keys, mut users] = [(); 2].map(|()| Counter::new(query.sort, MAX_BYTES));
     for (part, weight) in &sample.parts {
@@ -49,11 +57,15 @@ pub(super) fn count(
     let limit = query.limit;
     let (prefixes, keys, users) = (prefixes.table(limit), keys.table(limit), users.table(limit));
     let is_shown = |row: &&Row<'_>| !is_chance(row.usage, sample.stride, query.sort);
+    let has_counted_all =
+        sample.stride == 1 && prefixes.is_exact && keys.is_exact && users.is_exact;
+    let gaps: Vec<_> = span.gaps.iter().filter(|gap| hides_changes(gap)).map(Into::into).collect();
     Ok(WritesReport {
-        from: reported(from),
-        to: reported(to),
+        from: reported(span.begin, *from),
+        to: reported(span.end, *to),
         sample: share(sample.stride),
-        exact: sample.stride == 1 && prefixes.is_exact && keys.is_exact && users.is_exact,
+        exact: has_counted_all && gaps.is_empty(),
+        gaps,
         changes: total.count,
         bytes: total.bytes,
         prefixes: prefixes.rows.iter().map(of_prefix).collect(),
@@ -72,8 +84,13 @@ fn holds(ranges: &[KeyRange], key: &[u8]) -> bool {
     ranges[..begun].last().is_some_and(|range| range.holds_bytes(key))
 }
 
-fn reported(bound: Bound) -> ReportedBound {
-    ReportedBound { index: bound.position.index.0, time: bound.time.to_string() }
+/// Returns whether changes may be missing in a gap. Once a late one has ended, only their times are wrong.
+fn hides_changes(gap: &Gap) -> bool {
+    gap.cause != GapCause::Late || gap.end.is_none()
+}
+
+fn reported(position: Position, time: LogTime) -> ReportedBound {
+    ReportedBound { index: position.index.0, time: time.to_string() }
 }
 
 fn of_prefix(row: &Row<'_>) -> PrefixWrites {

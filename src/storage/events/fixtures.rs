@@ -8,7 +8,7 @@ use etcd_projections::{Position, State};
 use proptest::prelude::*;
 
 use super::recorder::Recorder;
-use super::{Chunk, EventReader, EventStore, Gap, Record};
+use super::{Chunk, EventGap, EventReader, EventStore, Record};
 use crate::storage::disk_space::DiskSpace;
 
 pub(crate) const CLUSTER: ClusterId = ClusterId(7);
@@ -118,7 +118,7 @@ pub(super) fn record(dir: &Path, history: &[(Position, Vec<Record>)]) -> EventSt
 }
 
 /// Reads to the end or to a gap.
-pub(super) fn read_all(mut reader: EventReader, bytes: usize) -> (Vec<Record>, Option<Gap>) {
+pub(super) fn read_all(mut reader: EventReader, bytes: usize) -> (Vec<Record>, Option<EventGap>) {
     let mut found = Vec::new();
     loop {
         match reader.next(bytes) {

@@ -6,7 +6,7 @@ use etcd_log::{Index, KeyRange};
 use etcd_projections::{Erasures, Position};
 
 use super::index::EventSpan;
-use super::reader::Gap;
+use super::reader::EventGap;
 use super::record::{Record, RecordKind};
 use super::store::EventStore;
 use crate::util::lock::lock;
@@ -38,7 +38,7 @@ impl EventStore {
     }
 
     /// Removes the erased values from a record that was read. Fails if a gap hides whether its value was replaced.
-    pub(super) fn hide(&self, mask: &Erasures, record: &mut Record) -> Result<(), Gap> {
+    pub(super) fn hide(&self, mask: &Erasures, record: &mut Record) -> Result<(), EventGap> {
         let RecordKind::Change(change) = &mut record.kind else { return Ok(()) };
         let event = change.event();
         let Some(erasure) = mask.of_event(event) else { return Ok(()) };
@@ -51,8 +51,8 @@ impl EventStore {
     }
 
     /// Returns where the records that follow a position end.
-    fn gap_after(&self, position: Position) -> Gap {
+    fn gap_after(&self, position: Position) -> EventGap {
         let mut ends = self.ranges().into_iter().map(|range| range.end);
-        Gap { at: ends.find(|end| *end >= position).unwrap_or(position) }
+        EventGap { at: ends.find(|end| *end >= position).unwrap_or(position) }
     }
 }

@@ -97,7 +97,7 @@ pub use index::{
     ChangeCursor, ChangedKey, ChangedKeys, Effect, EventSpan, KeyEvent, LookupError, Subject,
 };
 pub use origin::Origin;
-pub use reader::{Chunk, EventReader, Gap};
+pub use reader::{Chunk, EventGap, EventReader};
 pub(crate) use record::Written;
 pub use record::{Interest, Record, RecordKind};
 pub use store::EventStore;

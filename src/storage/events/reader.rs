@@ -34,7 +34,7 @@ pub struct Chunk {
 /// The next records are not in the store. Replaying the log restores them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the events at command {}, event {} are not stored", at.index, at.event)]
-pub struct Gap {
+pub struct EventGap {
     /// The position at which the gap begins, in reading order.
     pub at: Position,
 }
@@ -71,7 +71,7 @@ impl EventReader {
     /// # Errors
     ///
     /// If the next records are not in the store, or cannot be read.
-    pub fn next(&mut self, max_bytes: usize) -> Result<Option<Chunk>, Gap> {
+    pub fn next(&mut self, max_bytes: usize) -> Result<Option<Chunk>, EventGap> {
         let begun = self.reached;
         for _ in 0..MAX_BLOCKS {
             if !self.rest.is_empty() {
@@ -95,7 +95,7 @@ impl EventReader {
     /// # Errors
     ///
     /// As [`Self::next`].
-    pub fn next_many(&mut self, max_bytes: usize) -> Result<Option<Chunk>, Gap> {
+    pub fn next_many(&mut self, max_bytes: usize) -> Result<Option<Chunk>, EventGap> {
         let Some(mut all) = self.next(max_bytes)? else { return Ok(None) };
         let size = |chunk: &Chunk| chunk.stored.iter().map(Record::size).sum::<usize>();
         let mut last = size(&all);
@@ -129,7 +129,7 @@ impl EventReader {
     }
 
     /// Loads the next block, or as much of a batch: one may have millions of records. Returns `false` at the end.
-    fn load(&mut self) -> Result<bool, Gap> {
+    fn load(&mut self) -> Result<bool, EventGap> {
         let mask = self.store.mask();
         let is_loaded = if self.is_forward { self.load_forward() } else { self.load_backward() }?;
         let hidden = self.rest.iter_mut().try_for_each(|(_, it)| self.store.hide(&mask, it));
@@ -141,9 +141,9 @@ impl EventReader {
         hidden.map(|()| is_loaded)
     }
 
-    fn load_forward(&mut self) -> Result<bool, Gap> {
+    fn load_forward(&mut self) -> Result<bool, EventGap> {
         let at = self.reached;
-        let gap = Gap { at };
+        let gap = EventGap { at };
         match self.store.following(at) {
             (Source::End, _) => return Ok(false),
             (Source::Nowhere, _) => return Err(gap),
@@ -164,9 +164,9 @@ impl EventReader {
         Ok(true)
     }
 
-    fn load_backward(&mut self) -> Result<bool, Gap> {
+    fn load_backward(&mut self) -> Result<bool, EventGap> {
         let at = self.reached;
-        let gap = Gap { at };
+        let gap = EventGap { at };
         match self.store.leading_to(at) {
             Source::End => return Ok(false),
             Source::Nowhere => return Err(gap),

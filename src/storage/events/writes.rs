@@ -13,7 +13,7 @@ use super::BLOCK_RECORDS;
 use super::block::BlockPlace;
 use super::block_cache::Caching;
 use super::file::EventFile;
-use super::reader::Gap;
+use super::reader::EventGap;
 use super::record::{Record, Written};
 use super::store::{EventStore, Source};
 use crate::memory::{Hold, Shortage};
@@ -43,7 +43,7 @@ pub(crate) struct Sample {
 impl EventStore {
     /// Chooses parts evenly over a span, from those that may have keys in some ranges. Reading them takes
     /// about as long as `max_work` small records. `check` can end the search.
-    pub(crate) fn sample<E: From<Gap>>(
+    pub(crate) fn sample<E: From<EventGap>>(
         &self,
         span: &Range<Position>,
         ranges: &[KeyRange],
@@ -79,7 +79,7 @@ impl EventStore {
     }
 
     /// Visits each block of a span, with its part of the span. Returns the position after the last one.
-    fn each_block<E: From<Gap>>(
+    fn each_block<E: From<EventGap>>(
         &self,
         span: &Range<Position>,
         mut visit: impl FnMut(&EventFile, &BlockPlace, Range<Position>) -> Result<(), E>,
@@ -93,14 +93,14 @@ impl EventStore {
                     at = end;
                 }
                 (Source::Memory(_) | Source::End, _) => break,
-                (Source::Nowhere, _) => return Err(Gap { at }.into()),
+                (Source::Nowhere, _) => return Err(EventGap { at }.into()),
             }
         }
         Ok(at)
     }
 
     /// Visits the changes of all keys in a span. The hold counts each block while it is decoded.
-    pub(crate) fn each_write<E: From<Gap> + From<Shortage>>(
+    pub(crate) fn each_write<E: From<EventGap> + From<Shortage>>(
         &self,
         span: &Range<Position>,
         hold: &Hold,
@@ -114,7 +114,7 @@ impl EventStore {
                     let bytes = file.raw_length(&place).unwrap_or(0) + place.length as usize;
                     hold.add(bytes)?;
                     let block = self.open_block(&file, &place, Caching::Bypass);
-                    let block = block.ok_or(Gap { at })?.decoded;
+                    let block = block.ok_or(EventGap { at })?.decoded;
                     let [first, last] = [at, end]
                         .map(|upto| block.heads().partition_point(|head| head.position <= upto));
                     (first..last).filter_map(|it| block.entry(it).written()).for_each(&mut visit);
@@ -128,7 +128,7 @@ impl EventStore {
                     at = batch.after;
                 }
                 (Source::End, _) => break,
-                (Source::Nowhere, _) => return Err(Gap { at }.into()),
+                (Source::Nowhere, _) => return Err(EventGap { at }.into()),
             }
         }
         Ok(())
@@ -161,8 +161,8 @@ mod tests {
     #[derive(Debug)]
     struct Failed;
 
-    impl From<Gap> for Failed {
-        fn from(_: Gap) -> Self {
+    impl From<EventGap> for Failed {
+        fn from(_: EventGap) -> Self {
             Self
         }
     }

@@ -7,7 +7,7 @@ use etcd_projections::{KeyTree, Position, State};
 use super::ToolError;
 use super::source::Source;
 use crate::api::v1::gap_text::read_in_gap;
-use crate::past::{PastError, check_outside_gaps};
+use crate::past::{KnownGaps, PastError};
 use crate::util::error_chain::ErrorChain;
 use crate::util::point_in_time::PointInTime;
 
@@ -63,7 +63,7 @@ impl MirrorGaps {
         at: Position,
     ) -> Result<(), ToolError> {
         let point = point.unwrap_or(PointInTime::Index(at.index));
-        match check_outside_gaps(self.0.tree(), (point, self.0.position().time), at) {
+        match KnownGaps::of(self.0.tree()).check_outside(point, self.0.position().time, at) {
             Err(PastError::InGap { moment, gap }) => {
                 Err(ToolError::InGap(read_in_gap(subject, moment, &gap)))
             }

@@ -17,8 +17,10 @@ use etcd_projections::{Position, State};
 use super::ToolError;
 use super::source::Source;
 use super::walk::{AppliedEntry, Walk, check_end, check_start, report_end};
+use crate::past::KnownGaps;
 use crate::peers::GapStatus;
 use crate::util::clock::Clock;
+use crate::util::point_in_time::Fixed;
 use crate::util::point_in_time::{Bound, PointInTime};
 
 /// A span of a log.
@@ -166,12 +168,11 @@ impl SpanWalk {
 
     /// Logs the gaps of a mirror in what was read of the span, apart from its first copy.
     pub(super) fn warn_of_gaps(&self) {
-        for gap in self.state().tree().mirror().iter().flat_map(|mirror| &mirror.gaps) {
-            if gap.cause != GapCause::First
-                && gap.start.position.index < self.reached.index
-                && gap.end.is_none_or(|end| self.span.has_begun(end.position))
-            {
-                tracing::warn!("{}", GapStatus::from(gap).text());
+        let has_begun = |position| self.span.has_begun(position);
+        let to = Fixed::Index(self.reached.index);
+        for gap in KnownGaps::of(self.state().tree()).within(has_begun, Some(to)) {
+            if gap.cause != GapCause::First {
+                tracing::warn!("{}", GapStatus::from(&gap).text());
             }
         }
     }

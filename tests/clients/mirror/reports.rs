@@ -225,6 +225,22 @@ fn history_has_a_line_for_each_gap_in_its_span() {
     }
 }
 
+#[test]
+#[ignore = "needs etcd 3.4"]
+fn top_across_a_gap_is_inexact_and_names_it() {
+    let pair = pair_with_gap();
+    let gap = compacted_gap(&pair);
+    let writes = |query: String| {
+        let reply = pair.server().get(&format!("/v1/top?{query}"));
+        assert_eq!(reply.status, 200, "{}", reply.body);
+        parse(&reply.body)["writes"].take()
+    };
+    let across = writes(format!("from={}", gap["from"]["index"]));
+    assert_eq!((&across["exact"], &across["gaps"]), (&json!(false), &json!([gap])));
+    let after = writes(format!("from={}", gap["to"]["index"]));
+    assert_eq!((&after["exact"], after.get("gaps")), (&json!(true), None));
+}
+
 /// Clients take this status for lost history, and list the keys again.
 #[test]
 #[ignore = "needs etcd 3.4"]
