@@ -7,6 +7,27 @@ use etcd_log::{Command, LeaseChange, Txn, TxnStep};
 
 use crate::storage::disk_space::DiskSpace;
 
+/// The precedence of a command, the lowest first. One that has any may use half of the reserve.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Precedence {
+    None,
+    /// A leader of an earlier release refuses it on a full disk, together with the rest of its batch.
+    Removal,
+    Renewal,
+}
+
+impl Precedence {
+    pub(crate) fn of(command: &Command) -> Self {
+        if is_renewal(command) {
+            Self::Renewal
+        } else if only_removes(command) {
+            Self::Removal
+        } else {
+            Self::None
+        }
+    }
+}
+
 /// Returns whether a command extends a lease.
 pub(crate) fn keeps_alive(command: &Command) -> bool {
     matches!(command.inner(), Command::Lease { change: LeaseChange::KeepAlive, .. })
@@ -14,12 +35,7 @@ pub(crate) fn keeps_alive(command: &Command) -> bool {
 
 /// Returns whether the disk has space for a command.
 pub(crate) fn has_space(disk: &DiskSpace, command: &Command) -> bool {
-    !disk.is_low() || (may_use_reserve(command) && disk.has_half_reserve())
-}
-
-/// Returns whether a command may use half of the reserve.
-pub(crate) fn may_use_reserve(command: &Command) -> bool {
-    is_renewal(command) || only_removes(command)
+    !disk.is_low() || (Precedence::of(command) > Precedence::None && disk.has_half_reserve())
 }
 
 /// Returns whether a command extends a lease or the TTL of a key. A follower forwards it however full its

@@ -63,10 +63,12 @@ fn print_writes(writes: WritesReport, out: &mut dyn Write) -> io::Result<()> {
     writeln!(out, "written  {}, {}", counted(changes, "change"), ByteSize(bytes))?;
     writeln!(out, "after    #{}, {}", from.index, Printable(&from.time))?;
     writeln!(out, "up to    #{}, {}", to.index, Printable(&to.time))?;
-    if !gaps.is_empty() {
-        writeln!(out, "note     changes in the gaps of the mirror are missing")?;
+    if gaps.is_empty() {
+        print_accuracy("all numbers", &sample, exact, out)?;
+    } else {
+        print_accuracy("all numbers", &sample, true, out)?;
+        writeln!(out, "note     the mirror has gaps in this time: rows may be low or missing")?;
     }
-    print_accuracy("all numbers", &sample, exact || !gaps.is_empty(), out)?;
     let prefixes = prefixes.into_iter().map(|it| cells(it.changes, it.bytes, it.prefix));
     print_table(["CHANGES", "BYTES", "PREFIX"], prefixes, out)?;
     let keys = keys.into_iter().map(|it| cells(it.changes, it.bytes, it.key));

@@ -55,10 +55,18 @@ impl Upkeep {
         }
 
         self.abandoned_before.send_replace(Some(base.entry));
-        while self.log.first() < intact && self.log.damaged_file().is_some() {
+        while self.abandoned_before.borrow().is_some() {
             sleep(INTERVAL).await;
         }
-        Ok(())
+        // A repair may have been faster.
+        if self.log.first() < intact { Err(DamageError::NoDamage) } else { Ok(()) }
+    }
+
+    /// Ends a request once its damage is gone, so that it does not apply to any later damage.
+    pub(super) fn forget_finished_drop(&self) {
+        if self.log.damaged_file().is_none() || self.log.missing().is_some() {
+            self.abandoned_before.send_replace(None);
+        }
     }
 
     fn first_point_after_damage(&self) -> Result<(String, Point), DamageError> {

@@ -95,7 +95,7 @@ struct Task<L> {
     running: FuturesUnordered<BoxFuture<'static, Outcome<L>>>,
 
     trim: TrimJobs<L>,
-    /// The last plan; `None` before the first, and after a failure.
+    /// The last plan; `None` before the first.
     plan: Option<TrimPlan>,
     /// `None` while a step of an erasure has it.
     eraser: Option<Box<Eraser<L>>>,
@@ -285,13 +285,16 @@ impl<L: LogStorage> Task<L> {
                     status.refused = refused;
                 });
                 self.plan = Some(plan);
+                self.context.upkeep.forget_finished_drop();
                 Event::Trimmed
             }
             Outcome::Trimmed(Err(error)) => {
                 if self.trim_warning.is_due() {
                     tracing::warn!("cannot delete old files: {}", ErrorChain(&error));
                 }
-                self.plan = None;
+                if let Some(plan) = &mut self.plan {
+                    plan.step = None;
+                }
                 Event::Trimmed
             }
             Outcome::Erased(eraser, failure) => {

@@ -114,12 +114,13 @@ impl Task {
     fn select_requests(&mut self) -> (Vec<Queued>, BatchSelection) {
         let only_small = self.after_large && self.waiting.iter().any(Queued::is_small);
         let was_full = std::mem::take(&mut self.after_disk_full);
-        let only_for_reserve = was_full && self.waiting.iter().any(Queued::may_use_reserve);
+        let highest = || self.waiting.iter().map(Queued::precedence).max();
+        let required = if was_full { highest() } else { None };
         let (mut commands, mut bytes, mut deletions, mut is_full) = (0, 0, 0, false);
         let fits = |request: &mut Queued| {
             if is_full
                 || (only_small && !request.is_small())
-                || (only_for_reserve && !request.may_use_reserve())
+                || Some(request.precedence()) < required
             {
                 return false;
             }

@@ -22,7 +22,7 @@ use crate::memory::MemoryPlan;
 use crate::peers::{ProposalError, Response};
 use crate::replica::error::{Unavailable, WriteError};
 use crate::replica::large_command::BATCH_DELETIONS;
-use crate::replica::precedence::may_use_reserve;
+use crate::replica::precedence::Precedence;
 use crate::state::published::StateReader;
 use crate::util::blocking::{LONG_BYTES, busy_limited};
 
@@ -57,8 +57,8 @@ pub(super) enum Queued {
         arrived: Instant,
         /// The only term in which it may be proposed, if it is bound to one.
         only_in: Option<Term>,
-        /// Whether a leader accepts it on a disk that is nearly full.
-        may_use_reserve: bool,
+        /// Its precedence on a disk that is nearly full.
+        precedence: Precedence,
         /// Whether it is a revert, or a part of one.
         reverts: bool,
     },
@@ -98,8 +98,11 @@ impl Queued {
     }
 
     /// Returns whether the request extends a lease or a TTL. A leader accepts these when its disk is nearly full.
-    pub(super) fn may_use_reserve(&self) -> bool {
-        matches!(self, Self::Command { may_use_reserve: true, .. })
+    pub(super) fn precedence(&self) -> Precedence {
+        match self {
+            Self::Command { precedence, .. } => *precedence,
+            _ => Precedence::None,
+        }
     }
 
     /// Returns whether the request is quick to write and to send.
@@ -167,21 +170,14 @@ impl Queue {
         only_in: Option<Term>,
     ) -> Result<QueueTicket, WriteError> {
         let arrived = Instant::now();
-        let may_use_reserve = may_use_reserve(&command);
+        let precedence = Precedence::of(&command);
         let (is_long, reverts) = (command.size() > LONG_BYTES, reverts(&command));
         let bytes = busy_limited(is_long, || command.written_size()).await;
         let space = self.space(bytes, bytes <= SMALL_BYTES).await;
         let deletions = self.deletions(std::slice::from_ref(&command));
         let (queued, ticket) = share(command, space);
-        let request = Queued::Command {
-            queued,
-            bytes,
-            deletions,
-            arrived,
-            only_in,
-            may_use_reserve,
-            reverts,
-        };
+        let request =
+            Queued::Command { queued, bytes, deletions, arrived, only_in, precedence, reverts };
         // There is nearly always a slot, and the future that waits for one is large.
         if let Err(unsent) = self.requests.try_send(request) {
             let sending = Box::pin(self.requests.send(unsent.into_inner()));

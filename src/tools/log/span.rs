@@ -20,8 +20,7 @@ use super::walk::{AppliedEntry, Walk, check_end, check_start, report_end};
 use crate::past::KnownGaps;
 use crate::peers::GapStatus;
 use crate::util::clock::Clock;
-use crate::util::point_in_time::Fixed;
-use crate::util::point_in_time::{Bound, PointInTime};
+use crate::util::point_in_time::{Bound, Fixed, PointInTime};
 
 /// A span of a log.
 #[derive(Clone, Copy, Debug)]

@@ -27,10 +27,11 @@ const MAX_PAUSE: Duration = Duration::from_mins(1);
 
 /// How long to wait for a voter that does not respond, and may have what leads from the sealed files to the rest.
 /// Meanwhile nothing is sealed, and segments accumulate. If no other machine has any of the missing entries, the
-/// wait lasts until the disk is full.
+/// wait lasts until the directory has filled the disk.
 const MAX_SILENCE: Duration = Duration::from_mins(10);
 
-/// How long the disk may be full before missing entries are given up, which frees the space of what has arrived.
+/// How long the disk may be full before the plan may give up missing entries, which frees the space of what has
+/// arrived. It keeps the sealed files before them if another program has filled the volume.
 const MAX_SHORTAGE: Duration = Duration::from_mins(1);
 
 /// How long to wait before the first log line about silent voters.

@@ -5,11 +5,13 @@
 //! | always | trimming runs | nothing would free a full disk |
 //! | an erasure is due, and entries are missing | the log is marked as mixed; then they are fetched; then the pass begins | a backup could copy originals after redacted entries |
 //! | an erasure is due, and the disk is full | it fails, says so, and tries again once there is space | its checkpoints would take the reserve of the log |
-//! | an erasure is due during a transfer | the download is stopped, unless it is a repair; the pass begins after the job | erased values would return, or a slow link would delay the erasure |
+//! | an erasure is due during a transfer, and there is space | the download is stopped, unless it is a repair; the pass begins once the transfer has ended | erased values would return, or a slow link would delay the erasure |
 //! | a pass runs | no transfer begins | the part would be redacted less, or further, than its neighbours |
 //! | a pass has stopped halfway | only a repair is transferred | the same; but the pass cannot get past a damaged file |
 //! | a pass is ready for the event store | the running refill ends first, and no other begins | a replay may have read values before they were erased |
 //! | the disk is full | the plan fetches nothing. After a minute it may give up missing entries, even while an erasure fails | nothing is sealed while entries are missing, so no space would be freed |
+//!
+//! The log is [*mixed*](LogFiles::Mixed) while original entries may follow redacted ones.
 //!
 //! So if an erasure, a fetch and a full disk meet, trimming makes room first, missing entries come next, then the
 //! erasure, and older history last.
@@ -145,13 +147,15 @@ impl Phase {
             self.erasing.fail("still waiting for disk space".to_owned(), facts, effects);
         } else if self.fetching.is_transferring() {
             self.fetching.stop_unless_repairing(effects);
+        } else if let Some(Fetch::Repair(..)) = self.fetching.waiting_part() {
+            // The repair has its turn, or passes that follow each other would keep it waiting for ever.
         } else {
             self.erasing.run(EraseStep::Begin, effects);
         }
     }
 
     fn start_fetch(&mut self, facts: &Facts, effects: &mut Vec<Effect>) {
-        // On a full disk, the mark may never be written. The job can then still give up.
+        // On a full disk, `MarkMixed` may keep failing. The attempt then adds no entries, but can give up.
         let may_attempt = self.erasing.may_fetch_entries(facts.last_erasure) || facts.is_disk_full;
         self.fetching.tick(facts, self.erasing.recorded.done, may_attempt, effects);
     }

@@ -20,7 +20,7 @@ pub(crate) struct Offers {
     pub(crate) is_partial: bool,
     /// Whether that has lasted so long that a shorter history will do.
     pub(crate) is_overdue: bool,
-    /// Whether the disk has been nearly full for so long that the log has to be sealed again.
+    /// Whether writes have been refused for so long that the log has to be sealed again.
     pub(crate) is_out_of_space: bool,
 }
 
@@ -67,7 +67,7 @@ pub(crate) fn plan_fetch(settings: &Settings, has: &Inventory, offers: &Offers) 
 impl Planner<'_> {
     fn fetch(&self, offers: &Offers) -> Option<Fetch> {
         let has = self.has;
-        if has.is_low {
+        if has.is_disk_full {
             // Sealed files do not go because another program has filled the volume.
             let is_justified = has.sealed.is_empty() || self.space.need > self.space.limit;
             let gives_up = offers.is_out_of_space && has.missing.is_some() && is_justified;
@@ -109,14 +109,15 @@ impl Planner<'_> {
         }
         let points: Vec<_> = offer.points.iter().map(|point| point.without_overhang()).collect();
         let wanted = self.wanted(&points);
-        let needs_own = |base: &Point| {
+        // Whether the sealed files of this machine must stay, if this point is the base that it wants.
+        let needs_own_files = |base: &Point| {
             base.entry <= missing.start
                 || matches!(self.settings.policy(), Retain::Age(_))
                 || points.first() == Some(base)
                 || has.backed_up.is_some_and(|last| last < base.index)
         };
         let start = match wanted.first() {
-            Some(base) if !is_whole || has.sealed.is_empty() || !needs_own(base) => {
+            Some(base) if !is_whole || has.sealed.is_empty() || !needs_own_files(base) => {
                 (base.entry, base.index)
             }
             _ => (offer.entries.start, offer.before),
@@ -124,7 +125,8 @@ impl Planner<'_> {
         if start.0 >= missing.end {
             return Some(Fetch::GiveUp("it is beyond the retention, or too large for the disk"));
         }
-        // It would be spare beside the leader's, but cannot go while the log is mixed: history would go instead.
+        // The newest checkpoint of the source is skipped if it is close to the leader's. It could not be deleted while
+        // the log is mixed, so history would go instead.
         let is_spare = |point: &Point| {
             points.last() == Some(point)
                 && point.entry > start.0

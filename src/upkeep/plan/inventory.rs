@@ -52,7 +52,7 @@ pub(crate) struct LogPart {
 pub(crate) struct Carryover {
     /// The largest size that the directory was allowed to reach. It outlasts the process.
     pub(crate) granted: Option<u64>,
-    /// What an earlier release has left. There is no grant meanwhile.
+    /// What an earlier release has left, until history is deleted for the first time. It outlasts the process, too.
     pub(crate) inheritance: Option<Inheritance>,
     /// The history that was deleted on purpose, and is not fetched again.
     pub(crate) deleted: Option<Deleted>,
@@ -75,9 +75,9 @@ impl Carryover {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Inheritance {
     /// Its size, with the next checkpoint.
-    pub(super) size: u64,
+    pub(crate) size: u64,
     /// The size of the log that could be read.
-    pub(super) log: u64,
+    pub(crate) log: u64,
 }
 
 /// History that was deleted on purpose.
@@ -123,7 +123,7 @@ pub(crate) struct Inventory {
     /// The usual amount of log between two checkpoints.
     pub(crate) distance: u64,
     /// The size of all segments.
-    pub(crate) segment_bytes: u64,
+    pub(crate) all_segments_bytes: u64,
     /// The size of the event store.
     pub(crate) events_bytes: u64,
     /// The size of further event files, which go once there is space to copy some of their values.
@@ -133,7 +133,7 @@ pub(crate) struct Inventory {
     /// The file system; `None` if its size is unknown.
     pub(crate) volume: Option<Volume>,
     /// Whether writes are refused for lack of space.
-    pub(crate) is_low: bool,
+    pub(crate) is_disk_full: bool,
     /// What the last plan has passed on.
     pub(crate) carryover: Carryover,
 }

@@ -26,6 +26,6 @@ mod survival;
 mod tests;
 
 pub(crate) use fetch::{Fetch, Offers, plan_fetch};
-pub(crate) use inventory::{Carryover, Inventory, LogPart, add_lengths};
+pub(crate) use inventory::{Carryover, Inheritance, Inventory, LogPart, add_lengths};
 pub(crate) use planner::{Cause, TrimPlan, TrimStep, plan_trim};
 pub(crate) use survival::{Loss, check_fetch, check_step};

@@ -35,7 +35,7 @@ impl Machine {
             points: vec![Point::default()],
             data_bytes,
             distance,
-            segment_bytes: 4 * FILE,
+            all_segments_bytes: 4 * FILE,
             ..Inventory::default()
         };
         Self {
@@ -120,11 +120,11 @@ impl Machine {
         let sealed = has.sealed_bytes();
         has.events_bytes = sealed + has.base().bytes.min(sealed);
         let checkpoints: u64 = has.points.iter().map(|point| point.bytes).sum();
-        let size = has.segment_bytes + sealed + has.events_bytes + checkpoints;
+        let size = has.all_segments_bytes + sealed + has.events_bytes + checkpoints;
         let (free, reserve, ballast) =
             (self.volume.saturating_sub(size + self.others), 64 * MIB, 64 * MIB);
         has.volume = Some(Volume { total: self.volume, free, reserve, ballast });
-        has.is_low = free < reserve + ballast;
+        has.is_disk_full = free < reserve + ballast;
         self.peak = self.peak.max(size + ballast);
     }
 

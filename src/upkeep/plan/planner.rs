@@ -293,7 +293,7 @@ impl<'p> Planner<'p> {
         let may_delete = exceeds_size || self.excess_over_limit().is_some();
         // It lets the log before it go, and after a deletion it replaces a larger checkpoint.
         let would_free = newest.log_after + newest.bytes.saturating_sub(space.checkpoint);
-        let makes_room = has.is_low && may_delete && would_free > 2 * settings.segment_bytes;
+        let makes_room = has.is_disk_full && may_delete && would_free > 2 * settings.segment_bytes;
         (makes_room || has.points.is_empty()).then_some(TrimStep::WriteCheckpoint)
     }
 
@@ -302,7 +302,7 @@ impl<'p> Planner<'p> {
         let Self { has, space, settings, .. } = self;
         let events = has.events_bytes + has.expiring_bytes;
         // Expiring files usually go by themselves, in the space of the next checkpoint.
-        let lingering = if has.is_low {
+        let lingering = if has.is_disk_full {
             has.expiring_bytes
         } else {
             has.expiring_bytes.saturating_sub(space.checkpoint)
@@ -315,26 +315,23 @@ impl<'p> Planner<'p> {
     fn carryover(&self, step: Option<&TrimStep>) -> Carryover {
         let Self { settings, has, space, .. } = self;
         let mut next = Carryover {
-            inheritance: space.inheritance,
+            inheritance: space.inheritance.or(has.carryover.inheritance),
             deleted: self.deleted(step),
             pinned: self.pinned(),
             has_margin: margin(settings, has).is_some(),
             ..has.carryover
         };
 
-        // The first step that has left as much as was inherited ends the protection.
-        if let Some(TrimStep::Shorten { base, cause: Cause::Disk, .. }) = step
-            && *base != has.base()
-        {
-            next.inheritance = None;
-        }
-        if has.volume.is_some() && next.inheritance.is_none() {
-            next.granted = Some(space.granted);
+        if has.volume.is_some() {
+            next.granted = space.granted;
         }
 
         match step {
             Some(TrimStep::Shorten { base, .. }) => {
                 next.events_bytes = next.events_bytes.min(base.log_after);
+                if *base != has.base() {
+                    next.inheritance = None;
+                }
             }
             Some(TrimStep::ShedEvents) => {
                 next.events_bytes = next.events_bytes.max(has.events_bytes);

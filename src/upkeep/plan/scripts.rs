@@ -138,7 +138,7 @@ impl Machine {
         let log = has.base().log_after / MIB;
         let days = has.base().age(has.now).as_secs() / DAY.as_secs();
         let free = has.volume.unwrap_or_default().free / MIB;
-        let refusal = if has.is_low { "; writes are refused" } else { "" };
+        let refusal = if has.is_disk_full { "; writes are refused" } else { "" };
         let shortfall =
             status.shortfall.map(|text| format!("warning: {text}\n")).unwrap_or_default();
         format!(

@@ -9,13 +9,14 @@
 //!
 //! | bound | is | without it |
 //! |---|---|---|
-//! | ceiling | all that is available, less the reserve | writes would be refused |
+//! | ceiling | all that is available, less the reserve and a quarter of it | writes would be refused |
 //! | share | what leaves a fifth of the volume free | a kubelet would evict the machine, and other programs would starve |
 //! | minimum | four checkpoints and a short history | a small volume would have no history at all |
 //! | grant | the largest size that was allowed before | history would make way for other programs |
 //! | inheritance | the size that an earlier release has left | an upgrade would delete history |
 //!
 //! The limit is the share or the minimum, whichever is larger, up to the ceiling. A grant raises it, even beyond that.
+//! While writes are accepted, an inheritance raises both the limit and the ceiling.
 
 use super::inventory::{Inheritance, Inventory};
 use crate::retention::Settings;
@@ -34,6 +35,9 @@ const SLACK_SEGMENTS: u64 = 3;
 /// The number of segments that the shortest useful history takes, with its events.
 const MIN_SEGMENTS: u64 = 12;
 
+/// A byte of log brings up to two bytes of events.
+const MAX_SIZE_WITH_EVENTS: u64 = 3;
+
 /// The sizes that a plan goes by.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Space {
@@ -47,8 +51,8 @@ pub(crate) struct Space {
     pub(super) limit: u64,
     /// The size beyond which writes are about to be refused.
     pub(super) ceiling: u64,
-    /// The grant for the next plan.
-    pub(super) granted: u64,
+    /// The grant for the next plan; `None` while an inherited directory is larger than can be granted.
+    pub(super) granted: Option<u64>,
     /// What an earlier release has left, while that is protected.
     pub(super) inheritance: Option<Inheritance>,
     /// The size of 100 bytes of sealed log together with their events.
@@ -59,7 +63,7 @@ impl Space {
     pub(super) fn of(settings: &Settings, has: &Inventory) -> Self {
         let volume = has.volume.unwrap_or(UNLIMITED_VOLUME);
         let slack = SLACK_SEGMENTS * settings.segment_bytes;
-        let fixed = volume.ballast.min(UNLIMITED) + has.segment_bytes + slack;
+        let fixed = volume.ballast.min(UNLIMITED) + has.all_segments_bytes + slack;
         let checkpoint = next_checkpoint(has);
         let need = fixed + has.history_bytes() + checkpoint;
 
@@ -72,7 +76,7 @@ impl Space {
             need,
             limit: wanted.min(ceiling),
             ceiling,
-            granted: 0,
+            granted: None,
             inheritance: None,
             percent_with_events: percent_with_events(has),
         };
@@ -90,7 +94,7 @@ impl Space {
 
     /// Returns how much log certainly fits into the limit, with three checkpoints and its events.
     pub(super) fn capacity(&self) -> u64 {
-        self.limit.saturating_sub(self.fixed + 3 * self.checkpoint) / 3
+        self.limit.saturating_sub(self.fixed + 3 * self.checkpoint) / MAX_SIZE_WITH_EVENTS
     }
 
     /// Returns the size of so much sealed log together with its events.
@@ -104,33 +108,38 @@ impl Space {
         self.fixed + 4 * self.checkpoint
     }
 
-    /// Returns what an earlier release has left, if the directory is beyond its limit for that reason, and writes
-    /// can continue. Such a release has recorded no grant.
+    /// Returns what an earlier release has left, while writes can continue without shortening that.
     fn inheritance(
         &self,
         settings: &Settings,
         has: &Inventory,
         volume: Volume,
     ) -> Option<Inheritance> {
-        if has.carryover.granted.is_some() || has.sealed.is_empty() || self.need <= self.limit {
-            return None;
-        }
-        let at_start = Inheritance { size: self.need, log: has.base().log_after };
-        let inheritance = has.carryover.inheritance.unwrap_or(at_start);
+        // Such a release has recorded no grant. Within its limit, a directory needs no protection.
+        let is_first_start = has.carryover.granted.is_none() && !has.sealed.is_empty();
+        let inheritance = match has.carryover.inheritance {
+            Some(inheritance) => inheritance,
+            None if is_first_start && self.need > self.limit => {
+                Inheritance { size: self.need, log: has.base().log_after }
+            }
+            None => return None,
+        };
 
         // A directory that hardly grows may stay close to the reserve for long.
         let has_grown = self.need >= inheritance.size + settings.segment_bytes;
         let slack = SLACK_SEGMENTS * settings.segment_bytes;
         let is_refusal_near = volume.free < refusal_threshold(volume).saturating_add(slack);
-        if has.is_low || (has_grown && is_refusal_near) { None } else { Some(inheritance) }
+        if has.is_disk_full || (has_grown && is_refusal_near) { None } else { Some(inheritance) }
     }
 
     /// Returns the bounds that protect an inheritance. Writes are accepted, so there is no shortage.
     fn with_inheritance(self, inheritance: Inheritance, has: &Inventory) -> Self {
+        // The grant protects it from another program, which may fill the volume at any time.
+        let grantable = (self.need <= self.ceiling).then_some(self.need);
         Self {
-            limit: inheritance.size,
+            limit: self.limit.max(inheritance.size),
             ceiling: self.ceiling.max(self.need + has.expiring_bytes),
-            granted: self.need,
+            granted: has.carryover.granted.max(grantable),
             inheritance: Some(inheritance),
             ..self
         }
@@ -148,7 +157,8 @@ impl Space {
         // A directory that is new to its volume keeps its size, unless a smaller one would let writes continue.
         let without_history = self.fixed + has.newest().bytes;
         if without_history <= self.ceiling && self.ceiling < self.need {
-            self.ceiling - self.ceiling / 8
+            let room_for_writes = self.ceiling / 8;
+            self.ceiling - room_for_writes
         } else {
             self.need
         }
@@ -160,11 +170,12 @@ impl Space {
         // Only what the directory has really needed is granted.
         let granted = grant.max(self.need.min(limit));
 
-        // The ceiling also moves by a few blocks while the directory itself fills the volume.
+        // Another program has filled the volume if the ceiling has fallen. It drifts by less than the slack on its own.
         let is_squeezed = volume.free < refusal_threshold(volume) && self.ceiling + slack < granted;
-        // Another program has filled the volume. The few writes that still come are no reason to delete.
-        let limit = if is_squeezed { granted + granted / 8 } else { limit };
-        Self { limit, granted, ..self }
+        // The few writes that still come then are no reason to delete.
+        let tolerated_growth = granted / 8;
+        let limit = if is_squeezed { granted + tolerated_growth } else { limit };
+        Self { limit, granted: Some(granted), ..self }
     }
 }
 
@@ -179,7 +190,7 @@ fn next_checkpoint(has: &Inventory) -> u64 {
 
 /// Returns what the directory could take in all: its own files, and the free space.
 fn available(has: &Inventory, volume: Volume) -> u64 {
-    let own = has.segment_bytes + has.history_bytes() + has.passing_bytes + has.expiring_bytes;
+    let own = has.all_segments_bytes + has.history_bytes() + has.passing_bytes + has.expiring_bytes;
     volume.free.min(UNLIMITED) + own
 }
 

@@ -87,7 +87,7 @@ pub(crate) fn check_fetch(
     }
     let is_offered = offers.known.values().any(|offer| offer.entries.start <= missing.start);
     let keeps_any_size = matches!(settings.policy(), Retain::Forever | Retain::Age(_));
-    if is_offered && keeps_any_size && !has.is_low {
+    if is_offered && keeps_any_size && !has.is_disk_full {
         return Err(Loss::Retained);
     }
     Ok(())

@@ -19,7 +19,7 @@ proptest! {
         machine.write(machine.volume / FILE, DAY);
         for _ in 0..200 {
             machine.write(1, DAY);
-            prop_assert!(machine.has.points.len() > 1 && !machine.has.is_low);
+            prop_assert!(machine.has.points.len() > 1 && !machine.has.is_disk_full);
         }
         prop_assert!(machine.peak < machine.volume / 100 * 85);
         prop_assert_eq!(machine.tidy().status.limit, HistoryLimit::Disk);
@@ -69,7 +69,7 @@ fn spare_checkpoints_go_before_history() {
     machine.write(100, DAY);
     let headroom = machine.tidy().headroom;
     let points = machine.has.points.len();
-    machine.has.segment_bytes += headroom + 1;
+    machine.has.all_segments_bytes += headroom + 1;
     assert_eq!(machine.tidy().status.oldest_index, Index(1));
     assert_eq!(machine.has.points.len(), points - 1);
 }
@@ -82,10 +82,10 @@ fn upgraded_directory_keeps_its_size_unless_writes_would_be_refused() {
     let mut crowded = Machine { volume: old.peak + 300 * MIB, ..old.clone() };
     assert_eq!(crowded.tidy().status.oldest_index, Index(1));
     crowded.write(300, DAY);
-    assert!(crowded.has.sealed.len() > 250 && !crowded.has.is_low);
+    assert!(crowded.has.sealed.len() > 250 && !crowded.has.is_disk_full);
     let mut full = Machine { volume: old.peak - 64 * MIB, ..old };
     full.tidy();
-    assert!(full.has.sealed.len() > 200 && !full.has.is_low);
+    assert!(full.has.sealed.len() > 200 && !full.has.is_disk_full);
 }
 
 #[test]
@@ -96,7 +96,7 @@ fn history_that_the_backup_lacks_stays_until_writes_would_be_refused() {
     let status = machine.tidy().status;
     assert_eq!((status.oldest_index, status.limit), (Index(1), HistoryLimit::Backup));
     machine.write(200, DAY);
-    assert!(machine.has.sealed.len() > 60 && !machine.has.is_low);
+    assert!(machine.has.sealed.len() > 60 && !machine.has.is_disk_full);
 }
 
 #[test]

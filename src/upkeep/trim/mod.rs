@@ -1,6 +1,7 @@
 //! Trimming: deletes the checkpoints, sealed files and events that the plan names.
 
 mod jobs;
+mod size_files;
 mod stocktaking;
 mod trimmer;
 mod without_log;

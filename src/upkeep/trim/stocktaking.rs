@@ -4,11 +4,10 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::Write as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use etcd_log::{IoError, LogStorage, LogTime, RaftIndex, write_durably};
+use etcd_log::{LogStorage, LogTime, RaftIndex};
 use rustix::io::Errno;
 use tokio::time::Instant;
 
@@ -138,7 +137,7 @@ impl Stocktaking {
             passing_bytes: all.saturating_sub(points.iter().map(|point| point.bytes).sum()),
             points,
             useless,
-            segment_bytes: log.segment_bytes(),
+            all_segments_bytes: log.segment_bytes(),
             volume: disk.volume(),
             ..Inventory::default()
         })
@@ -229,32 +228,10 @@ fn age(path: &Path, now: LogTime) -> Option<Duration> {
     (UNIX_EPOCH + Duration::from_nanos(now.0)).duration_since(written).ok()
 }
 
-/// The file `checkpoints/granted`, with [`crate::upkeep::plan::Carryover::granted`] as a decimal number.
-#[derive(Debug)]
-pub(crate) struct GrantFile {
-    path: PathBuf,
-    /// What it contains; `None` if it is missing or damaged.
-    pub(crate) bytes: Option<u64>,
-}
-
-impl GrantFile {
-    pub(crate) fn read(checkpoints: &CheckpointStore) -> Self {
-        let path = checkpoints.dir().join("granted");
-        Self { bytes: fs::read_to_string(&path).ok().and_then(|it| it.trim().parse().ok()), path }
-    }
-
-    /// Stores a size, unless it is about the same.
-    pub(crate) fn update(&mut self, bytes: u64) -> Result<(), IoError> {
-        if self.bytes.is_none_or(|stored| stored.abs_diff(bytes) > stored / 64) {
-            write_durably(&self.path, |mut file| writeln!(file, "{bytes}"))?;
-            self.bytes = Some(bytes);
-        }
-        Ok(())
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use etcd_log::IoError;
+
     use super::*;
 
     #[test]

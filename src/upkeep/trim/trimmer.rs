@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use etcd_log::{Index, LogError, LogStorage, LogTime, RaftIndex, Retain};
 
-use super::stocktaking::{GrantFile, Stocktaking};
+use super::size_files::SizeFiles;
+use super::stocktaking::Stocktaking;
 use crate::redaction::Unerasable;
 use crate::retention::{AgeClock, Point, Settings};
 use crate::storage::checkpoint::{CheckpointDistance, CheckpointError, CheckpointFile};
@@ -85,7 +86,7 @@ pub(crate) struct Trimmer<L> {
     /// Only for a retention by age.
     ages: Option<AgeClock>,
     carryover: Carryover,
-    grant: GrantFile,
+    size_files: SizeFiles,
     /// The last entry of the newest checkpoint, as the log knows it.
     covered: Option<RaftIndex>,
     /// The command before which events are deleted.
@@ -105,7 +106,7 @@ impl<L: LogStorage> Trimmer<L> {
         clock: Clock,
         reached: LogTime,
     ) -> Self {
-        let grant = GrantFile::read(&stored.checkpoints);
+        let size_files = SizeFiles::read(stored.checkpoints.dir());
         let mut trimmer = Self {
             stored,
             events,
@@ -117,8 +118,8 @@ impl<L: LogStorage> Trimmer<L> {
                 Some(Retain::Age(age)) => Some(AgeClock::new(age, reached)),
                 _ => None,
             },
-            carryover: Carryover { granted: grant.bytes, ..Carryover::default() },
-            grant,
+            carryover: size_files.carryover(),
+            size_files,
             covered: None,
             expired: Index(0),
             refused_fetch: None,
@@ -211,7 +212,7 @@ impl<L: LogStorage> Trimmer<L> {
         Ok(Inventory {
             unerasable,
             is_mixed: now.is_mixed,
-            is_low: self.stored.disk.is_low(),
+            is_disk_full: self.stored.disk.is_low(),
             backed_up: now.backed_up,
             now: now.time,
             clock: self.clock.now(),
@@ -237,9 +238,8 @@ impl<L: LogStorage> Trimmer<L> {
         self.stored.checkpoints.set_max_distance(plan.max_distance);
         self.stored.log.limit_spare_segments(plan.max_distance / 2);
         // Without a checkpoint, there is no history to protect, and no directory for the file.
-        if let Some(granted) =
-            plan.carryover.granted.filter(|_| points.iter().any(|it| it.bytes > 0))
-            && let Err(error) = self.grant.update(granted)
+        if newest.is_some()
+            && let Err(error) = self.size_files.update(&self.carryover)
         {
             tracing::debug!("cannot record the size of the directory: {}", ErrorChain(&error));
         }
