@@ -44,7 +44,10 @@ pub(crate) fn open_log(
     let (wal, recovered) = loop {
         match Wal::open_despite_damage(&options) {
             Err(LogError::Io(error))
-                if error.source.kind() == ErrorKind::StorageFull && free_without_log(data_dir) => {}
+                if matches!(
+                    error.source.kind(),
+                    ErrorKind::StorageFull | ErrorKind::QuotaExceeded
+                ) && free_without_log(data_dir) => {}
             opened => break opened?,
         }
     };

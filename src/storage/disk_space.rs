@@ -25,6 +25,7 @@ use std::time::Duration;
 
 use rustix::fs::{FallocateFlags, fallocate};
 
+use super::file_system::FileSystem;
 use crate::util::blocking::blocking;
 use crate::util::error_chain::ErrorChain;
 use crate::util::files::if_found;
@@ -83,12 +84,46 @@ struct Monitor {
     is_low: AtomicBool,
     free: AtomicU64,
     reserve: u64,
-    /// The directory that is checked; `None` for an unlimited disk.
-    dir: Option<PathBuf>,
-    measure: Measure,
+    /// `None` for an unlimited disk.
+    gauge: Option<Arc<Gauge>>,
     ballast: u64,
     /// Limits the warnings that the free space is unknown.
     unknown_warning: RateLimit,
+}
+
+/// What measures the volume of a directory.
+#[derive(Debug)]
+struct Gauge {
+    dir: PathBuf,
+    volume: MeasuredVolume,
+}
+
+#[derive(Debug)]
+enum MeasuredVolume {
+    Real(FileSystem),
+    Simulated(Measure),
+}
+
+impl Gauge {
+    fn real(dir: PathBuf, reserve: u64) -> Self {
+        Self { volume: MeasuredVolume::Real(FileSystem::of(&dir, reserve)), dir }
+    }
+
+    /// Returns the free bytes, and the size.
+    fn measure(&self) -> io::Result<(u64, u64)> {
+        match &self.volume {
+            MeasuredVolume::Real(file_system) => file_system.measure(),
+            MeasuredVolume::Simulated(measure) => measure(&self.dir),
+        }
+    }
+
+    /// Returns the free bytes, after all that it takes to know them.
+    fn check(&self, is_low: bool) -> io::Result<u64> {
+        if let MeasuredVolume::Real(file_system) = &self.volume {
+            file_system.refresh(is_low);
+        }
+        self.measure().map(|(free, _)| free)
+    }
 }
 
 impl Default for Monitor {
@@ -98,8 +133,7 @@ impl Default for Monitor {
             is_low: AtomicBool::default(),
             free: AtomicU64::new(u64::MAX),
             reserve: 0,
-            dir: None,
-            measure: measure_file_system,
+            gauge: None,
             ballast: 0,
             unknown_warning: RateLimit::every(UNKNOWN_WARNING_INTERVAL),
         }
@@ -119,19 +153,22 @@ impl DiskSpace {
     ///
     /// Outside a Tokio runtime.
     pub fn watch(dir: PathBuf, reserve: Reserve) -> Self {
-        Self::watch_with(dir, reserve, measure_file_system)
+        Self::watch_gauge(Gauge::real(dir, reserve.free), reserve)
     }
 
-    /// As [`Self::watch`], for a volume that may be simulated.
+    /// As [`Self::watch`], for a volume that is simulated.
     pub fn watch_with(dir: PathBuf, reserve: Reserve, measure: Measure) -> Self {
-        let ballast = Ballast::new(dir.join(BALLAST), reserve.ballast);
-        let free_bytes = move |dir: &Path| measure(dir).map(|(free, _)| free);
-        let free = free_bytes(&dir).unwrap_or(u64::MAX);
+        Self::watch_gauge(Gauge { dir, volume: MeasuredVolume::Simulated(measure) }, reserve)
+    }
+
+    fn watch_gauge(gauge: Gauge, reserve: Reserve) -> Self {
+        let gauge = Arc::new(gauge);
+        let ballast = Ballast::new(gauge.dir.join(BALLAST), reserve.ballast);
+        let free = gauge.check(false).unwrap_or(u64::MAX);
         let monitor = Monitor {
             free: AtomicU64::new(free),
             reserve: reserve.free,
-            dir: Some(dir.clone()),
-            measure,
+            gauge: Some(Arc::clone(&gauge)),
             ballast: reserve.ballast,
             ..Monitor::default()
         };
@@ -139,8 +176,15 @@ impl DiskSpace {
         let required = reserve.free.saturating_add(ballast.missing());
         let has_space = free >= required && ballast.restore();
         disk.monitor.is_low.store(!has_space, Ordering::Relaxed);
-        let (watched, monitored) = (disk.clone(), disk.clone());
-        let check = Arc::new(move || watched.update(free_bytes(&dir), reserve, &ballast));
+        // The log writes before the first check.
+        if !has_space {
+            ballast.delete();
+        }
+
+        let watched = disk.clone();
+        let monitored = disk.clone();
+        let check =
+            Arc::new(move || watched.update(gauge.check(watched.is_low()), reserve, &ballast));
         task::spawn(async move {
             loop {
                 let check = Arc::clone(&check);
@@ -160,8 +204,9 @@ impl DiskSpace {
     /// Creates a monitor whose reserve exceeds the disk, before any check has noticed it.
     #[cfg(test)]
     pub(crate) fn with_reserve_of_all(dir: &Path) -> Self {
-        let (reserve, dir) = (u64::MAX, Some(dir.to_owned()));
-        Self { monitor: Arc::new(Monitor { reserve, dir, ..Monitor::default() }) }
+        let reserve = u64::MAX;
+        let gauge = Some(Arc::new(Gauge::real(dir.to_owned(), reserve)));
+        Self { monitor: Arc::new(Monitor { reserve, gauge, ..Monitor::default() }) }
     }
 
     /// Replaces the number of free bytes.
@@ -208,7 +253,7 @@ impl DiskSpace {
     /// Returns whether the reserve is free, by asking the file system: a fast writer can use it up
     /// between two checks. May block.
     pub fn has_reserve(&self) -> bool {
-        let free = self.monitor.dir.as_deref().map(self.monitor.measure);
+        let free = self.monitor.gauge.as_deref().map(Gauge::measure);
         // Unknown free space is no reason to refuse.
         free.is_none_or(|free| !free.is_ok_and(|(free, _)| free < self.monitor.reserve))
     }
@@ -220,9 +265,10 @@ impl DiskSpace {
 
     /// Measures the volume; `None` if its size is unknown. May block.
     pub(crate) fn volume(&self) -> Option<Volume> {
-        let Monitor { dir, measure, reserve, ballast, .. } = &*self.monitor;
-        let (free, total) = measure(dir.as_ref()?).ok()?;
-        let taken = fs::metadata(dir.as_ref()?.join(BALLAST)).map_or(0, |file| file.len());
+        let Monitor { gauge, reserve, ballast, .. } = &*self.monitor;
+        let gauge = gauge.as_ref()?;
+        let (free, total) = gauge.measure().ok()?;
+        let taken = fs::metadata(gauge.dir.join(BALLAST)).map_or(0, |file| file.len());
         let free = free.saturating_add(taken);
         Some(Volume { total, free, reserve: *reserve, ballast: *ballast })
     }
@@ -302,17 +348,6 @@ impl Ballast {
             tracing::warn!("cannot remove the ballast file: {}", ErrorChain(&error));
         }
     }
-}
-
-pub(crate) fn measure_file_system(dir: &Path) -> io::Result<(u64, u64)> {
-    let disk = rustix::fs::statvfs(dir)?;
-    // Such as ramfs, and some file systems in user space or on the network.
-    if disk.f_blocks == 0 {
-        return Err(io::Error::new(io::ErrorKind::Unsupported, "the file system reports no size"));
-    }
-    // As with `df`, the blocks that only root may use do not count.
-    let total = disk.f_blocks.saturating_sub(disk.f_bfree).saturating_add(disk.f_bavail);
-    Ok((disk.f_bavail.saturating_mul(disk.f_frsize), total.saturating_mul(disk.f_frsize)))
 }
 
 #[cfg(test)]
@@ -397,11 +432,5 @@ mod tests {
         disk.update(Ok(0), reserve, &ballast);
         disk.update(Err(io::Error::other("no response")), reserve, &ballast);
         assert!(!disk.is_low());
-    }
-
-    #[test]
-    fn free_space_of_a_real_disk_is_known() {
-        let (free, total) = measure_file_system(&std::env::temp_dir()).unwrap();
-        assert!((1..=total).contains(&free));
     }
 }

@@ -13,6 +13,7 @@ pub mod etcd_names;
 pub(crate) mod etcd_snapshot;
 pub mod events;
 pub(crate) mod excluded;
+pub(crate) mod file_system;
 pub(crate) mod forced;
 pub mod founding_file;
 pub mod identity;

@@ -1,20 +1,18 @@
-//! A full disk: a small file system in a file, mounted through a loop device.
+//! A full disk, on small file systems.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs::{self, File};
-use std::io::Write as _;
-use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use tempfile::TempDir;
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::support::conditions::{until_condition, until_healthy};
-use crate::support::require::{RELEASE_0_6, Tool, require};
+use crate::support::require::{RELEASE_0_6, require};
+use crate::support::small_disk::SmallDisk;
 use crate::support::{Server, WAIT_TIMEOUT, etcd, eventually, program};
 
 const ARGS: [&str; 16] = [
@@ -35,81 +33,6 @@ const ARGS: [&str; 16] = [
     "--retain",
     "forever",
 ];
-
-/// The size of the file system in bytes.
-const SIZE: u64 = 64 << 20;
-
-/// A small file system, unmounted on drop.
-struct SmallDisk {
-    dir: TempDir,
-}
-
-impl SmallDisk {
-    fn mount() -> Self {
-        static MOUNT: Tool<()> = Tool::new("mkfs.ext4, and the permission to mount", || {
-            SmallDisk::try_mount().map(drop)
-        });
-        require(&MOUNT);
-        Self::try_mount().unwrap()
-    }
-
-    /// Mounts a file system that reports no size.
-    fn without_size() -> Self {
-        let disk = Self::mount();
-        assert!(run(Command::new("umount").arg(disk.path())));
-        assert!(run(Command::new("mount").args(["-t", "ramfs", "none"]).arg(disk.path())));
-        disk
-    }
-
-    fn try_mount() -> Option<Self> {
-        let disk = Self { dir: TempDir::new().unwrap() };
-        let image = disk.dir.path().join("image");
-        File::create(&image).unwrap().set_len(SIZE).unwrap();
-        fs::create_dir(disk.path()).unwrap();
-        let made = run(Command::new("mkfs.ext4").args(["-q", "-F"]).arg(&image));
-        let mounted =
-            made && run(Command::new("mount").args(["-o", "loop"]).arg(&image).arg(disk.path()));
-        mounted.then_some(disk)
-    }
-
-    fn path(&self) -> PathBuf {
-        self.dir.path().join("mounted")
-    }
-
-    fn data(&self) -> PathBuf {
-        self.path().join("data")
-    }
-
-    /// Takes all free blocks. A sync releases some that the file system has reserved.
-    fn fill(&self) {
-        let mut filler = File::create(self.path().join("filler")).unwrap();
-        while filler.write_all(&[1; 1024]).is_ok() {
-            while filler.write_all(&[1; 1024]).is_ok() {}
-            filler.sync_all().unwrap();
-        }
-    }
-
-    fn free_bytes(&self) -> u64 {
-        let disk = rustix::fs::statvfs(self.path()).unwrap();
-        disk.f_bavail * disk.f_frsize
-    }
-
-    fn ballast(&self) -> bool {
-        self.data().join("ballast").exists()
-    }
-}
-
-impl Drop for SmallDisk {
-    fn drop(&mut self) {
-        // Fails if the file system could not be mounted.
-        run(Command::new("umount").arg(self.path()));
-    }
-}
-
-fn run(command: &mut Command) -> bool {
-    let status = command.stdout(Stdio::null()).stderr(Stdio::null()).status();
-    status.is_ok_and(|status| status.success())
-}
 
 /// A value that hardly compresses, and needs no escapes.
 fn value(number: u64) -> String {
@@ -163,8 +86,7 @@ fn machine_refuses_writes_while_other_files_fill_the_disk() {
     assert!(call_lease(&server, "grant", r#"{"ID":7,"TTL":600}"#).contains(r#""TTL":"600""#));
     server.post("/v1/keys/lock", &[("value", "held"), ("ttl", "600")]);
     let filler = disk.path().join("filler");
-    let taken = SIZE - (24 << 20);
-    assert!(run(Command::new("fallocate").arg("-l").arg(taken.to_string()).arg(&filler)));
+    disk.take(SmallDisk::SIZE - (24 << 20));
     eventually("writes are refused", || is_refused(&server));
     check(&server, 1);
     assert!(server.get("/v1/watch/k?index=3").body.starts_with(r#"{"action":"SET""#));
@@ -340,4 +262,50 @@ fn log_that_needs_space_to_open_gets_that_of_the_ballast() {
     disk.fill();
     let server = Server::start_with(&disk.data(), &ARGS);
     assert!(server.startup_log.iter().any(|line| line.contains("no disk space to open the log")));
+}
+
+/// Overwrites one key with more than the volume holds. No write may be refused.
+fn overwrite(server: &Server, count: u64) {
+    for number in 0..count {
+        let reply = server.post("/v1/keys/k", &[("value", &value(number))]);
+        assert_eq!(reply.status, 200, "write {number}: {}", reply.body);
+    }
+}
+
+#[test]
+#[ignore = "needs root, to mount a small disk"]
+fn btrfs_refuses_no_overwrite() {
+    let disk = SmallDisk::btrfs(180 << 20);
+    let server = Server::start_with(&disk.data(), &ARGS[..14]);
+    overwrite(&server, 700);
+    check(&server, 700);
+}
+
+#[test]
+#[ignore = "needs root, to mount a small disk"]
+fn hidden_quota_shortens_the_history() {
+    let disk = SmallDisk::btrfs(1 << 30);
+    disk.set_quota("80M");
+    let server = Server::start_with(&disk.data(), &ARGS[..14]);
+    overwrite(&server, 700);
+    check(&server, 700);
+}
+
+#[test]
+#[ignore = "needs root, to mount a small disk"]
+fn hidden_quota_refuses_writes_also_after_a_restart_until_it_is_raised() {
+    let disk = SmallDisk::btrfs(1 << 30);
+    disk.set_quota("80M");
+    let server = Server::start_with(&disk.data(), &ARGS);
+    let acknowledged = write_until_refused(&server);
+    server.kill();
+
+    let server = Server::start_with(&disk.data(), &ARGS);
+    check(&server, acknowledged);
+    eventually("writes are refused", || {
+        server.post("/v1/keys/k", &[("value", &value(acknowledged))]).status == 507
+    });
+    disk.set_quota("400M");
+    eventually("writes are accepted again", || !is_refused(&server));
+    overwrite(&server, 100);
 }

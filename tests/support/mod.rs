@@ -18,6 +18,7 @@ pub mod process;
 pub mod proxy;
 pub mod require;
 pub mod scripts_are_tests;
+pub mod small_disk;
 pub mod timeout;
 pub mod users;
 pub mod writers;

@@ -14,7 +14,7 @@ use crate::health::Usage;
 use crate::memory::{Memory, MemoryPlan, limit_of_process};
 use crate::replica::data_limit::Limits;
 use crate::server::Options;
-use crate::storage::disk_space::measure_file_system;
+use crate::storage::file_system::measure_file_system;
 use crate::util::files::paths_in;
 
 /// The volume that `docs/operations.md` asks for, without history: so many times the data, and so many bytes.

@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::io;
 use std::os::fd::OwnedFd;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use rustix::fs::{MemfdFlags, memfd_create};
@@ -17,6 +17,8 @@ use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::net::TcpStream;
 use tokio::time::Instant;
+
+use super::FileSystemKind;
 
 /// Returns the host name of this computer; an empty text if it is unknown.
 pub(crate) fn host_name() -> String {
@@ -89,4 +91,19 @@ impl Timer {
         let fired = self.0.readable().await;
         fired.expect("the runtime runs as long as its tasks").clear_ready();
     }
+}
+
+/// Returns the kind of the file system with a directory.
+pub(crate) fn file_system_kind(dir: &Path) -> FileSystemKind {
+    // The numbers are those in statfs(2). Their type differs between architectures.
+    match rustix::fs::statfs(dir).map(|it| i128::from(it.f_type)) {
+        Ok(0x9123_683e) => FileSystemKind::Btrfs,
+        Ok(0x0102_1994) => FileSystemKind::InMemory,
+        Ok(_) | Err(_) => FileSystemKind::Other,
+    }
+}
+
+/// Makes the file system with a directory write and commit all its changes.
+pub(crate) fn sync_file_system(dir: &Path) -> io::Result<()> {
+    Ok(rustix::fs::syncfs(File::open(dir)?)?)
 }

@@ -2,13 +2,15 @@
 
 use std::fs::File;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use rustix::process::Pid;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep_until};
+
+use super::FileSystemKind;
 
 /// Returns the host name of this computer; an empty text if it is unknown.
 pub(crate) fn host_name() -> String {
@@ -66,4 +68,14 @@ impl Timer {
 fn output_of(program: &str, arguments: &[&str]) -> String {
     let output = Command::new(program).args(arguments).stderr(Stdio::null()).output();
     output.map(|it| String::from_utf8_lossy(&it.stdout).trim().to_owned()).unwrap_or_default()
+}
+
+/// Returns the kind of the file system with a directory.
+pub(crate) fn file_system_kind(_dir: &Path) -> FileSystemKind {
+    FileSystemKind::Other
+}
+
+/// No file system here needs it.
+pub(crate) fn sync_file_system(_dir: &Path) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
 }

@@ -3,20 +3,22 @@
 //! Not here: syncs. On macOS, `fsync` leaves the data in the cache of the drive, but `File::sync_all` and
 //! `File::sync_data` use `F_FULLFSYNC` there. This program and okaywal sync only with these two.
 
+mod file_system;
 #[cfg(target_os = "linux")]
 mod linux;
 #[cfg(not(target_os = "linux"))]
 mod macos;
 
+pub(crate) use file_system::FileSystemKind;
 #[cfg(target_os = "linux")]
 pub(crate) use linux::{
-    Timer, children_of, host_name, limit_unsent_bytes, lower_thread_priority, own_program,
-    set_send_timeout, total_memory, unnamed_file,
+    Timer, children_of, file_system_kind, host_name, limit_unsent_bytes, lower_thread_priority,
+    own_program, set_send_timeout, sync_file_system, total_memory, unnamed_file,
 };
 #[cfg(not(target_os = "linux"))]
 pub(crate) use macos::{
-    Timer, children_of, host_name, limit_unsent_bytes, lower_thread_priority, own_program,
-    set_send_timeout, total_memory, unnamed_file,
+    Timer, children_of, file_system_kind, host_name, limit_unsent_bytes, lower_thread_priority,
+    own_program, set_send_timeout, sync_file_system, total_memory, unnamed_file,
 };
 
 #[cfg(test)]
