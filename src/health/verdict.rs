@@ -142,7 +142,8 @@ impl Verdict<'_> {
                 "disk nearly full: writes are refused",
                 "free some space, or restart the machine with a lower --retain",
             );
-        } else if let Some(DiskForData { needed, available }) = facts.disk_for_data
+        }
+        if let Some(DiskForData { needed, available }) = facts.disk_for_data
             && needed > available
         {
             self.add(

@@ -32,6 +32,7 @@ use crate::state::log_clock::LogClock;
 use crate::state::published::{Published, StateGuard, StateReader};
 use crate::state::recent_commits::Receipt;
 use crate::storage::disk_space::DiskSpace;
+use crate::storage::events::EventStore;
 use crate::storage::log_stream::LogSource;
 use crate::storage::machine_storage::MachineStorage;
 use crate::upkeep::{Trimmer, Upkeep, UpkeepOptions};
@@ -96,7 +97,7 @@ impl Node {
             data_limits: data_limits.clone(),
         };
         let proposer = Proposer::start(context.clone());
-        let reads = Reads::start(context);
+        let reads = Reads::start(context.clone());
         let MachineStorage { log, disk, .. } = parts.stored.clone();
         let log = LogSource::new(log);
         let upkeep = Upkeep::start(UpkeepOptions {
@@ -111,16 +112,7 @@ impl Node {
             peers: peers.clone(),
             shutdown: closes.clone().into(),
         });
-        let past = Past::new(PastOptions {
-            events: parts.events,
-            log: log.clone(),
-            upkeep: upkeep.clone(),
-            published: published.clone(),
-            clock: log_clock.clone(),
-            consensus: consensus.clone(),
-            peers: peers.clone(),
-            shutdown: closes.clone().into(),
-        });
+        let past = past_of(&context, parts.events, &log, &upkeep, closes.clone().into());
         let members = Members::start(MembersContext {
             identity: parts.identity,
             hints,
@@ -254,6 +246,26 @@ impl Node {
     pub fn shutdown(&self) -> Shutdown {
         Shutdown { shutdown: self.inner.shutdown.subscribe() }
     }
+}
+
+/// Returns the reader of the past, for the machine of a proposer.
+fn past_of(
+    machine: &ProposerContext,
+    events: Option<EventStore>,
+    log: &LogSource,
+    upkeep: &Upkeep,
+    shutdown: Shutdown,
+) -> Past {
+    Past::new(PastOptions {
+        events,
+        log: log.clone(),
+        upkeep: upkeep.clone(),
+        published: machine.published.clone(),
+        clock: machine.clock.clone(),
+        consensus: machine.consensus.clone(),
+        peers: machine.peers.clone(),
+        shutdown,
+    })
 }
 
 /// The members of the cluster: see [`crate::members`].

@@ -28,7 +28,7 @@ pub(crate) async fn drop_up_to(
     last: u64,
     out: &mut impl Write,
 ) -> Result<(), MachineError> {
-    let request = Request::new(Method::POST, "/v1/damage").form("upto", last);
+    let request = Request::new(Method::POST, "/v1/damage").form("to", last);
     send(client, request.form("timeout", SERVER_TIMEOUT_SECONDS).timeout(LONG_TIMEOUT)).await?;
     Ok(writeln!(out, "deleted the history up to command #{last}")?)
 }

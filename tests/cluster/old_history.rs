@@ -240,7 +240,7 @@ fn erasure_continues_once_a_damaged_file_that_no_machine_has_is_given_up() {
 
     let shown = run(&command);
     let (_, last) = shown.trim_end().split_once("add --up-to ").unwrap();
-    assert_eq!(server.post("/v1/damage", &[("upto", last)]).status, 403);
+    assert_eq!(server.post("/v1/damage", &[("to", last)]).status, 403);
     assert!(refusal(&[&command[..], &["--up-to", "1"]].concat()).contains("would have to go"));
     assert_eq!(server.get("/v1/damage").status, 403);
     assert!(run(&command).contains(&format!("all history up to command #{last},")), "none is gone");

@@ -191,12 +191,23 @@ fn upgrade_from_release_0_6_deletes_no_history_while_writes_are_accepted() {
     let server =
         Server::start_command(program(release, without_retention).arg("-d").arg(disk.data()));
     let mut written = 0;
-    // That is two segments more than the reserve.
-    while disk.free_bytes() > 10_500_000 {
-        assert_eq!(server.post("/v1/keys/k", &[("value", &value(written))]).status, 200);
-        written += 1;
+    let newest_checkpoint = || {
+        let files = fs::read_dir(disk.data().join("checkpoints")).into_iter().flatten().flatten();
+        let paths = files.map(|file| file.path());
+        paths.filter(|path| path.extension().is_some_and(|it| it == "checkpoint")).max()
+    };
+    // It stops at a checkpoint. Otherwise the next start would need space to seal the log and store its events.
+    for _ in 0..2 {
+        let before = newest_checkpoint();
+        eventually("a checkpoint is written", || {
+            assert_eq!(server.post("/v1/keys/k", &[("value", &value(written))]).status, 200);
+            written += 1;
+            newest_checkpoint() > before
+        });
     }
     assert!(server.stop("-TERM").0.success());
+    // That leaves less beside the reserve than the next checkpoint and a few segments take.
+    disk.take(disk.free_bytes() - 14_500_000);
 
     let server = Server::start_with(&disk.data(), without_retention);
     assert!(!is_refused(&server));
@@ -275,10 +286,13 @@ fn overwrite(server: &Server, count: u64) {
 #[test]
 #[ignore = "needs root, to mount a small disk"]
 fn btrfs_refuses_no_overwrite() {
-    let disk = SmallDisk::btrfs(180 << 20);
-    let server = Server::start_with(&disk.data(), &ARGS[..14]);
-    overwrite(&server, 700);
-    check(&server, 700);
+    // With the default sizes: on a smaller volume, btrfs commits early by itself.
+    let disk = SmallDisk::btrfs(800 << 20);
+    let server = Server::start(&disk.data());
+    for number in 0..450 {
+        let large: String = (0..5).map(|part| value(5 * number + part)).collect();
+        assert_eq!(server.post("/v1/keys/k", &[("value", &large)]).status, 200, "write {number}");
+    }
 }
 
 #[test]

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! GET  /v1/damage            {"file":"…","lastIndex":41,"lastTime":"…"}
-//! POST /v1/damage  upto=41   deletes the history up to that command
+//! POST /v1/damage  to=41     deletes the history up to that command
 //! ```
 
 use etcd_log::Index;
@@ -28,10 +28,10 @@ pub(super) async fn route(client: &Client, request: &mut ApiRequest) -> Result<R
 }
 
 async fn drop_history(client: &Client, request: &mut ApiRequest) -> Result<Response, Problem> {
-    const BAD: &str = "Upto Must Be The Index Of The Last Command That Goes";
+    const BAD: &str = "To Must Be The Index Of The Last Command That Goes";
     let fields = Fields::of_request(request).await?;
-    fields.allow_only(&["upto", "timeout"])?;
-    let last = Index(fields.number("upto", BAD)?.ok_or(Problem::invalid(BAD))?);
+    fields.allow_only(&["to", "timeout"])?;
+    let last = Index(fields.number("to", BAD)?.ok_or(Problem::invalid(BAD))?);
     let timeout = fields.timeout()?.unwrap_or(REQUEST_TIMEOUT);
 
     match tokio::time::timeout(timeout, client.drop_damaged_history(last)).await {

@@ -101,7 +101,7 @@ impl Queued {
     pub(super) fn precedence(&self) -> Precedence {
         match self {
             Self::Command { precedence, .. } => *precedence,
-            _ => Precedence::None,
+            Self::Group { .. } => Precedence::None,
         }
     }
 

@@ -84,7 +84,7 @@ pub(crate) fn plan_trim(settings: &Settings, has: &Inventory) -> TrimPlan {
         step,
         space,
         max_distance,
-        restores_events: space.need + shed_bytes <= space.ceiling,
+        restores_events: space.fits && space.need + shed_bytes <= space.ceiling,
         headroom: planner.allowed().min(space.ceiling).saturating_sub(space.need),
         status: planner.status(),
         disk_for_data: DiskForData { needed: space.need_of_data(), available: space.ceiling },
@@ -277,16 +277,14 @@ impl<'p> Planner<'p> {
         &files[..files.partition_point(|file| file.entries.end <= point.entry)]
     }
 
-    /// Checkpoints follow from writes. While those are refused, only a further one lets more history go.
     fn write_checkpoint(&self) -> Option<TrimStep> {
-        let Self { has, settings, space, .. } = self;
-        let fits = has
-            .volume
-            .is_none_or(|volume| volume.free.saturating_sub(volume.reserve) > space.checkpoint);
-        if !fits || has.missing.is_some() {
-            return None;
-        }
+        let fits = self.lack_for_checkpoint() == 0;
+        (self.needs_checkpoint() && fits).then_some(TrimStep::WriteCheckpoint)
+    }
 
+    /// Checkpoints follow from writes. While those are refused, only a further one lets more history go.
+    fn needs_checkpoint(&self) -> bool {
+        let Self { has, settings, space, .. } = self;
         let newest = has.newest();
         let exceeds_size =
             matches!(settings.policy(), Retain::Bytes(max) if newest.log_after > max);
@@ -294,7 +292,13 @@ impl<'p> Planner<'p> {
         // It lets the log before it go, and after a deletion it replaces a larger checkpoint.
         let would_free = newest.log_after + newest.bytes.saturating_sub(space.checkpoint);
         let makes_room = has.is_disk_full && may_delete && would_free > 2 * settings.segment_bytes;
-        (makes_room || has.points.is_empty()).then_some(TrimStep::WriteCheckpoint)
+        (makes_room || has.points.is_empty()) && has.missing.is_none()
+    }
+
+    /// Returns how many more bytes must be free for a checkpoint. It may take the space of the ballast.
+    fn lack_for_checkpoint(&self) -> u64 {
+        let Some(volume) = self.has.volume else { return 0 };
+        (self.space.checkpoint + 1).saturating_sub(volume.free.saturating_sub(volume.reserve))
     }
 
     /// Events stay if writes would be refused without them, too: then at least the past can be read.
@@ -308,8 +312,11 @@ impl<'p> Planner<'p> {
             has.expiring_bytes.saturating_sub(space.checkpoint)
         };
         let shortage = (space.need + lingering).saturating_sub(space.ceiling);
-        let helps = shortage > 0 && shortage < events && events > 2 * settings.segment_bytes;
-        helps.then_some(TrimStep::ShedEvents)
+        let lets_writes_continue = shortage > 0 && shortage < events;
+        let lets_checkpoint_fit = self.needs_checkpoint() && self.lack_for_checkpoint() < events;
+        let is_worthwhile = events > 2 * settings.segment_bytes;
+        (is_worthwhile && (lets_writes_continue || lets_checkpoint_fit))
+            .then_some(TrimStep::ShedEvents)
     }
 
     fn carryover(&self, step: Option<&TrimStep>) -> Carryover {

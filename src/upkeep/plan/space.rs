@@ -51,6 +51,8 @@ pub(crate) struct Space {
     pub(super) limit: u64,
     /// The size beyond which writes are about to be refused.
     pub(super) ceiling: u64,
+    /// Whether the directory is within the ceiling that it would have without an inheritance.
+    pub(super) fits: bool,
     /// The grant for the next plan; `None` while an inherited directory is larger than can be granted.
     pub(super) granted: Option<u64>,
     /// What an earlier release has left, while that is protected.
@@ -76,6 +78,7 @@ impl Space {
             need,
             limit: wanted.min(ceiling),
             ceiling,
+            fits: need <= ceiling,
             granted: None,
             inheritance: None,
             percent_with_events: percent_with_events(has),
@@ -125,8 +128,8 @@ impl Space {
             None => return None,
         };
 
-        // A directory that hardly grows may stay close to the reserve for long.
-        let has_grown = self.need >= inheritance.size + settings.segment_bytes;
+        // Without writes, it may stay close to the reserve for long. Its caches stop growing before that.
+        let has_grown = has.base().log_after >= inheritance.log + settings.segment_bytes;
         let slack = SLACK_SEGMENTS * settings.segment_bytes;
         let is_refusal_near = volume.free < refusal_threshold(volume).saturating_add(slack);
         if has.is_disk_full || (has_grown && is_refusal_near) { None } else { Some(inheritance) }
@@ -135,7 +138,7 @@ impl Space {
     /// Returns the bounds that protect an inheritance. Writes are accepted, so there is no shortage.
     fn with_inheritance(self, inheritance: Inheritance, has: &Inventory) -> Self {
         // The grant protects it from another program, which may fill the volume at any time.
-        let grantable = (self.need <= self.ceiling).then_some(self.need);
+        let grantable = self.fits.then_some(self.need);
         Self {
             limit: self.limit.max(inheritance.size),
             ceiling: self.ceiling.max(self.need + has.expiring_bytes),

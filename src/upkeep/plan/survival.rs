@@ -112,7 +112,8 @@ fn check_new_base(
     let room = room_for_writes(settings, has);
     let is_crowded = has.volume.is_some_and(|volume| room < volume.total / 4 + has.shed_bytes());
     // Only the default gives way to the disk.
-    if !is_promise_kept && !(settings.retain.is_none() && is_crowded) {
+    let gives_way = settings.retain.is_none() && is_crowded;
+    if !is_promise_kept && !gives_way {
         return Err(Loss::Retained);
     }
 
