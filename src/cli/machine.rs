@@ -34,7 +34,7 @@ pub(super) enum MachineCommand {
         #[command(flatten)]
         cluster: ClusterArg,
     },
-    /// Remove a machine from the cluster; its directory becomes unusable
+    /// Remove a machine for good; its directory becomes unusable
     #[command(alias = "rm")]
     Remove {
         /// Name of the machine, as in the list

@@ -97,7 +97,7 @@ impl Queued {
         }
     }
 
-    /// Returns whether the request extends a lease or a TTL. A leader accepts these when its disk is nearly full.
+    /// Returns its precedence on a disk that is nearly full.
     pub(super) fn precedence(&self) -> Precedence {
         match self {
             Self::Command { precedence, .. } => *precedence,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use etcd::redaction::{LogFiles, Progress};
 use etcd_log::{Command, Erase, KeyPath, KeyRange};
 
-use super::TIMEOUT;
+use super::{LONG, TIMEOUT};
 use crate::faults::Fault;
 use crate::{Simulation, in_own_process};
 
@@ -98,8 +98,15 @@ fn history_that_arrives_after_a_failed_erasure_counts_as_mixed() {
         simulation.erase(&leader);
         simulation.heal();
         simulation.run_until("it has a checkpoint", |this| !this.has_whole_history(&name));
-        simulation.run_until("it has the history", |this| this.has_whole_history(&name));
-        assert_eq!(Progress::read(&stored.checkpoint_store()).files, LogFiles::Mixed);
+        // The pass follows at once, so the mark is only seen until the history is there.
+        let mut files_before_arrival = LogFiles::Uniform;
+        let deadline = simulation.sim.elapsed() + LONG;
+        while !simulation.has_whole_history(&name) {
+            assert!(simulation.sim.elapsed() < deadline, "it fetches no history");
+            files_before_arrival = Progress::read(&stored.checkpoint_store()).files;
+            simulation.check(Simulation::step);
+        }
+        assert_eq!(files_before_arrival, LogFiles::Mixed);
         simulation.run_until("all have erased", |this| crate::erasures::are_done(&this.world));
     });
 }

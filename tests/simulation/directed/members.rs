@@ -130,6 +130,9 @@ fn copy_that_cannot_reach_the_original_stops() {
     in_own_process(|| {
         let mut simulation = Simulation::at_rest();
         let (_, follower) = simulation.leader_and_follower();
+        // After another write, the copy would stop because it is older.
+        simulation.world.quiet();
+        simulation.run_for(TIMEOUT);
         let until = simulation.sim.elapsed() + 3 * LONG;
         // The leader reaches both processes, but they do not reach each other.
         simulation.begin(Fault::MachineCopy(follower.clone()), until);
