@@ -46,7 +46,7 @@ pub(super) enum MachineCommand {
     /// Delete old history with a damaged file that no machine has
     #[command(after_help = DROP_DAMAGED)]
     DropDamaged {
-        /// Delete the history up to this command, as shown without the flag
+        /// Delete the history up to this command
         #[arg(long, value_name = "INDEX")]
         up_to: Option<u64>,
         #[command(flatten)]
