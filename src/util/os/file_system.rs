@@ -2,7 +2,6 @@
 
 /// A kind of file system.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[cfg_attr(not(target_os = "linux"), expect(dead_code, reason = "only Linux has these kinds"))]
 pub(crate) enum FileSystemKind {
     /// It frees the space of deleted and overwritten data only at its next commit.
     Btrfs,
