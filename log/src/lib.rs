@@ -142,7 +142,9 @@ pub use types::{
     Ttl, Txn, TxnStep, UnpackError, UserChange, UserName, Value, Vote, WRITTEN_LATER, decode_value,
     encode_value, escape_key, is_packed, pack, unescape_key, unpack,
 };
-pub use types::{Anchor, Erase, EraseBound, Erased, Tested, TestedChange};
+pub use types::{
+    Anchor, CommandClass, Erase, EraseBound, Erased, Sender, Subject, Tested, TestedChange,
+};
 pub use wal::Wal;
 pub use wal::backfill::{Backfill, BackfillError};
 pub use wal::options::WalOptions;

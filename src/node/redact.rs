@@ -3,60 +3,20 @@
 
 use std::sync::{Arc, LazyLock};
 
-use etcd_log::{Command, KeyPath, SetBytes, TestAndSet, Tested};
+use etcd_log::{Command, KeyPath, Subject};
 use etcd_projections::{
     Commit, KeyChange, RecordedResult, Refusal, TreeChange, TreeEvent, Value, unknown_variant,
 };
 
 /// Returns the key whose previous value the result of a command contains.
-#[deny(clippy::wildcard_enum_match_arm)]
+///
+/// The response to a transaction has only the values that the client may read (`transactions`). That to a
+/// revocation has none, and a revert needs the permission to read everything.
 pub(super) fn key_with_previous(command: &Command) -> Option<&KeyPath> {
-    match command.inner() {
-        Command::Set { key, .. }
-        | Command::TestAndSet(TestAndSet { key, .. })
-        | Command::Tested(Tested { key, .. })
-        | Command::SetBytes(SetBytes { key, .. })
-        | Command::Delete { key }
-        | Command::DeleteTree { key }
-        | Command::Refresh { key, .. }
-        | Command::TestAndDelete { key, .. } => Some(key),
-        // There was no value, or every user who may execute the command may read it.
-        Command::Create { .. }
-        // Its response has only the values that the client may read (`transactions`).
-        | Command::Txn(_)
-        | Command::Compact { .. }
-        | Command::Alarm { .. }
-        | Command::Erase(_)
-        | Command::Retain { .. }
-        | Command::Refused {}
-        | Command::Skip {}
-        | Command::Lease { .. }
-        | Command::ExtendLeases { .. }
-        | Command::ShiftLeases(_)
-        | Command::RestrictJoins { .. }
-        | Command::OpenMetrics {}
-        | Command::TakeOver(_)
-        | Command::Mirror(_)
-        | Command::DeleteDir { .. }
-        | Command::Restore(_)
-        | Command::Stage(_)
-        | Command::RestoreStaged(_)
-        | Command::Revert(_)
-        | Command::Sync { .. }
-        | Command::Upgrade { .. }
-        | Command::Join(_)
-        | Command::Member { .. }
-        | Command::Leave { .. }
-        | Command::User { .. }
-        | Command::Role { .. }
-        | Command::Token { .. }
-        | Command::Auth { .. }
-        | Command::Quota { .. }
-        | Command::As(_)
-        | Command::From(_)
-        | Command::By(_) => None,
-        command => unknown_variant(command),
-    }
+    let Subject::Key(key) = command.class().subject else { return None };
+    let had_no_value =
+        matches!(command.inner(), Command::Create { .. } | Command::DeleteDir { .. });
+    if had_no_value { None } else { Some(key) }
 }
 
 /// Removes previous values from the commit of a command.
@@ -110,7 +70,7 @@ pub(crate) fn is_removed(value: &Value) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use etcd_log::{Batch, LogTime, TestAndSet, TestedChange, Ttl};
+    use etcd_log::{Batch, LogTime, TestAndSet, Tested, TestedChange, Ttl};
     use etcd_projections::State;
 
     use super::*;

@@ -161,27 +161,7 @@ impl Node {
         if self.is_founding() {
             return Err(PeerRefusal::Proposal(ProposalError::NoMajority));
         }
-        let is_for_leader = |command: &Command| {
-            use Command::{
-                ExtendLeases, Join, Leave, Member, OpenMetrics, RestrictJoins, ShiftLeases, Skip,
-                Sync, TakeOver, Upgrade,
-            };
-            matches!(
-                command.inner(),
-                Sync { .. }
-                    | Skip {}
-                    | Join(_)
-                    | Leave { .. }
-                    | Member { .. }
-                    | RestrictJoins { .. }
-                    | OpenMetrics {}
-                    | Upgrade { .. }
-                    | ExtendLeases { .. }
-                    | ShiftLeases(_)
-                    | TakeOver(_)
-            )
-        };
-        if commands.iter().any(is_for_leader) {
+        if !commands.iter().all(|command| command.class().sender.may_forward()) {
             // There is a separate request for each of these, which the leader validates.
             let text = "only the leader proposes changes of the membership";
             return Err(PeerRefusal::Implausible(text.to_owned()));

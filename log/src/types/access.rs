@@ -255,20 +255,8 @@ impl TryFrom<Read> for AuthenticatedCommand {
     type Error = &'static str;
 
     fn try_from(Read { user, command }: Read) -> Result<Self, Self::Error> {
-        match *command {
-            Command::By(_) | Command::From(_) => Err("a command has one user or address"),
-            Command::Sync { .. }
-            | Command::Skip {}
-            | Command::Upgrade { .. }
-            | Command::ExtendLeases { .. }
-            | Command::ShiftLeases(_)
-            | Command::RestrictJoins { .. }
-            | Command::OpenMetrics {}
-            | Command::TakeOver(_)
-            | Command::Mirror(_)
-            | Command::Join(_) => Err("only machines send this command"),
-            _ => Ok(Self { user, command }),
-        }
+        command.check_takes_author()?;
+        Ok(Self { user, command })
     }
 }
 

@@ -37,19 +37,7 @@ impl TryFrom<Read> for AddressedCommand {
     type Error = &'static str;
 
     fn try_from(Read { address, command }: Read) -> Result<Self, Self::Error> {
-        match *command {
-            Command::By(_) | Command::From(_) => Err("a command has one user or address"),
-            Command::Sync { .. }
-            | Command::Skip {}
-            | Command::Upgrade { .. }
-            | Command::ExtendLeases { .. }
-            | Command::ShiftLeases(_)
-            | Command::RestrictJoins { .. }
-            | Command::OpenMetrics {}
-            | Command::TakeOver(_)
-            | Command::Mirror(_)
-            | Command::Join(_) => Err("only machines send this command"),
-            _ => Ok(Self { address, command }),
-        }
+        command.check_takes_author()?;
+        Ok(Self { address, command })
     }
 }

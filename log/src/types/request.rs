@@ -115,16 +115,7 @@ impl TryFrom<Read> for IdempotentCommand {
 
     fn try_from(read: Read) -> Result<Self, Self::Error> {
         let Read { id, hash, since, command } = read;
-        let is_clients = matches!(
-            *command,
-            Command::Restore(_)
-                | Command::RestoreStaged(_)
-                | Command::Revert(_)
-                | Command::SetBytes(_)
-                | Command::Tested(_)
-                | Command::Refused {}
-        ) || said(&command).is_some();
-        if !is_clients {
+        if !command.class().takes_request_id {
             return Err("this command cannot have a request id");
         }
         Ok(Self { id, hash, since, command })
@@ -166,38 +157,7 @@ fn said(command: &Command) -> Option<RequestHash> {
         Command::Refresh { key, prev_value: Some(prev_value), ttl } => {
             ("testAndRefresh", [key.as_str(), "", prev_value], Some(*ttl))
         }
-        Command::Restore(_)
-        | Command::Stage(_)
-        | Command::RestoreStaged(_)
-        | Command::Revert(_)
-        | Command::Txn(_)
-        | Command::Compact { .. }
-        | Command::Alarm { .. }
-        | Command::Erase(_)
-        | Command::Retain { .. }
-        | Command::Tested(_)
-        | Command::Refused {}
-        | Command::Skip {}
-        | Command::Lease { .. }
-        | Command::ExtendLeases { .. }
-        | Command::ShiftLeases(_)
-        | Command::RestrictJoins { .. }
-        | Command::OpenMetrics {}
-        | Command::TakeOver(_)
-        | Command::Mirror(_)
-        | Command::From(_)
-        | Command::As(_)
-        | Command::By(_)
-        | Command::User { .. }
-        | Command::Role { .. }
-        | Command::Token { .. }
-        | Command::Auth { .. }
-        | Command::Quota { .. }
-        | Command::Sync { .. }
-        | Command::Upgrade { .. }
-        | Command::Join(_)
-        | Command::Member { .. }
-        | Command::Leave { .. } => return None,
+        _ => return None,
     };
     let ttl = ttl.map(|ttl| ttl.to_string()).unwrap_or_default();
     Some(RequestHash::of([name, key, value, prev, &ttl]))

@@ -20,8 +20,8 @@
 //! Not here: the verification of passwords.
 
 use etcd_log::{
-    Command, EventNumber, KeyPath, KeyRange, LogTime, Restore, Right, RoleName, SecretHash,
-    SetBytes, TestAndSet, TokenChange, TokenId, TokenOf, Txn, TxnStep, UserChange, UserName,
+    Command, EventNumber, KeyPath, KeyRange, LogTime, Right, RoleName, SecretHash, Sender, Subject,
+    TokenChange, TokenId, TokenOf, Txn, TxnStep, UserChange, UserName,
 };
 use imbl::OrdMap;
 
@@ -146,57 +146,38 @@ impl Access {
         if !self.enabled {
             return Ok(());
         }
-        let write = |key: &KeyPath| Some(Permission::Write(key.clone()));
-        let required = match command {
-            Command::Set { key, .. }
-            | Command::Create { key, .. }
-            | Command::TestAndSet(TestAndSet { key, .. })
-            | Command::SetBytes(SetBytes { key, .. })
-            | Command::Delete { key }
-            | Command::TestAndDelete { key, .. }
-            | Command::Refresh { key, .. }
-            | Command::DeleteDir { key } => write(key),
-            Command::Tested(tested) => write(&tested.key),
-            Command::DeleteTree { key } => Some(Permission::WriteBelow(key.clone())),
-            Command::As(asked) => return self.permit_command(by, &asked.command),
-            Command::By(authored) => {
-                return self.permit_command(Some(&authored.user), &authored.command);
-            }
-            Command::From(addressed) => return self.permit_command(by, &addressed.command),
-            Command::Txn(txn) => return self.permit_txn(by, txn),
+        let (user, unwrapped) = command.authored();
+        let by = user.or(by);
+        let command = unwrapped.inner();
+        if let Command::Txn(txn) = command {
+            return self.permit_txn(by, txn);
+        }
+        match self.required_permission(by, command) {
+            Some(required) => self.permit(by, &required),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the permission that a command needs, which is no transaction and wraps no other one.
+    fn required_permission(&self, by: Option<&UserName>, command: &Command) -> Option<Permission> {
+        let class = command.class();
+        match (command, class.sender, class.subject) {
+            (Command::DeleteTree { key }, ..) => Some(Permission::WriteBelow(key.clone())),
+            (_, Sender::Client, Subject::Key(key)) => Some(Permission::Write(key.clone())),
             // Any user can have leases. The permissions to their keys are checked with the state.
-            Command::Lease { .. } if by.is_none() => Some(Permission::Everything),
-            Command::Lease { .. }
-            | Command::ExtendLeases { .. }
-            | Command::ShiftLeases(_)
-            | Command::RestrictJoins { .. }
-            | Command::OpenMetrics {}
-            | Command::TakeOver(_)
-            | Command::Mirror(_)
-            | Command::Join(_)
-            | Command::Sync { .. }
-            | Command::Skip {}
-            | Command::Refused {}
-            | Command::Upgrade { .. } => None,
-            Command::Leave { .. } | Command::Member { .. } => by.map(|_| Permission::Everything),
-            Command::User { name, change: UserChange::Password(_) } if by == Some(name) => None,
-            Command::Token { id, change } if by.is_some() && self.owner(*id, change) == by => None,
-            Command::Restore(Restore { .. })
-            | Command::Stage(_)
-            | Command::RestoreStaged(_)
-            | Command::Revert(_)
-            | Command::User { .. }
-            | Command::Role { .. }
-            | Command::Token { .. }
-            | Command::Auth { .. }
-            | Command::Compact { .. }
-            | Command::Alarm { .. }
-            | Command::Erase(_)
-            | Command::Retain { .. }
-            | Command::Quota { .. } => Some(Permission::Everything),
-            _ => unknown_variant(command),
-        };
-        required.map_or(Ok(()), |required| self.permit(by, &required))
+            (_, Sender::Client, Subject::Leases) if by.is_some() => None,
+            (Command::User { name, change: UserChange::Password(_) }, ..) if by == Some(name) => {
+                None
+            }
+            (Command::Token { id, change }, ..)
+                if by.is_some() && self.owner(*id, change) == by =>
+            {
+                None
+            }
+            (_, Sender::LeaderOrAdmin, _) if by.is_none() => None,
+            (_, Sender::Leader | Sender::Mirror, _) | (Command::Refused {}, ..) => None,
+            _ => Some(Permission::Everything),
+        }
     }
 
     /// Checks the conditions and the writes of both branches of a transaction. The machine that

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use etcd_log::{
     Command, GapCause, KeyPath, KeyRange, LogTime, MirrorSource, MirrorStep, MirroredChange,
-    RestoreChange, Revision,
+    RestoreChange, Revision, Subject,
 };
 
 use crate::keys::staged::{Parts, Staged};
@@ -88,47 +88,12 @@ impl KeyTree {
 }
 
 fn is_for_source(command: &Command) -> bool {
-    match command {
-        Command::As(_) | Command::By(_) | Command::From(_) => is_for_source(command.inner()),
-        Command::Stage(stage) => stage.scope() != Mirror::key(),
-        Command::Set { .. }
-        | Command::Create { .. }
-        | Command::TestAndSet(_)
-        | Command::SetBytes(_)
-        | Command::Delete { .. }
-        | Command::TestAndDelete { .. }
-        | Command::DeleteDir { .. }
-        | Command::DeleteTree { .. }
-        | Command::Refresh { .. }
-        | Command::Restore(_)
-        | Command::RestoreStaged(_)
-        | Command::Revert(_)
-        | Command::Tested(_)
-        | Command::Txn(_)
-        | Command::TakeOver(_)
-        | Command::Quota { .. }
-        | Command::Lease { .. }
-        | Command::ExtendLeases { .. }
-        | Command::ShiftLeases(_) => true,
-        Command::Mirror(_)
-        | Command::Sync { .. }
-        | Command::Upgrade { .. }
-        | Command::User { .. }
-        | Command::Role { .. }
-        | Command::Token { .. }
-        | Command::Auth { .. }
-        | Command::Compact { .. }
-        | Command::Skip {}
-        | Command::Alarm { .. }
-        | Command::Join(_)
-        | Command::Leave { .. }
-        | Command::Member { .. }
-        | Command::Erase(_)
-        | Command::Retain { .. }
-        | Command::Refused {}
-        | Command::RestrictJoins { .. }
-        | Command::OpenMetrics {} => false,
-        _ => unknown_variant(command),
+    match (command.inner(), command.class().subject) {
+        (Command::Stage(stage), _) => stage.scope() != Mirror::key(),
+        // A quota would refuse what the source has accepted.
+        (Command::Quota { .. }, _) => true,
+        (Command::Mirror(_), _) => false,
+        (_, subject) => subject != Subject::System,
     }
 }
 

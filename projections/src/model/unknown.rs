@@ -1,7 +1,8 @@
 //! Handling of variants from a later version of `etcd-log`.
 //!
 //! The enums of `etcd-log` are `non_exhaustive`, so that other programs still compile when a
-//! command is added. In this crate, every projection must handle every command. This is ensured by:
+//! command is added. In this crate, every projection must handle every command, by its variant or by its
+//! [class](etcd_log::Command::class). This is ensured by:
 //!
 //! * the compiler, which requires an arm for later variants: `_ => unknown_variant(command)`;
 //! * `clippy::wildcard_enum_match_arm`, denied in this crate, which reports such an arm if it

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use etcd_log::{
-    Batch, Command, Index, KeyPath, LeaseChange, MirrorStep, MirroredChange, RaftIndex,
+    Batch, Command, Index, KeyPath, LeaseChange, MirrorStep, MirroredChange, RaftIndex, Subject,
     TakenChange, Target, Txn, TxnStep, Value,
 };
 
@@ -248,60 +248,32 @@ fn keys_of_command(
     found: &mut dyn FnMut(&KeyPath),
 ) {
     let tree = &state.tree;
-    match command {
-        Command::Set { key, .. }
-        | Command::Create { key, .. }
-        | Command::Delete { key }
-        | Command::TestAndDelete { key, .. }
-        | Command::Refresh { key, .. } => found(key),
-        Command::TestAndSet(command) => found(&command.key),
-        Command::Tested(command) => found(&command.key),
-        Command::SetBytes(command) => found(&command.key),
-        Command::DeleteTree { key } => {
+    match (command, command.class().subject) {
+        (Command::DeleteTree { key }, _) => {
             found(key);
             tree.files_below(key).for_each(|(key, _)| found(key));
         }
-        Command::Restore(revert) => revert.changes.iter().for_each(|step| found(step.key())),
-        Command::Revert(revert) => revert.changes.iter().for_each(|step| found(step.key())),
-        Command::RestoreStaged(revert) => staged_keys(state, batch, &revert.scope(), found),
-        Command::Mirror(step) => {
+        (Command::Restore(revert), _) => revert.changes.iter().for_each(|step| found(step.key())),
+        (Command::Revert(revert), _) => revert.changes.iter().for_each(|step| found(step.key())),
+        (Command::RestoreStaged(revert), _) => staged_keys(state, batch, &revert.scope(), found),
+        (Command::Mirror(step), _) => {
             if matches!(step, MirrorStep::Revision { staged: Some(_), .. }) {
                 staged_keys(state, batch, &Mirror::key(), found);
             }
             step.changes().iter().filter_map(MirroredChange::key).for_each(found);
         }
-        Command::Txn(txn) => keys_of_txn(tree, txn, found),
-        Command::TakeOver(taken) => {
+        (Command::Txn(txn), _) => keys_of_txn(tree, txn, found),
+        (Command::TakeOver(taken), _) => {
             taken.changes.iter().filter_map(TakenChange::key).for_each(found);
         }
-        Command::Lease { id, change: LeaseChange::Revoke, .. } => {
+        (Command::Lease { id, change: LeaseChange::Revoke, .. }, _) => {
             tree.leases().unsorted_keys(*id).for_each(|key| found(&key));
         }
-        Command::DeleteDir { .. }
-        | Command::Lease { .. }
-        | Command::ExtendLeases { .. }
-        | Command::ShiftLeases(_)
-        | Command::RestrictJoins { .. }
-        | Command::OpenMetrics {}
-        | Command::Stage(_)
-        | Command::Sync { .. }
-        | Command::Upgrade { .. }
-        | Command::Quota { .. }
-        | Command::User { .. }
-        | Command::Role { .. }
-        | Command::Token { .. }
-        | Command::Auth { .. }
-        | Command::Compact { .. }
-        | Command::Skip {}
-        | Command::Alarm { .. }
-        | Command::Erase(_)
-        | Command::Retain { .. }
-        | Command::Refused {}
-        | Command::Join(_)
-        | Command::Member { .. }
-        | Command::Leave { .. } => {}
+        (Command::DeleteDir { .. } | Command::Stage(_), _)
+        | (_, Subject::Leases | Subject::System) => {}
+        (_, Subject::Key(key)) => found(key),
         // This is always right, and takes the memory of all values.
-        Command::As(_) | Command::By(_) | Command::From(_) | _ => all_keys(tree, found),
+        _ => all_keys(tree, found),
     }
 }
 

@@ -10,9 +10,7 @@
 //! knows the commands before it when it makes a batch, and updates the base if none of them affects
 //! the reverted keys. If another leader inserts an entry in between, the revert is refused.
 
-use etcd_log::{
-    Command, Index, KeyPath, KeyRange, LeaseChange, SetBytes, TestAndSet, Txn, TxnStep,
-};
+use etcd_log::{Command, Index, KeyPath, KeyRange, LeaseChange, Subject, Txn, TxnStep};
 use etcd_projections::{State, is_reserved, unknown_variant};
 
 /// Sets the base of each revert to the command before it, unless its keys have changed since it
@@ -49,53 +47,23 @@ pub(crate) fn concerns(changed: &KeyPath, reverted: &KeyPath) -> bool {
 }
 
 /// Returns whether a command may affect a revert of this key.
-#[deny(clippy::wildcard_enum_match_arm)]
 fn touches(command: &Command, key: &KeyPath) -> bool {
-    match command {
-        Command::Set { key: changed, .. }
-        | Command::Create { key: changed, .. }
-        | Command::TestAndSet(TestAndSet { key: changed, .. })
-        | Command::SetBytes(SetBytes { key: changed, .. })
-        | Command::Delete { key: changed }
-        | Command::TestAndDelete { key: changed, .. }
-        | Command::DeleteDir { key: changed }
-        | Command::DeleteTree { key: changed } => concerns(changed, key),
-        Command::Restore(other) => concerns(&other.scope(), key),
-        Command::RestoreStaged(other) => concerns(&other.scope(), key),
-        Command::Revert(other) => other.changes.iter().any(|it| concerns(it.key(), key)),
-        Command::Txn(txn) => touches_by_txn(txn, key),
+    match (command.inner(), command.class().subject) {
+        (Command::Restore(other), _) => concerns(&other.scope(), key),
+        (Command::RestoreStaged(other), _) => concerns(&other.scope(), key),
+        (Command::Revert(other), _) => other.changes.iter().any(|it| concerns(it.key(), key)),
+        (Command::Txn(txn), _) => touches_by_txn(txn, key),
+        (Command::Mirror(step), _) => !step.changes().is_empty(),
         // No machine proposes these.
-        Command::TakeOver(_) | Command::Tested(_) | Command::Refused {} => true,
-        Command::Mirror(step) => !step.changes().is_empty(),
+        (Command::Tested(_) | Command::Refused {}, _) => true,
         // The keys of a lease that ends are not known here.
-        Command::Lease { change, .. } => *change == LeaseChange::Revoke,
-        Command::As(asked) => touches(&asked.command, key),
-        Command::By(authored) => touches(&authored.command, key),
-        Command::From(addressed) => touches(&addressed.command, key),
+        (Command::Lease { change, .. }, _) => *change == LeaseChange::Revoke,
         // A revert does not conflict with renewed deadlines, or it would never succeed while
-        // services send heartbeats. The others change system keys, which no revert contains.
-        Command::Refresh { .. }
-        | Command::Stage(_)
-        | Command::Sync { .. }
-        | Command::Upgrade { .. }
-        | Command::User { .. }
-        | Command::Role { .. }
-        | Command::Token { .. }
-        | Command::Auth { .. }
-        | Command::Quota { .. }
-        | Command::Compact { .. }
-        | Command::Alarm { .. }
-        | Command::Erase(_)
-        | Command::Retain { .. }
-        | Command::Skip {}
-        | Command::ExtendLeases { .. }
-        | Command::ShiftLeases(_)
-        | Command::RestrictJoins { .. }
-        | Command::OpenMetrics {}
-        | Command::Join(_)
-        | Command::Member { .. }
-        | Command::Leave { .. } => false,
-        _ => unknown_variant(command),
+        // services send heartbeats. No revert contains system keys.
+        (Command::Refresh { .. } | Command::Stage(_), _)
+        | (_, Subject::Leases | Subject::System) => false,
+        (_, Subject::Key(changed)) => concerns(changed, key),
+        _ => true,
     }
 }
 

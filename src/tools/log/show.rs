@@ -6,8 +6,8 @@ use std::io::Write;
 use std::net::IpAddr;
 
 use etcd_log::{
-    Batch, Command, KeyPath, LogId, LogTime, Machine, NodeId, Payload, Restore, SetBytes, Stage,
-    StagedRestore, TestAndSet, UserName,
+    Batch, Command, KeyPath, LogId, LogTime, Machine, NodeId, Payload, Restore, Stage,
+    StagedRestore, Subject, UserName,
 };
 use etcd_projections::{
     Account, Commit, Position, Refusal, Success, TreeChange, TreeEvent, lease_key, machine_key,
@@ -300,52 +300,29 @@ impl<'a> EntryLine<'a> {
     }
 }
 
-#[deny(clippy::wildcard_enum_match_arm)]
 fn key_of_command(command: &Command) -> Option<KeyPath> {
-    match command {
-        Command::Set { key, .. }
-        | Command::SetBytes(SetBytes { key, .. })
-        | Command::Delete { key }
-        | Command::DeleteDir { key }
-        | Command::DeleteTree { key }
-        | Command::Refresh { key, .. }
-        | Command::Create { key, .. }
-        | Command::TestAndDelete { key, .. }
-        | Command::Restore(Restore { key, .. })
-        | Command::TestAndSet(TestAndSet { key, .. }) => Some(key.clone()),
+    if let Subject::Key(key) = command.class().subject {
+        return Some(key.clone());
+    }
+    match command.inner() {
+        Command::Restore(Restore { key, .. }) => Some(key.clone()),
         Command::Stage(Stage { key, .. }) | Command::RestoreStaged(StagedRestore { key, .. }) => {
             Some(key.clone().unwrap_or_else(KeyPath::root))
         }
         Command::Revert(revert) => revert.changes.first().map(|change| change.key().clone()),
-        Command::As(asked) => key_of_command(&asked.command),
         Command::Sync { .. } | Command::Upgrade { .. } => {
             KeyPath::clean(etcd_projections::CLUSTER_KEY).ok()
         }
-        Command::By(authored) => key_of_command(&authored.command),
-        Command::From(addressed) => key_of_command(&addressed.command),
         Command::User { name, .. } => Some(Account::User(name.clone()).key()),
         Command::Role { name, .. } => Some(Account::Role(name.clone()).key()),
         Command::Token { id, .. } => Some(Account::Token(*id).key()),
         Command::Auth { .. } => Some(Account::Enabled.key()),
         Command::Quota { prefix, .. } => quota_key(prefix),
-        // The events that follow have its keys.
-        Command::Txn(_)
-        | Command::Compact { .. }
-        | Command::ExtendLeases { .. }
-        | Command::ShiftLeases(_)
-        | Command::RestrictJoins { .. }
-        | Command::OpenMetrics {}
-        | Command::TakeOver(_)
-        | Command::Mirror(_)
-        | Command::Alarm { .. }
-        | Command::Retain { .. }
-        | Command::Refused {}
-        | Command::Skip {} => None,
-        Command::Tested(tested) => Some(tested.key.clone()),
         Command::Erase(erase) => KeyPath::from_bytes(erase.range.start()),
         Command::Lease { id, .. } => Some(lease_key(*id)),
         Command::Member { node, .. } => Some(member_key(*node)),
         Command::Join(Machine { name, .. }) | Command::Leave { name } => machine_key(name),
-        _ => unknown_variant(command),
+        // The events that follow have its keys.
+        _ => None,
     }
 }
