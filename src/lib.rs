@@ -77,6 +77,7 @@
 //! | `metrics` | Prometheus metrics | no key, value or user in a label |
 //! | `memory` | the pools of memory, and what each uses | readers are ended before the machine is |
 //! | `decode` | values as people read them: fields, lines, Kubernetes objects | bounded on any input |
+//! | `v3_messages` | the messages of etcd v3, as protobuf and as JSON | they match the descriptors of etcd |
 //! | `util` | shared helpers | |
 
 #[doc(hidden)]
@@ -129,6 +130,8 @@ pub mod tools;
 pub mod upkeep;
 #[doc(hidden)]
 pub mod util;
+#[doc(hidden)]
+pub mod v3_messages;
 
 /// The programs on the page about embedding, which compile.
 #[cfg(doctest)]

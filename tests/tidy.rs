@@ -32,6 +32,7 @@ use imports::Order;
 /// The folders of `src/`, from the lowest layer to the highest.
 const FOLDERS: Order<'_> = &[
     &["util"],
+    &["v3_messages"],
     &["decode"],
     &["memory"],
     &["metrics"],

@@ -5,6 +5,7 @@ use std::iter::once;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use etcd::v3_messages::WatchResponse;
 use futures_util::stream::{self, StreamExt as _};
 use rustix::time::{ClockId, clock_gettime};
 use tokio::runtime::{Builder, Runtime};
@@ -12,7 +13,7 @@ use tokio::sync::oneshot;
 use tokio::time::{sleep_until, timeout};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::client::{Client, Query, Responses, WatchResponse};
+use crate::client::{Client, Query, Responses};
 use crate::support::kit::WAIT_TIMEOUT;
 
 /// The puts in each second.
@@ -110,7 +111,9 @@ async fn receive(mut watch: Responses, mut stopped: oneshot::Receiver<u64>) -> E
                     break;
                 };
                 let now = Instant::now();
-                arrivals.extend(events.iter().map(|event| (event.key.revision, now)));
+                for event in events {
+                    arrivals.insert(event.kv.unwrap().mod_revision.cast_unsigned(), now);
+                }
             }
         }
     }

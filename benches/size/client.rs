@@ -1,9 +1,14 @@
-//! A client of etcd v3 over gRPC, with only the fields that the benchmark needs.
+//! A client of etcd v3 over gRPC, for the benchmarks.
 
 use std::convert::Infallible;
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes, BytesMut};
+use etcd::v3_messages::{
+    DeleteRangeRequest, HeaderResponse, LeaseGrantRequest, LeaseLeasesResponse, PutRequest,
+    RangeRequest, RangeResponse, Request, ResponseHeader, TxnRequest, WatchCreateRequest,
+    WatchRequest, WatchResponse,
+};
 use futures_util::stream::{self, BoxStream, StreamExt as _};
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::HeaderMap;
@@ -18,18 +23,13 @@ const CONCURRENT: usize = 64;
 type Frames = BoxStream<'static, Result<Frame<Bytes>, Infallible>>;
 type Pair = (String, Vec<u8>);
 
-/// The request of a range. That of a deletion has the same first fields.
-#[derive(Clone, Message)]
+/// The keys of a read, a deletion or a watch.
+#[derive(Clone, Default)]
 pub(crate) struct Query {
-    #[prost(bytes, tag = "1")]
     pub(crate) key: Vec<u8>,
-    #[prost(bytes, tag = "2")]
     pub(crate) end: Vec<u8>,
-    #[prost(uint64, tag = "3")]
     pub(crate) limit: u64,
-    #[prost(uint64, tag = "4")]
     pub(crate) revision: u64,
-    #[prost(bool, tag = "7")]
     pub(crate) serializable: bool,
 }
 
@@ -45,71 +45,9 @@ impl Query {
     }
 }
 
-#[derive(Message)]
-struct Header {
-    #[prost(uint64, tag = "3")]
-    revision: u64,
-    #[prost(uint64, tag = "4")]
-    term: u64,
-}
-
-#[derive(Message)]
-struct Key {
-    #[prost(bytes, tag = "1")]
-    key: Vec<u8>,
-}
-
-#[derive(Message)]
-pub(crate) struct Page {
-    #[prost(message, required, tag = "1")]
-    header: Header,
-    #[prost(message, repeated, tag = "2")]
-    keys: Vec<Key>,
-    #[prost(bool, tag = "3")]
-    more: bool,
-}
-
-/// The response to a put or a transaction.
-#[derive(Message)]
-struct Written {
-    #[prost(message, required, tag = "1")]
-    header: Header,
-}
-
-#[derive(Message)]
-pub(crate) struct Changed {
-    #[prost(uint64, tag = "3")]
-    pub(crate) revision: u64,
-}
-
-#[derive(Message)]
-pub(crate) struct Event {
-    #[prost(message, required, tag = "2")]
-    pub(crate) key: Changed,
-}
-
-#[derive(Message)]
-pub(crate) struct WatchResponse {
-    #[prost(bool, tag = "3")]
-    created: bool,
-    #[prost(bool, tag = "4")]
-    pub(crate) canceled: bool,
-    #[prost(message, repeated, tag = "11")]
-    pub(crate) events: Vec<Event>,
-}
-
-#[derive(Message)]
-struct Grant {
-    #[prost(uint64, tag = "1")]
-    seconds: u64,
-    #[prost(uint64, tag = "2")]
-    id: u64,
-}
-
-#[derive(Message)]
-struct Leases {
-    #[prost(message, repeated, tag = "2")]
-    leases: Vec<()>,
+/// Returns the revision of a response.
+fn revision_in(header: Option<ResponseHeader>) -> u64 {
+    header.unwrap().revision.cast_unsigned()
 }
 
 /// The responses of a call. Dropping them ends it.
@@ -123,7 +61,9 @@ impl Responses {
         loop {
             let length = self.received.get(1..5).map(|mut length| 5 + length.get_u32() as usize);
             if let Some(length) = length.filter(|length| *length <= self.received.len()) {
-                return Ok(Some(M::decode(&self.received.split_to(length)[5..]).unwrap()));
+                return Ok(Some(
+                    M::decode(self.received.split_to(length).freeze().slice(5..)).unwrap(),
+                ));
             }
             let Some(frame) = self.body.frame().await else { return Ok(None) };
             match frame.map_err(|error| error.to_string())?.into_data() {
@@ -139,24 +79,6 @@ fn check(headers: &HeaderMap) -> Result<(), String> {
         Some(status) if status != "0" => Err(format!("{:?}", headers["grpc-message"])),
         _ => Ok(()),
     }
-}
-
-/// Returns a message whose only field is another one.
-fn nested(tag: u8, message: &[u8]) -> Vec<u8> {
-    let mut head = vec![tag << 3 | 2];
-    prost::encode_length_delimiter(message.len(), &mut head).unwrap();
-    [&head, message].concat()
-}
-
-/// A `WatchCreateRequest`.
-#[derive(Message)]
-struct CreateWatch {
-    #[prost(bytes, tag = "1")]
-    key: Vec<u8>,
-    #[prost(bytes, tag = "2")]
-    end: Vec<u8>,
-    #[prost(uint64, tag = "3")]
-    revision: u64,
 }
 
 fn frames(messages: Vec<Vec<u8>>) -> Frames {
@@ -197,9 +119,9 @@ impl Client {
     async fn call<M: Message + Default>(
         &self,
         method: &str,
-        request: Vec<u8>,
+        request: &impl Message,
     ) -> Result<M, String> {
-        let mut responses = self.open(method, frames(vec![request])).await?;
+        let mut responses = self.open(method, frames(vec![request.encode_to_vec()])).await?;
         let response = responses.next().await?;
         // A stream that is dropped before its end is reset.
         responses.next::<()>().await?;
@@ -208,14 +130,19 @@ impl Client {
 
     /// Writes one key with a put, or several with a transaction. Returns the revision.
     pub(crate) async fn put(&self, pairs: Vec<Pair>) -> Result<u64, String> {
-        let put = |(key, value): &Pair| [nested(1, key.as_ref()), nested(2, value)].concat();
-        let (method, request) = match &pairs[..] {
-            [pair] => ("KV/Put", put(pair)),
-            all => {
-                ("KV/Txn", all.iter().flat_map(|pair| nested(2, &nested(2, &put(pair)))).collect())
-            }
+        let put = |(key, value): Pair| PutRequest {
+            key: key.into(),
+            value: value.into(),
+            ..PutRequest::default()
         };
-        Ok(self.call::<Written>(method, request).await?.header.revision)
+        let puts: Vec<_> = pairs.into_iter().map(put).collect();
+        let response: HeaderResponse = if let [put] = &puts[..] {
+            self.call("KV/Put", put).await?
+        } else {
+            let success = puts.into_iter().map(|put| Request::Put(put).into()).collect();
+            self.call("KV/Txn", &TxnRequest { success, ..TxnRequest::default() }).await?
+        };
+        Ok(revision_in(response.header))
     }
 
     /// Sends many writes. Those that are refused under load are sent again.
@@ -232,29 +159,36 @@ impl Client {
 
     /// Grants so many leases, with the ids from 1 on.
     pub(crate) async fn grant_all(&self, count: u64, seconds: u64) {
-        let grant = async |id| {
-            self.call::<()>("Lease/LeaseGrant", Grant { seconds, id }.encode_to_vec())
-                .await
-                .unwrap();
+        let grant = async |id: u64| {
+            let request = LeaseGrantRequest { ttl: seconds.cast_signed(), id: id.cast_signed() };
+            self.call::<()>("Lease/LeaseGrant", &request).await.unwrap();
         };
         stream::iter(1..=count).for_each_concurrent(CONCURRENT, grant).await;
     }
 
     /// Lists the leases, and returns their number.
     pub(crate) async fn leases(&self) -> Result<usize, String> {
-        Ok(self.call::<Leases>("Lease/LeaseLeases", Vec::new()).await?.leases.len())
+        Ok(self.call::<LeaseLeasesResponse>("Lease/LeaseLeases", &()).await?.leases.len())
     }
 
-    pub(crate) async fn range(&self, query: Query) -> Result<Page, String> {
-        self.call("KV/Range", query.encode_to_vec()).await
+    pub(crate) async fn range(&self, query: Query) -> Result<RangeResponse, String> {
+        let request = RangeRequest {
+            key: query.key,
+            range_end: query.end,
+            limit: query.limit.cast_signed(),
+            revision: query.revision.cast_signed(),
+            serializable: query.serializable,
+            ..RangeRequest::default()
+        };
+        self.call("KV/Range", &request).await
     }
 
     pub(crate) async fn revision(&self) -> u64 {
-        self.range(Query::key("/none")).await.unwrap().header.revision
+        revision_in(self.range(Query::key("/none")).await.unwrap().header)
     }
 
     pub(crate) async fn term(&self) -> u64 {
-        self.range(Query::key("/none")).await.unwrap().header.term
+        self.range(Query::key("/none")).await.unwrap().header.unwrap().raft_term
     }
 
     /// Waits until this member has what a range needs.
@@ -269,16 +203,17 @@ impl Client {
     pub(crate) async fn list(&self, mut query: Query) -> Result<(), String> {
         loop {
             let page = self.range(query.clone()).await?;
-            let Some(last) = page.keys.last().filter(|_| page.more) else { return Ok(()) };
+            let Some(last) = page.kvs.last().filter(|_| page.more) else { return Ok(()) };
             query.key = [&last.key[..], b"\0"].concat();
             if query.revision == 0 {
-                query.revision = page.header.revision;
+                query.revision = revision_in(page.header);
             }
         }
     }
 
     pub(crate) async fn delete(&self, query: Query) -> Result<(), String> {
-        self.call("KV/DeleteRange", query.encode_to_vec()).await
+        let request = DeleteRangeRequest { key: query.key, range_end: query.end, prev_kv: false };
+        self.call("KV/DeleteRange", &request).await
     }
 
     /// Creates watches on one stream, and waits for this many events.
@@ -288,7 +223,13 @@ impl Client {
         mut events: usize,
     ) -> Result<Option<Responses>, String> {
         let create = |Query { key, end, revision, .. }| {
-            nested(1, &CreateWatch { key, end, revision }.encode_to_vec())
+            let create = WatchCreateRequest {
+                key,
+                range_end: end,
+                start_revision: revision.cast_signed(),
+                ..WatchCreateRequest::default()
+            };
+            WatchRequest::from(create).encode_to_vec()
         };
         let requests: Vec<_> = queries.map(create).collect();
         let mut watches = requests.len();

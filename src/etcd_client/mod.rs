@@ -10,6 +10,6 @@ mod watch;
 pub(crate) use channel::{CallError, code, look_up};
 pub(crate) use connection::socket_of;
 pub use connection::{Connection, Login};
-pub(crate) use endpoint::{Endpoint, Member};
+pub(crate) use endpoint::Endpoint;
 pub(crate) use txn::{GuardedWrite, TxnError, Written};
 pub(crate) use watch::{Event, Watch, WatchItem};

@@ -3,8 +3,9 @@
 use prost::Message;
 
 use super::channel::{CallError, code};
-use super::endpoint::{Endpoint, RangeRequest, RangeResponse, ZERO};
+use super::endpoint::{Endpoint, ZERO};
 use crate::storage::etcd_snapshot::KeyRecord;
+use crate::v3_messages::{RangeRequest, RangeResponse};
 
 /// The keys of the first page, and of any. Large values may follow small ones, and etcd holds a page in memory.
 const FIRST_PAGE_KEYS: u64 = 8;
@@ -29,10 +30,10 @@ impl Endpoint {
         (start, end): (&[u8], &[u8]),
         revision: u64,
     ) -> Result<Option<Vec<KeyRecord>>, CallError> {
-        let (key, end, limit) = (start.into(), end.into(), MAX_PAGE_KEYS);
-        match self.range(&RangeRequest { key, end, limit, revision, keys_only: true }).await {
+        let page = page_request(start.into(), end.into(), MAX_PAGE_KEYS, revision);
+        match self.range(&RangeRequest { keys_only: true, ..page }).await {
             Err(CallError::Refused(code::OUT_OF_RANGE, _)) => Ok(None),
-            response => Ok(Some(response?.records)),
+            response => Ok(Some(response?.kvs.into_iter().map(KeyRecord::from).collect())),
         }
     }
 }
@@ -66,14 +67,14 @@ impl Pages<'_> {
     /// Returns the next page, which may be empty. After an error, it can be asked for again.
     pub(crate) async fn next(&mut self) -> Result<Option<Vec<KeyRecord>>, CallError> {
         let Some(key) = self.start.clone() else { return Ok(None) };
-        let (after, limit, revision) = (key_after(&self.prefix), self.limit, self.revision);
+        let after = key_after(&self.prefix);
         let end = after.clone().unwrap_or_else(|| ZERO.into());
-        let request = RangeRequest { key, end, limit, revision, keys_only: false };
-        let RangeResponse { records, more, count, .. } = self.endpoint.range(&request).await?;
+        let request = page_request(key, end, self.limit, self.revision);
+        let RangeResponse { kvs, more, count, .. } = self.endpoint.range(&request).await?;
         self.start = None;
-        if let Some(last) = records.last().filter(|_| more) {
+        if let Some(last) = kvs.last().filter(|_| more) {
             self.start = Some([&last.key, ZERO].concat());
-            if count > MAX_COUNTED_KEYS {
+            if count.cast_unsigned() > MAX_COUNTED_KEYS {
                 self.prefix.extend(last.key.get(self.prefix.len()));
             }
         } else if let Some(after) = after {
@@ -81,11 +82,21 @@ impl Pages<'_> {
             self.start = Some(after);
         }
         // The sizes of values are not known beforehand, so the next page goes by those of this one.
-        let bytes: usize = records.iter().map(Message::encoded_len).sum();
-        if let Some(fitting) = (records.len() as u64 * PAGE_BYTES).checked_div(bytes as u64) {
-            self.limit = fitting.clamp(1, MAX_PAGE_KEYS.min(2 * limit));
+        let bytes: usize = kvs.iter().map(Message::encoded_len).sum();
+        if let Some(fitting) = (kvs.len() as u64 * PAGE_BYTES).checked_div(bytes as u64) {
+            self.limit = fitting.clamp(1, MAX_PAGE_KEYS.min(2 * self.limit));
         }
-        Ok(Some(records))
+        Ok(Some(kvs.into_iter().map(KeyRecord::from).collect()))
+    }
+}
+
+fn page_request(key: Vec<u8>, range_end: Vec<u8>, limit: u64, revision: u64) -> RangeRequest {
+    RangeRequest {
+        key,
+        range_end,
+        limit: limit.cast_signed(),
+        revision: revision.cast_signed(),
+        ..RangeRequest::default()
     }
 }
 

@@ -11,10 +11,13 @@
 use std::collections::BTreeMap;
 
 use itertools::Itertools as _;
-use prost::Message;
 
 use super::channel::{CallError, code};
-use super::endpoint::{Endpoint, Header, RangeResponse};
+use super::endpoint::{Endpoint, Origin};
+use crate::v3_messages::{
+    Compare, CompareResult, CompareTarget, DeleteRangeRequest, LeaseGrantRequest, PutRequest,
+    RangeRequest, Request, RequestOp, Response, ResponseOp, TargetUnion, TxnRequest, TxnResponse,
+};
 
 /// The operations on each level of a nested transaction. The second number is for a low limit.
 const WIDTHS: [usize; 2] = [32, 4];
@@ -81,8 +84,8 @@ impl From<CallError> for TxnError {
 
 impl Endpoint {
     /// Returns the ids of the cluster and the revision of this member. It needs no permission for any key.
-    pub(crate) async fn local_header(&self) -> Result<Header, CallError> {
-        Ok(self.txn(&Txn::default()).await?.header.unwrap_or_default())
+    pub(crate) async fn local_header(&self) -> Result<Origin, CallError> {
+        Ok(Origin::of(self.txn(&TxnRequest::default()).await?.header))
     }
 
     /// Writes keys in one revision: with a flat transaction if etcd accepts it, or else with a nested one.
@@ -100,13 +103,13 @@ impl Endpoint {
     pub(crate) async fn write_flat(&self, writes: &[GuardedWrite]) -> Result<Written, TxnError> {
         let mut pending: Vec<_> = writes.iter().collect();
         while let Some(first) = pending.first() {
-            let txn = Txn::of(pending.iter().flat_map(|it| it.guards()).collect(), &pending);
+            let txn = write_or_read(pending.iter().flat_map(|it| it.guards()).collect(), &pending);
             let response = self.commit(&txn, &pending).await?;
             if response.succeeded {
-                let (keys, revision) = (pending.len(), response.revision());
-                return Ok(Written { keys, revision, conflict: None });
+                let revision = Origin::of(response.header).revision;
+                return Ok(Written { keys: pending.len(), revision, conflict: None });
             }
-            let left = response.still_needed(&pending)?;
+            let left = still_needed(&response, &pending)?;
             if left.len() == pending.len() {
                 return Err(TxnError::Conflict(first.key.clone()));
             }
@@ -124,38 +127,43 @@ impl Endpoint {
         // the permissions checked without relying on how etcd treats nested ones.
         let mut pending: Vec<&GuardedWrite> = Vec::new();
         for chunk in writes.chunks(width) {
-            let never = Compare { result: LESS, ..Compare::of_revision(&chunk[0].key, 0) };
+            let never =
+                Compare { result: CompareResult::Less.into(), ..has_revision(&chunk[0].key, 0) };
             let chunk: Vec<_> = chunk.iter().collect();
-            let response = self.txn(&Txn::of(vec![never], &chunk)).await.map_err(without_effect)?;
-            pending.extend(response.still_needed(&chunk)?);
+            let response =
+                self.txn(&write_or_read(vec![never], &chunk)).await.map_err(without_effect)?;
+            pending.extend(still_needed(&response, &chunk)?);
         }
-        let nest = |compare, success| Operation {
-            txn: Some(Txn { compare, success, failure: Vec::new() }),
-            ..Operation::default()
-        };
         let mut success: Vec<_> =
             pending.iter().map(|it| nest(it.guards(), vec![it.operation()])).collect();
         while success.len() > width {
             let groups = success.into_iter().chunks(width);
             success = groups.into_iter().map(|group| nest(Vec::new(), group.collect())).collect();
         }
-        let response = self.commit(&Txn { success, ..Txn::default() }, &pending).await?;
-        let failed = pending.iter().zip(response.outcomes()).filter(|(_, holds)| !holds);
+        let response =
+            self.commit(&TxnRequest { success, ..TxnRequest::default() }, &pending).await?;
+        let failed = pending.iter().zip(outcomes(&response)).filter(|(_, holds)| !holds);
         let failed: Vec<_> = failed.map(|(write, _)| &write.key).collect();
         let conflict = failed.first().copied().cloned();
-        Ok(Written { keys: pending.len() - failed.len(), revision: response.revision(), conflict })
+        let revision = Origin::of(response.header).revision;
+        Ok(Written { keys: pending.len() - failed.len(), revision, conflict })
     }
 
     /// Sends the transaction of these writes. Ended leases are only granted again once nothing else prevents it.
     /// They keep their ids, so keys that have shared one do so again, also across transactions.
-    async fn commit(&self, txn: &Txn, writes: &[&GuardedWrite]) -> Result<TxnResponse, TxnError> {
+    async fn commit(
+        &self,
+        txn: &TxnRequest,
+        writes: &[&GuardedWrite],
+    ) -> Result<TxnResponse, TxnError> {
         match self.txn(txn).await {
             Err(CallError::Refused(code::NOT_FOUND, _)) => {}
             result => return Ok(result?),
         }
         let leases: BTreeMap<_, _> = writes.iter().filter_map(|write| write.lease).collect();
         for (id, seconds) in leases {
-            match self.call::<()>("Lease/LeaseGrant", &Grant { seconds, id }).await {
+            let grant = LeaseGrantRequest { ttl: seconds.cast_signed(), id: id.cast_signed() };
+            match self.call::<()>("Lease/LeaseGrant", &grant).await {
                 Err(CallError::Refused(_, why)) if why.contains("lease already exists") => {}
                 result => result.map_err(TxnError::Failed)?,
             }
@@ -163,7 +171,7 @@ impl Endpoint {
         Ok(self.txn(txn).await?)
     }
 
-    async fn txn(&self, txn: &Txn) -> Result<TxnResponse, CallError> {
+    async fn txn(&self, txn: &TxnRequest) -> Result<TxnResponse, CallError> {
         self.call("KV/Txn", txn).await
     }
 }
@@ -184,159 +192,82 @@ impl GuardedWrite {
     }
 
     fn guards(&self) -> Vec<Compare> {
-        let value = self.expected.clone().map(|value| Compare {
-            target: VALUE,
-            key: self.key.clone(),
-            value: Some(value),
-            ..Compare::default()
-        });
-        std::iter::once(Compare::of_revision(&self.key, self.modified)).chain(value).collect()
+        let mut guards = vec![has_revision(&self.key, self.modified)];
+        if let Some(value) = &self.expected {
+            guards.push(Compare {
+                target: CompareTarget::Value.into(),
+                key: self.key.clone(),
+                target_union: Some(TargetUnion::Value(value.clone())),
+                ..Compare::default()
+            });
+        }
+        guards
     }
 
-    fn operation(&self) -> Operation {
-        let (key, lease) = (self.key.clone(), self.lease.map_or(0, |(id, _)| id));
-        match self.value.clone() {
-            Some(value) => {
-                Operation { put: Some(Put { key, value, lease }), ..Operation::default() }
-            }
-            None => Operation { delete: Some(OneKey { key }), ..Operation::default() },
+    fn operation(&self) -> RequestOp {
+        let key = self.key.clone();
+        let Some(value) = self.value.clone() else {
+            return Request::DeleteRange(DeleteRangeRequest { key, ..Default::default() }).into();
+        };
+        let lease = self.lease.map_or(0, |(id, _)| id.cast_signed());
+        Request::Put(PutRequest { key, value: value.into(), lease, ..Default::default() }).into()
+    }
+
+    fn read(&self) -> RequestOp {
+        Request::Range(RangeRequest { key: self.key.clone(), ..Default::default() }).into()
+    }
+}
+
+/// Returns the transaction that makes the writes if the comparisons hold, and else reads their keys.
+fn write_or_read(compare: Vec<Compare>, writes: &[&GuardedWrite]) -> TxnRequest {
+    let success = writes.iter().map(|write| write.operation()).collect();
+    let failure = writes.iter().map(|write| write.read()).collect();
+    TxnRequest { compare, success, failure }
+}
+
+fn nest(compare: Vec<Compare>, success: Vec<RequestOp>) -> RequestOp {
+    Request::Txn(TxnRequest { compare, success, failure: Vec::new() }).into()
+}
+
+fn has_revision(key: &[u8], revision: u64) -> Compare {
+    Compare {
+        target: CompareTarget::Mod.into(),
+        key: key.to_vec(),
+        target_union: Some(TargetUnion::ModRevision(revision.cast_signed())),
+        ..Compare::default()
+    }
+}
+
+/// Returns the writes whose guards hold, given the reads of their keys. The others must have their new values.
+fn still_needed<'w>(
+    reads: &TxnResponse,
+    writes: &[&'w GuardedWrite],
+) -> Result<Vec<&'w GuardedWrite>, TxnError> {
+    let mut needed = Vec::new();
+    for (at, &write) in writes.iter().enumerate() {
+        let found = match reads.responses.get(at) {
+            Some(ResponseOp { response: Some(Response::Range(range)) }) => range.kvs.first(),
+            _ => None,
+        };
+        let value = found.map(|found| &found.value[..]);
+        let modified = found.map_or(0, |found| found.mod_revision.cast_unsigned());
+        let has_expected_value = write.expected.is_none() || write.expected.as_deref() == value;
+        if modified == write.modified && has_expected_value {
+            needed.push(write);
+        } else if value != write.value.as_deref() {
+            return Err(TxnError::Conflict(write.key.clone()));
         }
     }
+    Ok(needed)
 }
 
-impl Txn {
-    /// Returns the transaction that makes the writes if the comparisons hold, and else reads their keys.
-    fn of(compare: Vec<Compare>, writes: &[&GuardedWrite]) -> Self {
-        let keys = writes.iter().map(|write| OneKey { key: write.key.clone() });
-        let reads = keys.map(|key| Operation { range: Some(key), ..Operation::default() });
-        let success = writes.iter().map(|write| write.operation()).collect();
-        Self { compare, success, failure: reads.collect() }
-    }
-}
-
-impl Compare {
-    fn of_revision(key: &[u8], revision: u64) -> Self {
-        Self { target: MODIFIED, key: key.to_vec(), modified: Some(revision), ..Self::default() }
-    }
-}
-
-impl TxnResponse {
-    fn revision(&self) -> u64 {
-        self.header.as_ref().map_or(0, |header| header.revision)
-    }
-
-    /// Returns the writes whose guards hold, given the reads of their keys. The others must have their new values.
-    fn still_needed<'w>(
-        &self,
-        writes: &[&'w GuardedWrite],
-    ) -> Result<Vec<&'w GuardedWrite>, TxnError> {
-        let mut needed = Vec::new();
-        for (at, &write) in writes.iter().enumerate() {
-            let found = self.responses.get(at).and_then(|it| it.range.as_ref()?.records.first());
-            let value = found.map(|record| &record.value[..]);
-            if found.map_or(0, |record| record.modified) == write.modified
-                && (write.expected.is_none() || write.expected.as_deref() == value)
-            {
-                needed.push(write);
-            } else if value != write.value.as_deref() {
-                return Err(TxnError::Conflict(write.key.clone()));
-            }
+/// Returns whether each of the innermost transactions has succeeded.
+fn outcomes(txn: &TxnResponse) -> Vec<bool> {
+    let mut of_nested = Vec::new();
+    for operation in &txn.responses {
+        if let Some(Response::Txn(nested)) = &operation.response {
+            of_nested.extend(outcomes(nested));
         }
-        Ok(needed)
     }
-
-    /// Returns whether each of the innermost transactions has succeeded.
-    fn outcomes(&self) -> Vec<bool> {
-        let nested = self.responses.iter().filter_map(|response| response.txn.as_ref());
-        let outcomes: Vec<_> = nested.flat_map(Self::outcomes).collect();
-        if outcomes.is_empty() { vec![self.succeeded] } else { outcomes }
-    }
-}
-
-// The messages, with only the fields that are needed.
-
-/// A result of a comparison. The default is equality.
-const LESS: u32 = 2;
-
-/// Its targets.
-const MODIFIED: u32 = 2;
-const VALUE: u32 = 3;
-
-#[derive(Message)]
-struct Txn {
-    #[prost(message, repeated, tag = "1")]
-    compare: Vec<Compare>,
-    #[prost(message, repeated, tag = "2")]
-    success: Vec<Operation>,
-    #[prost(message, repeated, tag = "3")]
-    failure: Vec<Operation>,
-}
-
-#[derive(Message)]
-struct Compare {
-    #[prost(uint32, tag = "1")]
-    result: u32,
-    #[prost(uint32, tag = "2")]
-    target: u32,
-    #[prost(bytes = "vec", tag = "3")]
-    key: Vec<u8>,
-    #[prost(uint64, optional, tag = "6")]
-    modified: Option<u64>,
-    #[prost(bytes = "vec", optional, tag = "7")]
-    value: Option<Vec<u8>>,
-}
-
-/// It has one of its fields.
-#[derive(Message)]
-struct Operation {
-    #[prost(message, optional, tag = "1")]
-    range: Option<OneKey>,
-    #[prost(message, optional, tag = "2")]
-    put: Option<Put>,
-    #[prost(message, optional, tag = "3")]
-    delete: Option<OneKey>,
-    #[prost(message, optional, tag = "4")]
-    txn: Option<Txn>,
-}
-
-#[derive(Message)]
-struct OneKey {
-    #[prost(bytes = "vec", tag = "1")]
-    key: Vec<u8>,
-}
-
-#[derive(Message)]
-struct Put {
-    #[prost(bytes = "vec", tag = "1")]
-    key: Vec<u8>,
-    #[prost(bytes = "vec", tag = "2")]
-    value: Vec<u8>,
-    #[prost(uint64, tag = "3")]
-    lease: u64,
-}
-
-#[derive(Message)]
-struct TxnResponse {
-    #[prost(message, optional, tag = "1")]
-    header: Option<Header>,
-    #[prost(bool, tag = "2")]
-    succeeded: bool,
-    #[prost(message, repeated, tag = "3")]
-    responses: Vec<OperationResponse>,
-}
-
-#[derive(Message)]
-struct OperationResponse {
-    #[prost(message, optional, tag = "1")]
-    range: Option<RangeResponse>,
-    #[prost(message, optional, tag = "4")]
-    txn: Option<TxnResponse>,
-}
-
-#[derive(Message)]
-struct Grant {
-    #[prost(uint64, tag = "1")]
-    seconds: u64,
-    #[prost(uint64, tag = "2")]
-    id: u64,
+    if of_nested.is_empty() { vec![txn.succeeded] } else { of_nested }
 }

@@ -6,11 +6,12 @@
 use bytes::{Buf as _, BytesMut};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
-use prost::{Message, decode_length_delimiter};
+use prost::{Message as _, decode_length_delimiter};
 
 use super::channel::{CallError, LastPiece, PREFIX_BYTES, check_status, code, transport};
 use super::endpoint::{Endpoint, ZERO};
 use crate::storage::etcd_snapshot::KeyRecord;
+use crate::v3_messages::{self, EventType, WatchCreateRequest, WatchRequest, WatchResponse};
 
 /// The size of the largest event.
 const MAX_FIELD_BYTES: usize = 128 << 20;
@@ -40,9 +41,13 @@ pub(crate) struct Watch {
 impl Endpoint {
     /// Watches all keys from a revision on. The watch fails while the member has no leader.
     pub(crate) async fn watch(&self, revision: u64) -> Result<Watch, CallError> {
-        let create = CreateRequest { key: ZERO.into(), end: ZERO.into(), revision };
-        let body =
-            self.channel.stream("Watch/Watch", &WatchRequest { create: Some(create) }).await?;
+        let create = WatchCreateRequest {
+            key: ZERO.into(),
+            range_end: ZERO.into(),
+            start_revision: revision.cast_signed(),
+            ..WatchCreateRequest::default()
+        };
+        let body = self.channel.stream("Watch/Watch", &WatchRequest::from(create)).await?;
         Ok(Watch { body, decoder: Decoder::default(), last_piece: self.channel.last_piece.clone() })
     }
 }
@@ -98,7 +103,7 @@ impl Decoder {
                 }
             }
             if let Some(event) = self.response.events.pop() {
-                return Ok(Some(WatchItem::Event(event)));
+                return Ok(Some(WatchItem::Event(event.into())));
             }
         }
     }
@@ -106,8 +111,8 @@ impl Decoder {
     fn end_response(&mut self) -> Result<WatchItem, CallError> {
         self.left = None;
         match std::mem::take(&mut self.response) {
-            WatchResponse { compacted: 1.., .. } => Ok(WatchItem::Compacted),
-            WatchResponse { is_canceled: true, reason, .. } => {
+            WatchResponse { compact_revision: 1.., .. } => Ok(WatchItem::Compacted),
+            WatchResponse { canceled: true, cancel_reason: reason, .. } => {
                 Err(CallError::Refused(code::CANCELLED, format!("cannot watch: {reason}")))
             }
             _ => Ok(WatchItem::End),
@@ -137,47 +142,27 @@ fn malformed() -> CallError {
     CallError::Transport("the response of the watch is malformed".to_owned())
 }
 
-#[derive(Message)]
-struct WatchRequest {
-    #[prost(message, optional, tag = "1")]
-    create: Option<CreateRequest>,
-}
-
-#[derive(Message)]
-struct CreateRequest {
-    #[prost(bytes = "vec", tag = "1")]
-    key: Vec<u8>,
-    #[prost(bytes = "vec", tag = "2")]
-    end: Vec<u8>,
-    #[prost(uint64, tag = "3")]
-    revision: u64,
-}
-
-#[derive(Message)]
-struct WatchResponse {
-    #[prost(bool, tag = "4")]
-    is_canceled: bool,
-    #[prost(uint64, tag = "5")]
-    compacted: u64,
-    #[prost(string, tag = "6")]
-    reason: String,
-    #[prost(message, repeated, tag = "11")]
-    events: Vec<Event>,
-}
-
 /// A change of a key.
-#[derive(Message)]
+#[derive(Debug)]
 pub(crate) struct Event {
-    #[prost(bool, tag = "1")]
     pub(crate) is_deletion: bool,
     /// The key afterwards. For a deletion, it has only the key and the revision.
-    #[prost(message, required, tag = "2")]
     pub(crate) record: KeyRecord,
+}
+
+impl From<v3_messages::Event> for Event {
+    fn from(event: v3_messages::Event) -> Self {
+        Self {
+            is_deletion: event.kind() == EventType::Delete,
+            record: event.kv.unwrap_or_default().into(),
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::v3_messages::KeyValue;
 
     fn framed(response: &WatchResponse) -> Vec<u8> {
         let length = u32::try_from(response.encoded_len()).unwrap().to_be_bytes();
@@ -202,13 +187,13 @@ mod tests {
     #[test]
     fn responses_are_decoded_from_pieces_of_any_size() {
         let event = |bytes| {
-            let record =
-                KeyRecord { key: b"k".into(), value: vec![7; bytes], ..Default::default() };
-            Event { is_deletion: false, record }
+            let kv =
+                KeyValue { key: b"k".into(), value: vec![7; bytes].into(), ..Default::default() };
+            v3_messages::Event { kv: Some(kv), ..Default::default() }
         };
         let changes =
             WatchResponse { events: [300, 0, 300].map(event).into(), ..Default::default() };
-        let compacted = WatchResponse { is_canceled: true, compacted: 9, ..Default::default() };
+        let compacted = WatchResponse { canceled: true, compact_revision: 9, ..Default::default() };
         let bytes = [WatchResponse::default(), changes, compacted].map(|it| framed(&it)).concat();
         for piece in 1..=bytes.len() {
             assert_eq!(
@@ -221,7 +206,8 @@ mod tests {
     #[test]
     fn malformed_and_cancelled_responses_are_errors() {
         let reason = "permission denied".to_owned();
-        let cancelled = framed(&WatchResponse { is_canceled: true, reason, ..Default::default() });
+        let cancelled =
+            framed(&WatchResponse { canceled: true, cancel_reason: reason, ..Default::default() });
         assert_eq!(
             decoded(&cancelled, 1).unwrap_err().to_string(),
             "cannot watch: permission denied"

@@ -9,12 +9,13 @@ use etcd_projections::Refusal;
 
 use super::Reply;
 use super::kv::{header, header_only};
-use super::message::{self, messages};
-use super::wire::{Empty, HeaderResponse, ResponseHeader};
 use crate::api::transport::grpc::Code::{FailedPrecondition, InvalidArgument};
 use crate::api::transport::grpc::Failure;
 use crate::node::{Accounts, Client, Freshness};
 use crate::security::{LoginError, PASSWORD_BYTES};
+use crate::v3_messages::{
+    AuthStatusResponse, AuthenticateRequest, AuthenticateResponse, Empty, HeaderResponse,
+};
 
 pub(super) const ROOT_IS_NEEDED: Failure =
     Failure(InvalidArgument, "etcdserver: invalid auth management");
@@ -29,24 +30,6 @@ const NOT_ENABLED: Failure =
     Failure(FailedPrecondition, "etcdserver: authentication is not enabled");
 const WRONG_PASSWORD: Failure =
     Failure(InvalidArgument, "etcdserver: authentication failed, invalid user ID or password");
-
-messages! {
-    AuthenticateRequest {
-        "1" name: string,
-        "2" password: string,
-    }
-
-    AuthenticateResponse {
-        "1" header: ResponseHeader,
-        "2" token: string,
-    }
-
-    AuthStatusResponse {
-        "1" header: ResponseHeader,
-        "2" enabled: bool,
-        "3" auth_revision as "authRevision": uint64,
-    }
-}
 
 /// Parses the name of an account to change. As in etcd, only `root` learns that it is `invalid`.
 pub(super) async fn name_of<N: FromStr>(

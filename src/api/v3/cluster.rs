@@ -7,63 +7,21 @@ use etcd_log::{MemberChange, MemberRole, NodeId};
 
 use super::Reply;
 use super::kv::header;
-use super::message::{self, messages};
-use super::wire::ResponseHeader;
 use crate::api::transport::grpc::Code::{
     FailedPrecondition, InvalidArgument, NotFound, Unavailable, Unknown,
 };
 use crate::api::transport::grpc::Failure;
 use crate::members::Reconfiguration;
 use crate::node::{self, Client, Freshness, LeaveError, MemberAction, MemberError, MemberRefusal};
+use crate::v3_messages::{
+    Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse,
+    MemberPromoteRequest, MemberRemoveRequest, MemberUpdateRequest,
+};
 
 const MEMBER_NOT_FOUND: Failure = Failure(NotFound, "etcdserver: member not found");
 const UNHEALTHY: Failure = Failure(Unavailable, "etcdserver: unhealthy cluster");
 const TOO_FEW_MEMBERS: Failure =
     Failure(Unknown, "etcdserver: re-configuration failed due to not enough started members");
-
-messages! {
-    MemberListRequest {
-        "1" linearizable: bool,
-    }
-
-    /// Also of `MemberRemove`, `MemberUpdate` and `MemberPromote`.
-    MemberListResponse {
-        "1" header: ResponseHeader,
-        "2" members: repeated Member,
-    }
-
-    Member {
-        "1" id as "ID": uint64,
-        "2" name: string,
-        "3" peer_urls as "peerURLs": repeated string,
-        "4" client_urls as "clientURLs": repeated string,
-        "5" is_learner as "isLearner": bool,
-    }
-
-    MemberAddRequest {
-        "1" peer_urls as "peerURLs": repeated string,
-        "2" is_learner as "isLearner": bool,
-    }
-
-    MemberAddResponse {
-        "1" header: ResponseHeader,
-        "2" member: Member,
-        "3" members: repeated Member,
-    }
-
-    MemberUpdateRequest {
-        "1" id as "ID": uint64,
-        "2" peer_urls as "peerURLs": repeated string,
-    }
-
-    MemberPromoteRequest {
-        "1" id as "ID": uint64,
-    }
-
-    MemberRemoveRequest {
-        "1" id as "ID": uint64,
-    }
-}
 
 impl From<node::Member> for Member {
     fn from(member: node::Member) -> Self {

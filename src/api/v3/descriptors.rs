@@ -17,12 +17,13 @@ use serde_json::Value;
 
 use super::form::in_snake_case;
 use super::methods::{METHODS, codecs};
-use super::{Reply, StreamSettings, message};
+use super::{Reply, StreamSettings};
 use crate::api::transport::grpc::Failure;
 use crate::api::transport::grpc_request::Requests;
 use crate::api::transport::message_stream::ResponseSender;
 use crate::metrics::MethodKind;
 use crate::node::Client;
+use crate::v3_messages::message;
 
 /// What etcd has and this store leaves out on purpose, with the fields within it.
 const LEFT_OUT: &[&str] = &[

@@ -9,56 +9,22 @@ use prost::Message as _;
 
 use super::events::event;
 use super::kv::{header, header_only, key_of};
-use super::message::{self, messages};
 use super::queue::{QueueHead, WaitQueue, only_if, put};
 use super::range::{key_value, signed};
 use super::watch::count_watch;
-use super::wire::{HeaderResponse, KeyValue, ResponseHeader};
 use super::{DEFAULT_TIMEOUT, Reply};
 use crate::api::transport::grpc::{Code, Failure};
 use crate::api::transport::grpc_request::Requests;
 use crate::api::transport::message_stream::ResponseSender;
 use crate::node::Client;
+use crate::v3_messages::{
+    CampaignRequest, CampaignResponse, HeaderResponse, KeyValue, LeaderKey, LeaderRequest,
+    LeaderResponse, ProclaimRequest,
+};
 
 const NO_LEADER: Failure = Failure(Code::Unknown, "election: no leader");
 const NOT_LEADER: Failure = Failure(Code::Unknown, "election: not leader");
 const NO_LEADER_KEY: Failure = Failure(Code::Unknown, r#""leader" field must be provided"#);
-
-messages! {
-    CampaignRequest {
-        "1" name: bytes,
-        "2" lease: int64,
-        "3" value: bytes,
-    }
-
-    CampaignResponse {
-        "1" header: ResponseHeader,
-        "2" leader: LeaderKey,
-    }
-
-    /// The proof of a leadership: a key, and the revision that created it.
-    LeaderKey {
-        "1" name: bytes,
-        "2" key: bytes,
-        "3" rev: int64,
-        "4" lease: int64,
-    }
-
-    /// Also the request of `Resign`, which has no value.
-    ProclaimRequest {
-        "1" leader: LeaderKey,
-        "2" value: bytes,
-    }
-
-    LeaderRequest {
-        "1" name: bytes,
-    }
-
-    LeaderResponse {
-        "1" header: ResponseHeader,
-        "2" kv: KeyValue,
-    }
-}
 
 /// Waits until the client leads.
 pub(super) async fn campaign(

@@ -5,7 +5,9 @@ use etcd_projections::{KeyChange, TreeChange};
 use prost::Message as _;
 
 use super::range::{key_value, signed};
-use super::wire::{Event, EventType, FilterType, KeyValue, WatchCreateRequest, WatchResponse};
+use crate::v3_messages::{
+    Event, EventType, FilterType, KeyValue, WatchCreateRequest, WatchResponse,
+};
 
 /// The size of a fragment of several events at most. It leaves room for their other fields in a message
 /// of 2 MiB.

@@ -8,12 +8,15 @@ use serde::de::DeserializeOwned;
 use super::form::{Encoding as _, Json, check, line};
 use super::range::range_of;
 use super::txn_size::operations_in_protobuf;
-use super::wire::{TxnRequest, WatchRequest, WatchRequestUnion};
-use super::{Metadata, RequestLimits, auth, election, gateway_method, roles, txn, users};
+use super::{Metadata, RequestLimits, gateway_method, txn};
 use crate::api::transport::connection_state::ConnectionState;
 use crate::api::transport::grpc_request::decode;
 use crate::memory::Memory;
 use crate::util::fuzz::fuzz;
+use crate::v3_messages::{
+    AuthenticateRequest, GrantRequest, ProclaimRequest, TxnRequest, UserAddRequest, WatchRequest,
+    WatchRequestUnion,
+};
 
 const LIMITS: RequestLimits = RequestLimits::DEFAULT;
 
@@ -70,10 +73,10 @@ fn watches() {
 #[test]
 fn accounts_and_elections() {
     let user = r#"{"name":"alice","password":"secret","options":{"no_password":true}}"#;
-    fuzz_request(user, |_: &auth::AuthenticateRequest| {});
-    fuzz_request(user, |_: &users::UserAddRequest| {});
-    fuzz_request(r#"{"perm":{"permType":"WRITE","key":"YQ=="}}"#, |_: &roles::GrantRequest| {});
-    fuzz_request(r#"{"leader":{"key":"YQ==","rev":"7"}}"#, |_: &election::ProclaimRequest| {});
+    fuzz_request(user, |_: &AuthenticateRequest| {});
+    fuzz_request(user, |_: &UserAddRequest| {});
+    fuzz_request(r#"{"perm":{"permType":"WRITE","key":"YQ=="}}"#, |_: &GrantRequest| {});
+    fuzz_request(r#"{"leader":{"key":"YQ==","rev":"7"}}"#, |_: &ProclaimRequest| {});
 }
 
 #[test]

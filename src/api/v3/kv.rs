@@ -12,15 +12,15 @@ use super::range::{
     Query, ResponseLimits, check_range, guarded_range, key_value, range_of, signed,
 };
 use super::txn_response::Responder;
-use super::wire::{
-    CompactionRequest, DeleteRangeRequest, DeleteRangeResponse, HeaderResponse, PutRequest,
-    PutResponse, RangeRequest, RangeResponse, ResponseHeader, TxnRequest, TxnResponse,
-};
 use super::{RequestLimits, cap_timeout, error, parts, txn, txn_past};
 use crate::api::transport::grpc::{Failure, NO_MEMORY};
 use crate::node::{Client, Freshness, PastError, RangeView, View, check_complete};
 use crate::state::published::StateGuard;
 use crate::util::blocking::{LARGE_BYTES, busy};
+use crate::v3_messages::{
+    CompactionRequest, DeleteRangeRequest, DeleteRangeResponse, HeaderResponse, PutRequest,
+    PutResponse, RangeRequest, RangeResponse, ResponseHeader, TxnRequest, TxnResponse,
+};
 
 /// Returns the header of a response.
 #[expect(clippy::unnecessary_wraps, reason = "messages have it as an optional field")]

@@ -11,17 +11,17 @@ use tokio::time::Instant;
 use super::kv::{header, header_only};
 use super::range::signed;
 use super::range::{KEY_BYTES, ResponseLimits};
-use super::wire::{
-    Empty, HeaderResponse, LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest,
-    LeaseKeepAliveResponse, LeaseLeasesResponse, LeaseRevokeRequest, LeaseStatus,
-    LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
-};
 use super::{DEFAULT_TIMEOUT, Reply, cap_timeout, error};
 use crate::api::transport::grpc::Failure;
 use crate::api::transport::grpc_request::Requests;
 use crate::api::transport::message_stream::{Gathered, ResponseSender};
 use crate::node::{Client, ReadPermit};
 use crate::util::lock::lock;
+use crate::v3_messages::{
+    Empty, HeaderResponse, LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest,
+    LeaseKeepAliveResponse, LeaseLeasesResponse, LeaseRevokeRequest, LeaseStatus,
+    LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
+};
 
 /// The memory for a lease in a list, with its encoding.
 const LISTED_LEASE_BYTES: usize = 32;

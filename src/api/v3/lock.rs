@@ -6,27 +6,10 @@ use etcd_log::{KeyRange, Txn, TxnStep};
 
 use super::Reply;
 use super::kv::{header, header_only, key_of};
-use super::message::{self, messages};
 use super::queue::{QueueHead, WaitQueue};
-use super::wire::{HeaderResponse, ResponseHeader};
 use crate::api::transport::grpc::Failure;
 use crate::node::Client;
-
-messages! {
-    LockRequest {
-        "1" name: bytes,
-        "2" lease: int64,
-    }
-
-    LockResponse {
-        "1" header: ResponseHeader,
-        "2" key: bytes,
-    }
-
-    UnlockRequest {
-        "1" key: bytes,
-    }
-}
+use crate::v3_messages::{HeaderResponse, LockRequest, LockResponse, UnlockRequest};
 
 /// Waits for a lock, and returns the key that exists as long as it is held.
 pub(super) async fn lock(

@@ -8,84 +8,20 @@ use etcd_projections::{KeyRevisions, Refusal, compacted, unknown_variant};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::kv::header;
-use super::message::{self, enumerations, messages};
 use super::range::signed;
-use super::wire::{Empty, ResponseHeader};
 use super::{ETCD_VERSION, Reply};
 use crate::api::transport::grpc::{Code, Failure};
 use crate::node::{
     Client, Freshness, MemberAction, MemberError, MemberRefusal, PastError, RangeView,
 };
 use crate::util::blocking::busy;
+use crate::v3_messages::{
+    AlarmAction, AlarmMember, AlarmRequest, AlarmResponse, AlarmType, DowngradeInfo, Empty,
+    HashRequest, HashResponse, HealthResponse, MoveLeaderRequest, ServingStatus, StatusResponse,
+};
 
 const NOT_LEADER: Failure = Failure(Code::FailedPrecondition, "etcdserver: not leader");
 const ALARM_ACTION: Failure = Failure(Code::InvalidArgument, "unknown action of an alarm");
-
-messages! {
-    StatusResponse {
-        "1" header: ResponseHeader,
-        "2" version: string,
-        "3" db_size as "dbSize": int64,
-        "4" leader: uint64,
-        "5" raft_index as "raftIndex": uint64,
-        "6" raft_term as "raftTerm": uint64,
-        "7" raft_applied_index as "raftAppliedIndex": uint64,
-        "8" errors: repeated string,
-        "9" db_size_in_use as "dbSizeInUse": int64,
-        "10" is_learner as "isLearner": bool,
-        "11" storage_version as "storageVersion": string,
-        "12" db_size_quota as "dbSizeQuota": int64,
-        "13" downgrade_info as "downgradeInfo": DowngradeInfo,
-    }
-
-    DowngradeInfo {
-        "1" enabled: bool,
-        "2" target_version as "targetVersion": string,
-    }
-
-    AlarmRequest {
-        "1" action: enumeration "AlarmAction",
-        "2" member_id as "memberID": uint64,
-        "3" alarm: enumeration "AlarmType",
-    }
-
-    AlarmResponse {
-        "1" header: ResponseHeader,
-        "2" alarms: repeated AlarmMember,
-    }
-
-    AlarmMember {
-        "1" member_id as "memberID": uint64,
-        "2" alarm: enumeration "AlarmType",
-    }
-
-    /// Of `HashKV`. `Hash` has no fields.
-    HashRequest {
-        "1" revision: int64,
-    }
-
-    /// Of `HashKV`. `Hash` has the first two fields.
-    HashResponse {
-        "1" header: ResponseHeader,
-        "2" hash: uint32,
-        "3" compact_revision: int64,
-        "4" hash_revision: int64,
-    }
-
-    MoveLeaderRequest {
-        "1" target_id as "targetID": uint64,
-    }
-
-    HealthResponse {
-        "1" status: enumeration "ServingStatus",
-    }
-}
-
-enumerations! {
-    AlarmAction { Get = 0 "GET", Activate = 1 "ACTIVATE", Deactivate = 2 "DEACTIVATE", }
-    AlarmType { None = 0 "NONE", NoSpace = 1 "NOSPACE", Corrupt = 2 "CORRUPT", }
-    ServingStatus { Unknown = 0 "UNKNOWN", Serving = 1 "SERVING", }
-}
 
 /// Returns the status of this machine.
 pub(super) fn status(client: &Client) -> Reply<StatusResponse> {

@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use super::form::Encoding;
 use super::streams::{Stream, StreamBody, serve};
-use super::wire::Empty;
 use super::{
     Call, ETCD_VERSION, Metadata, auth, cluster, election, error, kv, lease, lock, maintenance,
     range_stream, roles, snapshot, users, watch,
 };
 use crate::metrics::MethodKind::{self, Bidirectional, ServerStream, Unary, Waiting};
 use crate::metrics::{CountedCall, MethodMetrics, Metrics};
+use crate::v3_messages::Empty;
 
 /// Declares the methods. A row has the path in gRPC, the kind, the paths in the gateway below `/v3`, and
 /// the handler. That of a stream may take one of the stream's settings as a further argument. A `limited`

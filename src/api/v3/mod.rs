@@ -1,7 +1,7 @@
 //! The etcd v3 API: gRPC calls on the same keys as the v1 API.
 //!
 //! ```text
-//! call ─▶ message (`wire`) ─▶ service ─▶ node: read a range, execute a transaction ─▶ response
+//! call ─▶ message (`v3_messages`) ─▶ service ─▶ node: read a range, execute a transaction ─▶ response
 //! ```
 //!
 //! Every write becomes one transaction in the log. Codes and texts of errors are those of etcd
@@ -24,7 +24,6 @@ mod lease;
 mod limits;
 mod lock;
 mod maintenance;
-mod message;
 mod metadata;
 mod methods;
 mod parts;
@@ -42,7 +41,6 @@ mod txn_size;
 mod users;
 mod watch;
 mod watch_responses;
-mod wire;
 
 use std::future::Future;
 use std::time::Duration;

@@ -19,12 +19,12 @@ use super::kv::key_of;
 use super::lease::{self, lease_id};
 use super::range::{ResponseLimits, range_of, signed};
 use super::watch::count_watch;
-use super::wire::LeaseGrantRequest;
 use super::{DEFAULT_TIMEOUT, error};
 use crate::api::transport::grpc::{Code, Failure};
 use crate::node::{Client, Freshness, RangeWatch, TxnError, TxnReceipt};
 use crate::util::blocking::busy;
 use crate::util::task;
+use crate::v3_messages::LeaseGrantRequest;
 
 /// The lifetime of the lease for a client that names none, in seconds, as in etcd.
 const DEFAULT_TTL: i64 = 60;

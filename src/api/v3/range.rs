@@ -9,11 +9,11 @@ use bytes::Bytes;
 use etcd_log::{KeyPath, KeyRange, Revision};
 use etcd_projections::{KeyState, KeyTree};
 
-use super::wire::{KeyValue, RangeRequest, RangeResponse, SortOrder, SortTarget};
 use super::{RequestLimits, error};
 use crate::api::transport::grpc::Failure;
 use crate::memory::Hold;
 use crate::node::{PastError, RangeView, ReadPermit};
+use crate::v3_messages::{KeyValue, RangeRequest, RangeResponse, SortOrder, SortTarget};
 
 /// The memory for a key of a response, besides its bytes and its value.
 pub(super) const KEY_BYTES: usize = 224;

@@ -5,9 +5,7 @@
 use futures_util::StreamExt as _;
 
 use super::kv::{header, read_lasting, read_now};
-use super::message::messages;
 use super::range::{KEY_BYTES, Query, key_value, range_of, response_size, signed};
-use super::wire::{RangeRequest, RangeResponse};
 use super::{DEFAULT_TIMEOUT, error};
 use crate::api::transport::grpc::{Failure, NO_MEMORY};
 use crate::api::transport::grpc_request::Requests;
@@ -15,16 +13,10 @@ use crate::api::transport::message_stream::ResponseSender;
 use crate::api::transport::slow_readers::RESPONSE_TIMEOUT;
 use crate::node::{Client, PastError, RangeView};
 use crate::util::blocking::busy;
+use crate::v3_messages::{RangeRequest, RangeResponse, RangeStreamResponse};
 
 /// The size from which a message gets no further key.
 const MESSAGE_BYTES: usize = 1 << 20;
-
-messages! {
-    /// Only the last one has the header, the count, and whether there are more keys.
-    RangeStreamResponse {
-        "1" range_response: RangeResponse,
-    }
-}
 
 /// Sends the keys of a range. Its view holds a permit, so the client must read them in time.
 pub(super) async fn range_stream(

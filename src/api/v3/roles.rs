@@ -12,12 +12,14 @@ use etcd_projections::Refusal;
 use super::Reply;
 use super::auth::{self, INVALID_NAME, ROOT_IS_NEEDED};
 use super::kv::{header, header_only};
-use super::message::{self, enumerations, messages};
 use super::range::range_of;
-use super::wire::{Empty, HeaderResponse, ResponseHeader};
 use crate::api::transport::grpc::Code::{FailedPrecondition, InvalidArgument};
 use crate::api::transport::grpc::Failure;
 use crate::node::{Accounts, Client};
+use crate::v3_messages::{
+    Empty, GrantRequest, HeaderResponse, RangePermission, RevokeRequest, RoleAddRequest,
+    RoleRequest, RoleResponse, RolesResponse,
+};
 
 const ROOT: &str = UserName::ROOT;
 
@@ -30,47 +32,6 @@ const EMPTY_RANGE: Failure =
     Failure(InvalidArgument, "etcdserver: the range of the permission is empty");
 const NOT_GRANTED: Failure =
     Failure(FailedPrecondition, "etcdserver: permission is not granted to the role");
-
-messages! {
-    RoleAddRequest {
-        "1" name: string,
-    }
-
-    RoleRequest {
-        "1" role: string,
-    }
-
-    GrantRequest {
-        "1" name: string,
-        "2" perm: RangePermission,
-    }
-
-    RevokeRequest {
-        "1" role: string,
-        "2" key: bytes,
-        "3" range_end: bytes,
-    }
-
-    RangePermission {
-        "1" perm_type as "permType": enumeration "PermissionType",
-        "2" key: bytes,
-        "3" range_end: bytes,
-    }
-
-    RoleResponse {
-        "1" header: ResponseHeader,
-        "2" perm: repeated RangePermission,
-    }
-
-    RolesResponse {
-        "1" header: ResponseHeader,
-        "2" roles: repeated string,
-    }
-}
-
-enumerations! {
-    PermissionType { Read = 0 "READ", Write = 1 "WRITE", ReadWrite = 2 "READWRITE", }
-}
 
 /// Creates a role.
 pub(super) async fn add(
@@ -133,13 +94,9 @@ pub(super) async fn grant(
     request: GrantRequest,
     timeout: Duration,
 ) -> Result<Reply<HeaderResponse>, Failure> {
-    let RangePermission { perm_type, key, range_end } = request.perm.ok_or(NO_PERMISSION)?;
-    let right = match PermissionType::try_from(perm_type).map_err(|_| NO_PERMISSION)? {
-        PermissionType::Read => Right::Read,
-        PermissionType::Write => Right::Write,
-        PermissionType::ReadWrite => Right::ReadWrite,
-    };
-    let ranges = vec![range_of(&key, &range_end).ok_or(EMPTY_RANGE)?];
+    let permission = request.perm.ok_or(NO_PERMISSION)?;
+    let right = permission.right().ok_or(NO_PERMISSION)?;
+    let ranges = vec![range_of(&permission.key, &permission.range_end).ok_or(EMPTY_RANGE)?];
     if request.name == ROOT {
         client.accounts(Accounts::All, timeout).await?;
         return Ok(header_only(client, client.revision()));
@@ -171,8 +128,10 @@ pub(super) async fn get(
 ) -> Result<Reply<RoleResponse>, Failure> {
     let access = client.accounts(Accounts::Role(&request.role), timeout).await?;
     let perm = match access.role(&request.role) {
-        _ if request.role == ROOT => vec![permission(&KeyRange::all(), Right::ReadWrite)],
-        Some(role) => role.0.iter().map(|(range, right)| permission(range, *right)).collect(),
+        _ if request.role == ROOT => vec![RangePermission::new(&KeyRange::all(), Right::ReadWrite)],
+        Some(role) => {
+            role.0.iter().map(|(range, right)| RangePermission::new(range, *right)).collect()
+        }
         None => return Err(ROLE_NOT_FOUND),
     };
     Ok(RoleResponse { header: header(client, client.revision()), perm }.into())
@@ -188,18 +147,8 @@ pub(super) async fn list(
     let lists_granted = !can_declare_root(client);
     let granted = access.users().filter(|_| lists_granted).flat_map(|(_, user)| &user.roles);
     let roles: BTreeSet<_> = access.roles().chain(granted).collect();
-    let roles = roles.into_iter().map(ToString::to_string).collect();
+    let roles = roles.into_iter().map(|role| role.to_string().into()).collect();
     Ok(RolesResponse { header: header(client, client.revision()), roles }.into())
-}
-
-fn permission(range: &KeyRange, right: Right) -> RangePermission {
-    let kind = match right {
-        Right::Read => PermissionType::Read,
-        Right::Write => PermissionType::Write,
-        Right::ReadWrite => PermissionType::ReadWrite,
-    };
-    let end = if range.is_one_key() { b"" } else { range.end().unwrap_or(b"\0") };
-    RangePermission { perm_type: kind as i32, key: range.start().to_vec(), range_end: end.to_vec() }
 }
 
 async fn change(

@@ -6,8 +6,6 @@ use std::time::Duration;
 use etcd_log::KeyRange;
 use tokio::runtime::Handle;
 
-use super::message::{self, messages};
-use super::wire::Empty;
 use super::{DEFAULT_TIMEOUT, ETCD_VERSION};
 use crate::api::transport::grpc::{Code, Failure};
 use crate::api::transport::grpc_request::Requests;
@@ -17,6 +15,7 @@ use crate::node::View;
 use crate::node::{Client, Freshness};
 use crate::storage::etcd_snapshot::{SnapshotSettings, SnapshotWriter};
 use crate::util::blocking::blocking_on_client;
+use crate::v3_messages::{Empty, SnapshotResponse};
 
 /// The size of the file's piece in one response.
 const PIECE_BYTES: usize = 256 << 10;
@@ -33,14 +32,6 @@ const LACKS_ACCOUNTS: Failure = Failure(
     Code::FailedPrecondition,
     "etcdserver: a mirror lacks the accounts of its source; use etcd snapshot FILE --accounts-from SNAPSHOT",
 );
-
-messages! {
-    SnapshotResponse {
-        "2" remaining_bytes: uint64,
-        "3" blob: bytes,
-        "4" version: string,
-    }
-}
 
 /// Sends a snapshot of the current keys. Without a majority, it has those of this machine, which may be all
 /// that is left of the cluster.

@@ -8,13 +8,13 @@ use prost::Message as _;
 
 use super::kv::put_step;
 use super::range::{Query, check_range, guarded_range, range_of};
-use super::wire::{
-    Compare, CompareResult, CompareTarget, RangeRequest, Request, RequestOp, TargetUnion,
-    TxnRequest,
-};
 use super::{RequestLimits, error, txn_duplicates};
 use crate::api::transport::grpc::Failure;
 use crate::util::blocking::{LARGE_BYTES, busy};
+use crate::v3_messages::{
+    Compare, CompareResult, CompareTarget, RangeRequest, Request, RequestOp, TargetUnion,
+    TxnRequest,
+};
 
 /// How many transactions may contain each other. The log's JSON reads no more than 40 levels.
 pub(super) const MAX_LEVELS: usize = 16;

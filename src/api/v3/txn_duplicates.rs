@@ -10,8 +10,8 @@ use etcd_log::KeyRange;
 
 use super::error;
 use super::range::range_of;
-use super::wire::{Request, RequestOp, TxnRequest};
 use crate::api::transport::grpc::Failure;
+use crate::v3_messages::{Request, RequestOp, TxnRequest};
 
 /// Refuses a transaction that puts a key, and also puts or deletes it in another operation.
 pub(super) fn check(request: &TxnRequest) -> Result<(), Failure> {

@@ -13,10 +13,10 @@ use etcd_projections::Refusal;
 use tokio::time::Instant;
 
 use super::range::{Query, ResponseLimits, range_of};
-use super::wire::{RangeRequest, Request, TxnRequest};
 use super::{RequestLimits, txn};
 use crate::api::transport::grpc::Failure;
 use crate::node::{Client, Freshness, TxnError, TxnReceipt};
+use crate::v3_messages::{RangeRequest, Request, TxnRequest};
 
 /// The revision that replaces an unreadable one.
 const NEVER: i64 = i64::MAX;

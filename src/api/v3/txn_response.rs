@@ -14,14 +14,14 @@ use prost::Message as _;
 use super::error;
 use super::range::{KEY_BYTES, Query, ResponseLimits, key_value, range_of, signed};
 use super::txn::past_revision;
-use super::wire::{
-    DeleteRangeResponse, KeyValue, PutResponse, RangeRequest, RangeResponse, Request, Response,
-    ResponseHeader, ResponseOp, TxnRequest, TxnResponse,
-};
 use crate::api::transport::grpc::{Failure, NO_MEMORY};
 use crate::memory::{Hold, Pool};
 use crate::node::{Client, PastError, RangeView, ReadPermit, TxnReceipt, View};
 use crate::util::blocking::busy;
+use crate::v3_messages::{
+    DeleteRangeResponse, KeyValue, PutResponse, RangeRequest, RangeResponse, Request, Response,
+    ResponseHeader, ResponseOp, TxnRequest, TxnResponse,
+};
 
 /// Responds to the operations of a transaction one after the other.
 pub(super) struct Responder<'r> {

@@ -8,13 +8,15 @@ use etcd_projections::{Account, Refusal};
 use super::Reply;
 use super::auth::{self, INVALID_NAME, ROOT_IS_NEEDED, name_of};
 use super::kv::header;
-use super::message::{self, messages};
-use super::roles::{ROLE_NOT_FOUND, RolesResponse};
-use super::wire::{Empty, HeaderResponse, ResponseHeader};
+use super::roles::ROLE_NOT_FOUND;
 use crate::api::transport::grpc::Code::{FailedPrecondition, InvalidArgument};
 use crate::api::transport::grpc::Failure;
 use crate::node::{Accounts, Client};
 use crate::security::PASSWORD_BYTES;
+use crate::v3_messages::{
+    Empty, GrantRoleRequest, HeaderResponse, PasswordRequest, RevokeRoleRequest, RolesResponse,
+    UserAddRequest, UserRequest, UsersResponse,
+};
 
 const EMPTY_NAME: Failure = Failure(InvalidArgument, "etcdserver: user name is empty");
 const USER_EXISTS: Failure = Failure(FailedPrecondition, "etcdserver: user name already exists");
@@ -28,44 +30,6 @@ const GUEST: Failure = Failure(
     InvalidArgument,
     "etcdserver: the permissions of the user guest apply to all clients without credentials: choose another name, or run etcd user add guest",
 );
-
-messages! {
-    UserRequest {
-        "1" name: string,
-    }
-
-    UserAddRequest {
-        "1" name: string,
-        "2" password: string,
-        "3" options: UserAddOptions,
-        "4" hashed_password: string,
-    }
-
-    UserAddOptions {
-        "1" no_password: bool,
-    }
-
-    PasswordRequest {
-        "1" name: string,
-        "2" password: string,
-        "3" hashed_password: string,
-    }
-
-    GrantRoleRequest {
-        "1" user: string,
-        "2" role: string,
-    }
-
-    RevokeRoleRequest {
-        "1" name: string,
-        "2" role: string,
-    }
-
-    UsersResponse {
-        "1" header: ResponseHeader,
-        "2" users: repeated string,
-    }
-}
 
 /// Creates a user.
 pub(super) async fn add(
@@ -146,7 +110,7 @@ pub(super) async fn get(
 ) -> Result<Reply<RolesResponse>, Failure> {
     let access = client.accounts(Accounts::User(&request.name), timeout).await?;
     let user = access.user(&request.name).ok_or(USER_NOT_FOUND)?;
-    let roles = user.roles.iter().map(ToString::to_string).collect();
+    let roles = user.roles.iter().map(|role| role.to_string().into()).collect();
     Ok(RolesResponse { header: header(client, client.revision()), roles }.into())
 }
 
@@ -157,7 +121,7 @@ pub(super) async fn list(
     timeout: Duration,
 ) -> Result<Reply<UsersResponse>, Failure> {
     let access = client.accounts(Accounts::All, timeout).await?;
-    let users = access.users().map(|(name, _)| name.to_string()).collect();
+    let users = access.users().map(|(name, _)| name.to_string().into()).collect();
     Ok(UsersResponse { header: header(client, client.revision()), users }.into())
 }
 

@@ -24,13 +24,13 @@ use super::events::Options;
 use super::kv::header;
 use super::range::{range_of, signed};
 use super::watch_responses::WatchResponses;
-use super::wire::{WatchCreateRequest, WatchRequest, WatchRequestUnion, WatchResponse};
 use crate::api::transport::grpc::Failure;
 use crate::api::transport::grpc_request::Requests;
 use crate::api::transport::message_stream::ResponseSender;
 use crate::memory::{Pool, Reservation};
 use crate::node::{Client, RangeLookup, RangeWatch, WatchError};
 use crate::util::task;
+use crate::v3_messages::{WatchCreateRequest, WatchRequest, WatchRequestUnion, WatchResponse};
 
 /// The id in responses that concern no watch.
 const NO_WATCH: i64 = -1;

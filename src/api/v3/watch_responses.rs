@@ -8,9 +8,9 @@ use etcd_projections::KeyChange;
 
 use super::events::{EncodedEvents, Fragment, Options};
 use super::kv::header;
-use super::wire::WatchResponse;
 use crate::api::transport::message_stream::{Gathered, ResponseSender, SMALL_BYTES};
 use crate::node::{Client, RangeWatch, WatchError};
+use crate::v3_messages::WatchResponse;
 
 /// Sends responses. Its methods return whether the client still takes them.
 pub(super) struct WatchResponses<'s> {

@@ -21,14 +21,12 @@ use prost::Message as _;
 use super::page_writer::PageWriter;
 use super::reader::{SnapshotReader, decode};
 use crate::storage::etcd_names::{AccountKind, check_name};
+use crate::v3_messages::{RangePermission, UserAddOptions};
 
 const SETTINGS: &str = "auth";
 const USERS: &str = "authUsers";
 const ROLES: &str = "authRoles";
 const ENABLED: &[u8] = b"authEnabled";
-
-/// The rights, in the order of their numbers in etcd.
-const RIGHTS: [Right; 3] = [Right::Read, Right::Write, Right::ReadWrite];
 
 /// `authpb.User`.
 #[derive(prost::Message)]
@@ -40,13 +38,7 @@ struct UserRecord {
     #[prost(string, repeated, tag = "3")]
     roles: Vec<String>,
     #[prost(message, optional, tag = "4")]
-    options: Option<UserOptions>,
-}
-
-#[derive(prost::Message)]
-struct UserOptions {
-    #[prost(bool, tag = "1")]
-    no_password: bool,
+    options: Option<UserAddOptions>,
 }
 
 /// `authpb.Role`.
@@ -55,18 +47,7 @@ struct RoleRecord {
     #[prost(string, tag = "1")]
     name: String,
     #[prost(message, repeated, tag = "2")]
-    permissions: Vec<PermissionRecord>,
-}
-
-#[derive(prost::Message)]
-pub(crate) struct PermissionRecord {
-    #[prost(uint32, tag = "1")]
-    right: u32,
-    #[prost(bytes = "vec", tag = "2")]
-    key: Vec<u8>,
-    /// Empty for one key, and a zero byte for no end.
-    #[prost(bytes = "vec", tag = "3")]
-    end: Vec<u8>,
+    permissions: Vec<RangePermission>,
 }
 
 /// Users and roles as etcd stores them, each sorted by name.
@@ -157,14 +138,14 @@ impl SnapshotAccounts {
                 name: name.to_string(),
                 password: password.unwrap_or_default().to_owned(),
                 roles,
-                options: Some(UserOptions { no_password: hash.is_none() }),
+                options: Some(UserAddOptions { no_password: hash.is_none() }),
             });
         }
         let role = |name: &RoleName| {
             let grants = access.role(name.as_str()).into_iter().flat_map(|role| &role.0);
             RoleRecord {
                 name: name.to_string(),
-                permissions: grants.map(PermissionRecord::of).collect(),
+                permissions: grants.map(stored_permission).collect(),
             }
         };
         let mut roles: Vec<_> = access.roles().map(role).collect();
@@ -203,7 +184,7 @@ impl RoleRecord {
     /// Returns one grant for each range. etcd may have several, and unites their rights.
     fn grants(&self) -> impl Iterator<Item = Grant> {
         let mut rights = BTreeMap::new();
-        for (range, right) in self.permissions.iter().filter_map(PermissionRecord::parse) {
+        for (range, right) in self.permissions.iter().filter_map(RangePermission::parse) {
             let united = rights.entry(range).or_insert(right);
             if *united != right {
                 *united = Right::ReadWrite;
@@ -213,24 +194,13 @@ impl RoleRecord {
     }
 }
 
-impl PermissionRecord {
-    fn of((range, right): (&KeyRange, &Right)) -> Self {
-        let right = (0..).zip(RIGHTS).find_map(|(number, it)| (it == *right).then_some(number));
-        let end = if range.is_one_key() { b"" } else { range.end().unwrap_or(b"\0") };
-        // etcd has no empty key, and refuses a permission that begins with it.
-        let key = if range.start().is_empty() { b"\0" } else { range.start() };
-        Self { right: right.unwrap_or_default(), key: key.into(), end: end.into() }
+fn stored_permission((range, right): (&KeyRange, &Right)) -> RangePermission {
+    let mut permission = RangePermission::new(range, *right);
+    // etcd has no empty key, and refuses a permission that begins with it.
+    if permission.key.is_empty() {
+        permission.key.push(0);
     }
-
-    /// Returns the permission; `None` if it permits nothing.
-    pub(crate) fn parse(&self) -> Option<(KeyRange, Right)> {
-        let range = match &*self.end {
-            b"" => KeyRange::new(&self.key, Some(&[&*self.key, b"\0"].concat())),
-            b"\0" => KeyRange::new(&self.key, None),
-            end => KeyRange::new(&self.key, Some(end)),
-        };
-        Some((range.ok()?, *RIGHTS.get(self.right as usize)?))
-    }
+    permission
 }
 
 fn name_of<N: FromStr<Err = InvalidName>>(kind: AccountKind, name: &str) -> io::Result<N> {

@@ -16,6 +16,7 @@
 //! order, which needs a small part of what a database does.
 
 mod accounts;
+mod key_record;
 mod page;
 mod page_reader;
 mod page_writer;
@@ -25,7 +26,8 @@ mod settings;
 mod tests;
 mod writer;
 
-pub(crate) use accounts::{PermissionRecord, passwords_without_bcrypt};
+pub(crate) use accounts::passwords_without_bcrypt;
+pub(crate) use key_record::KeyRecord;
 pub(crate) use page::is_database as is_snapshot;
 pub(crate) use reader::{SnapshotKey, SnapshotReader, read_snapshot};
 pub(crate) use settings::{RestoredSettings, SnapshotSettings};
@@ -37,23 +39,6 @@ const META: &str = "meta";
 
 /// The keys in `meta` for the last compaction: when it was complete, and when it began.
 const COMPACTIONS: [&str; 2] = ["finishedCompactRev", "scheduledCompactRev"];
-
-/// A version of a key (`mvccpb.KeyValue`).
-#[derive(prost::Message)]
-pub(crate) struct KeyRecord {
-    #[prost(bytes = "vec", tag = "1")]
-    pub(crate) key: Vec<u8>,
-    #[prost(uint64, tag = "2")]
-    pub(crate) created: u64,
-    #[prost(uint64, tag = "3")]
-    pub(crate) modified: u64,
-    #[prost(uint64, tag = "4")]
-    pub(crate) version: u64,
-    #[prost(bytes = "vec", tag = "5")]
-    pub(crate) value: Vec<u8>,
-    #[prost(uint64, tag = "6")]
-    pub(crate) lease: u64,
-}
 
 /// A lease (`leasepb.Lease`).
 #[derive(prost::Message)]

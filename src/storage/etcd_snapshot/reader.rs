@@ -10,6 +10,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::page_reader::{PageReader, damaged};
 use super::{COMPACTIONS, KEYS, KeyRecord, LEASES, LeaseRecord, META};
+use crate::v3_messages::KeyValue;
 
 /// The length of a revision as a key. That of a deletion is longer.
 const REVISION_BYTES: usize = 17;
@@ -92,7 +93,7 @@ impl<R: Read + Seek> SnapshotReader<R> {
     /// Passes all versions of all keys to a function, in the order of their revisions.
     pub(crate) fn versions(&mut self, each: EachVersion<'_>) -> io::Result<()> {
         self.database.bucket(KEYS, &mut |revision, value| {
-            each(revision_of(revision)?, decode(value)?, revision.len() > REVISION_BYTES)
+            each(revision_of(revision)?, decode_key(value)?, revision.len() > REVISION_BYTES)
         })
     }
 }
@@ -110,11 +111,11 @@ pub(crate) fn read_snapshot(
     // The last revision of each key, by its hash; `None` if that has deleted it.
     let mut last = HashMap::<u128, Option<[u8; REVISION_BYTES]>>::new();
     database.bucket(KEYS, &mut |revision, value| {
-        last.insert(xxh3_128(&decode::<KeyRecord>(value)?.key), revision.try_into().ok());
+        last.insert(xxh3_128(&decode_key(value)?.key), revision.try_into().ok());
         Ok(())
     })?;
     database.bucket(KEYS, &mut |revision, value| {
-        let KeyRecord { key, value, modified, lease, .. } = decode(value)?;
+        let KeyRecord { key, value, modified, lease, .. } = decode_key(value)?;
         if !matches!(last.get(&xxh3_128(&key)), Some(Some(last)) if last == revision) {
             return Ok(());
         }
@@ -131,6 +132,10 @@ fn revision_of(key: &[u8]) -> io::Result<u64> {
 
 pub(super) fn decode<M: Message + Default>(value: &[u8]) -> io::Result<M> {
     M::decode(value).map_err(|error| damaged(&error.to_string()))
+}
+
+fn decode_key(value: &[u8]) -> io::Result<KeyRecord> {
+    decode::<KeyValue>(value).map(KeyRecord::from)
 }
 
 /// Verifies the hash at the end, and returns the length of the database before it. The file `member/snap/db`

@@ -13,7 +13,8 @@ use ring::digest::{Context, SHA256};
 
 use super::page_writer::{Layout, PAGE, PageWriter, Pair};
 use super::settings::SnapshotSettings;
-use super::{COMPACTIONS, KEYS, KeyRecord, LEASES, LeaseRecord, META};
+use super::{COMPACTIONS, KEYS, LEASES, LeaseRecord, META};
+use crate::v3_messages::KeyValue;
 
 /// The other buckets that etcd expects.
 const EMPTY_BUCKETS: [&str; 4] = ["alarm", "cluster", "members", "members_removed"];
@@ -99,13 +100,13 @@ impl<'t> SnapshotWriter<'t> {
 
 fn key_pair((number, found): (u64, &KeyRef<'_>)) -> Pair {
     let KeyRevisions { created, modified, version } = found.revisions;
-    let record = KeyRecord {
+    let record = KeyValue {
         key: found.key.as_bytes().into(),
-        created: created.0,
-        modified: modified.0,
-        version,
-        value: found.value.as_bytes().into(),
-        lease: found.lease.unwrap_or(LeaseId::NONE).0,
+        create_revision: created.0.cast_signed(),
+        mod_revision: modified.0.cast_signed(),
+        version: version.cast_signed(),
+        value: found.value.as_bytes().to_vec().into(),
+        lease: found.lease.unwrap_or(LeaseId::NONE).0.cast_signed(),
     };
     (revision_key(modified, number), record.encode_to_vec())
 }

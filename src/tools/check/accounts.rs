@@ -10,8 +10,9 @@ use etcd_log::{KeyRange, Right, UserName};
 use super::report::Level::Difference;
 use super::report::{Fact, Report, Subject, shown};
 use crate::etcd_client::{CallError, Endpoint};
-use crate::storage::etcd_snapshot::{PermissionRecord, SnapshotReader};
+use crate::storage::etcd_snapshot::SnapshotReader;
 use crate::tools::take_over::accounts_of;
+use crate::v3_messages::RangePermission;
 
 /// Users or roles by their names, each with what it was granted, in words.
 type Grants = BTreeMap<Vec<u8>, BTreeSet<String>>;
@@ -43,14 +44,21 @@ impl Accounts {
 
     pub(super) async fn of_endpoint(endpoint: &Endpoint) -> Result<Self, CallError> {
         let (mut users, mut roles) = (Grants::new(), Grants::new());
+        // No snapshot has a name that is not UTF-8, so its grants are not compared.
         for name in endpoint.users().await? {
-            let granted = endpoint.roles_of(&name).await?;
+            let granted = match str::from_utf8(&name) {
+                Ok(name) => endpoint.roles_of(name).await?,
+                Err(_) => Vec::new(),
+            };
             users.insert(name, roles_in_words(granted.iter().map(Vec::as_slice)));
         }
         for name in endpoint.roles().await? {
-            let granted = endpoint.permissions_of(&name).await?;
+            let granted = match str::from_utf8(&name) {
+                Ok(name) => endpoint.permissions_of(name).await?,
+                Err(_) => Vec::new(),
+            };
             let words =
-                permissions_in_words(&name, granted.iter().filter_map(PermissionRecord::parse));
+                permissions_in_words(&name, granted.iter().filter_map(RangePermission::parse));
             roles.insert(name, words);
         }
         Ok(Self { is_enabled: endpoint.has_authentication().await?, users, roles })

@@ -6,10 +6,11 @@ use std::path::{PathBuf, absolute};
 
 use super::report::{Fact, Level, Report, Subject};
 use crate::api::{ETCD_PORT, ListenAddress};
-use crate::etcd_client::{CallError, Connection, Endpoint, Member, code, socket_of};
+use crate::etcd_client::{CallError, Connection, Endpoint, code, socket_of};
 use crate::server::Options;
 use crate::tls::{ClientTls, TlsFileError, objection_to_client};
 use crate::util::error_chain::ErrorChain;
+use crate::v3_messages::Member;
 
 /// The certificate that etcd makes for `--auto-tls`, in its data directory.
 const AUTO_CERTIFICATE: &str = "fixtures/client/cert.pem";

@@ -45,7 +45,7 @@ pub(super) async fn check(endpoint: &Endpoint, report: &mut Report) -> Result<Da
     let leases = endpoint.leases().await?.len() as u64;
     report.state("leases", Fact::Count(leases));
     size.footprint += leases * lease_footprint();
-    Ok(DataSize { with_history: status.used_bytes, ..size })
+    Ok(DataSize { with_history: status.db_size_in_use.cast_unsigned(), ..size })
 }
 
 async fn check_names(endpoint: &Endpoint, report: &mut Report) -> Result<(), CallError> {

@@ -9,12 +9,12 @@ use super::report::Level::{Obstacle, Unchecked, Warning};
 use super::report::Subject::{Certificates, Directory, Members};
 use super::report::{Fact, Report};
 use super::source::{DATABASE, Process};
-use crate::etcd_client::Member;
 use crate::server::{Options, client_tls, peer_tls};
 use crate::storage::data_dir::identity_of;
 use crate::tls::{TlsFileError, objection_to_client};
 use crate::util::error_chain::ErrorChain;
 use crate::util::files::paths_in;
+use crate::v3_messages::Member;
 
 /// Loads the certificates as a start does, and verifies those of clients as their port would. A member that
 /// `is_alone` needs no valid one for peers.

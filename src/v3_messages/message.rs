@@ -39,7 +39,7 @@ macro_rules! messages {
         $(#[$meta])*
         #[derive(Clone, PartialEq, prost::Message, serde::Serialize, serde::Deserialize)]
         #[serde(default)]
-        pub(super) struct $name { $($fields)* }
+        pub struct $name { $($fields)* }
     };
     (@ $head:tt $done:tt $tag:tt $field:ident as $name:tt : $($rest:tt)*) => {
         messages! { @field $head $done [#[serde(rename = $name)]] $tag $field $($rest)* }
@@ -113,6 +113,12 @@ macro_rules! messages {
             #[serde(with = "message::byte_list", skip_serializing_if = "message::is_zero")]
         ] [$field: Vec<Vec<u8>>] $($rest)* }
     };
+    (@field $head:tt $done:tt $name:tt $tag:tt $field:ident repeated unchecked string, $($rest:tt)*) => {
+        messages! { @add $head $done $name [
+            #[prost(bytes = "vec", repeated, tag = $tag)]
+            #[serde(with = "message::unchecked_strings", skip_serializing_if = "message::is_zero")]
+        ] [$field: Vec<Vec<u8>>] $($rest)* }
+    };
     (@field $head:tt $done:tt $name:tt $tag:tt $field:ident repeated $of:ident, $($rest:tt)*) => {
         messages! { @add $head $done $name [
             #[prost(message, repeated, tag = $tag)]
@@ -132,7 +138,7 @@ macro_rules! messages {
         ] [$field: Option<$of>] $($rest)* }
     };
     (@add $head:tt [$($done:tt)*] [$($name:tt)*] [$($attributes:tt)*] [$($field:tt)*] $($rest:tt)*) => {
-        messages! { @ $head [$($done)* $($attributes)* $($name)* pub(super) $($field)*,] $($rest)* }
+        messages! { @ $head [$($done)* $($attributes)* $($name)* pub $($field)*,] $($rest)* }
     };
 }
 
@@ -141,7 +147,7 @@ macro_rules! enumerations {
     ($($name:ident { $($variant:ident = $number:literal $text:literal,)* })*) => { $(
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, prost::Enumeration)]
         #[repr(i32)]
-        pub(super) enum $name { $($variant = $number,)* }
+        pub enum $name { $($variant = $number,)* }
 
         impl $name {
             const NAMES: &[(i32, &str)] = &[$(($number, $text),)*];
@@ -230,14 +236,14 @@ pub(super) mod number {
     use serde::{Deserialize as _, Deserializer, Serializer};
     use serde_json::Value;
 
-    pub(in super::super) fn serialize<T: Display, S: Serializer>(
+    pub(crate) fn serialize<T: Display, S: Serializer>(
         value: &T,
         serializer: S,
     ) -> Result<S::Ok, S::Error> {
         serializer.collect_str(value)
     }
 
-    pub(in super::super) fn deserialize<'de, T: FromStr, D: Deserializer<'de>>(
+    pub(crate) fn deserialize<'de, T: FromStr, D: Deserializer<'de>>(
         deserializer: D,
     ) -> Result<T, D::Error> {
         let value = Value::deserialize(deserializer)?;
@@ -255,21 +261,18 @@ pub(super) mod number {
 }
 
 /// Bytes: Base64.
-pub(super) mod bytes {
+pub(crate) mod bytes {
     use base64::display::Base64Display;
     use serde::{Deserialize as _, Deserializer, Serializer};
 
     use super::{BASE64, from_base64};
 
     /// Writes them piece by piece, so that a large value is not copied for each reader.
-    pub(in super::super) fn serialize<S: Serializer>(
-        value: &[u8],
-        serializer: S,
-    ) -> Result<S::Ok, S::Error> {
+    pub(crate) fn serialize<S: Serializer>(value: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_str(&Base64Display::new(value, &BASE64))
     }
 
-    pub(in super::super) fn deserialize<'de, T: From<Vec<u8>>, D: Deserializer<'de>>(
+    pub(crate) fn deserialize<'de, T: From<Vec<u8>>, D: Deserializer<'de>>(
         deserializer: D,
     ) -> Result<T, D::Error> {
         from_base64(&String::deserialize(deserializer)?).map(T::from)
@@ -283,17 +286,36 @@ pub(super) mod byte_list {
 
     use super::{BASE64, from_base64};
 
-    pub(in super::super) fn serialize<S: Serializer>(
+    pub(crate) fn serialize<S: Serializer>(
         values: &[Vec<u8>],
         serializer: S,
     ) -> Result<S::Ok, S::Error> {
         serializer.collect_seq(values.iter().map(|value| BASE64.encode(value)))
     }
 
-    pub(in super::super) fn deserialize<'de, D: Deserializer<'de>>(
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(
         deserializer: D,
     ) -> Result<Vec<Vec<u8>>, D::Error> {
         let texts = Vec::<String>::deserialize(deserializer)?;
         texts.iter().map(|text| from_base64(text)).collect()
+    }
+}
+
+/// Strings that are kept as bytes, since etcd 3.4 accepts and returns names that are not UTF-8.
+pub(super) mod unchecked_strings {
+    use serde::{Deserialize as _, Deserializer, Serializer};
+
+    pub(crate) fn serialize<S: Serializer>(
+        values: &[Vec<u8>],
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(values.iter().map(|value| String::from_utf8_lossy(value)))
+    }
+
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<Vec<Vec<u8>>, D::Error> {
+        let texts = Vec::<String>::deserialize(deserializer)?;
+        Ok(texts.into_iter().map(String::into_bytes).collect())
     }
 }

@@ -1,7 +1,4 @@
-//! The messages of the etcd v3 API (`etcdserverpb/rpc.proto`) about keys, watches and leases. The other
-//! services declare their own.
-//!
-//! Unknown fields are skipped, as protobuf requires.
+//! The messages about keys, watches and leases.
 
 use serde::{Deserialize, Serialize};
 
@@ -55,6 +52,11 @@ messages! {
         "2" kvs: repeated KeyValue,
         "3" more: bool,
         "4" count: int64,
+    }
+
+    /// Only the last one has the header, the count, and whether there are more keys.
+    RangeStreamResponse {
+        "1" range_response: RangeResponse,
     }
 
     PutRequest {
@@ -222,10 +224,10 @@ enumerations! {
 }
 
 #[derive(Clone, PartialEq, prost::Message, Serialize)]
-pub(super) struct RequestOp {
+pub struct RequestOp {
     #[prost(oneof = "Request", tags = "1, 2, 3, 4")]
     #[serde(flatten)]
-    pub(super) request: Option<Request>,
+    pub request: Option<Request>,
 }
 
 /// With `flatten`, serde would keep a copy of a nested transaction for each level.
@@ -236,7 +238,7 @@ impl<'de> Deserialize<'de> for RequestOp {
 }
 
 #[derive(Clone, PartialEq, prost::Oneof, Serialize, Deserialize)]
-pub(super) enum Request {
+pub enum Request {
     #[prost(message, tag = "1")]
     #[serde(rename = "request_range")]
     Range(RangeRequest),
@@ -252,7 +254,7 @@ pub(super) enum Request {
 }
 
 #[derive(Clone, PartialEq, prost::Oneof, Serialize, Deserialize)]
-pub(super) enum Response {
+pub enum Response {
     #[prost(message, tag = "1")]
     #[serde(rename = "response_range")]
     Range(RangeResponse),
@@ -269,7 +271,7 @@ pub(super) enum Response {
 
 #[derive(Clone, PartialEq, prost::Oneof, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum TargetUnion {
+pub enum TargetUnion {
     #[prost(int64, tag = "4")]
     #[serde(with = "message::number")]
     Version(i64),
@@ -288,7 +290,7 @@ pub(super) enum TargetUnion {
 }
 
 #[derive(Clone, PartialEq, prost::Oneof, Serialize, Deserialize)]
-pub(super) enum WatchRequestUnion {
+pub enum WatchRequestUnion {
     #[prost(message, tag = "1")]
     #[serde(rename = "create_request")]
     Create(WatchCreateRequest),
@@ -298,6 +300,18 @@ pub(super) enum WatchRequestUnion {
     #[prost(message, tag = "3")]
     #[serde(rename = "progress_request")]
     Progress(WatchProgressRequest),
+}
+
+impl From<Request> for RequestOp {
+    fn from(request: Request) -> Self {
+        Self { request: Some(request) }
+    }
+}
+
+impl From<WatchCreateRequest> for WatchRequest {
+    fn from(create: WatchCreateRequest) -> Self {
+        Self { request_union: Some(WatchRequestUnion::Create(create)) }
+    }
 }
 
 impl Oneof for Request {
