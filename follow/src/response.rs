@@ -108,6 +108,14 @@ impl Response {
         matches!(self.status, StatusCode::SERVICE_UNAVAILABLE | StatusCode::GATEWAY_TIMEOUT)
     }
 
+    /// Returns whether a health check fails for the data limit. Releases before 0.8.0 say so only in its text.
+    pub(crate) fn reports_data_limit(&self) -> bool {
+        match self.header("x-etcd-condition") {
+            "" => self.is_temporary() && self.message().contains("Data Limit Reached"),
+            condition => condition == "data-limit-reached",
+        }
+    }
+
     /// Rejects the response of a server that is not a machine.
     pub(crate) fn of_machine(self) -> Result<Self, ClientError> {
         if self.cluster().is_some() || self.is_temporary() {

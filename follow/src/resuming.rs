@@ -128,10 +128,19 @@ impl Source {
 
     /// Sends a request to the current machine. An error status is a fault, as is another cluster.
     pub(crate) async fn send(&mut self, request: Request) -> Result<Response, Fault> {
+        let response = self.exchange(request).await?;
+        self.check(response)
+    }
+
+    async fn exchange(&mut self, request: Request) -> Result<Response, Fault> {
         let request = request.timeout(RESPONSE_TIMEOUT).max_bytes(MAX_SHORT_BYTES);
         let response = self.client.send_once(&request).await?;
         // Another machine may have the address before the next request.
         self.client.disconnect();
+        Ok(response)
+    }
+
+    fn check(&mut self, response: Response) -> Result<Response, Fault> {
         // An overloaded machine may respond without the id of its cluster.
         let (status, found) = (response.status.as_u16(), response.cluster());
         if let Some(found) = found.filter(|_| status < 500) {
@@ -204,11 +213,15 @@ impl Source {
     }
 
     async fn check_health(&mut self) -> Result<(), Fault> {
-        match self.send(Request::new(Method::GET, "/health")).await {
-            // All machines report that at once, and only if nothing else is wrong.
-            Err(Fault::Unavailable { said, .. }) if said.contains("Data Limit Reached") => {}
-            Err(Fault::Unavailable { .. } | Fault::Refused { .. }) => return Err(Fault::Unhealthy),
-            response => drop(response?),
+        let response = self.exchange(Request::new(Method::GET, "/health")).await?;
+        // All machines report that at once, and only if nothing else is wrong.
+        if !response.reports_data_limit() {
+            match self.check(response) {
+                Err(Fault::Unavailable { .. } | Fault::Refused { .. }) => {
+                    return Err(Fault::Unhealthy);
+                }
+                response => drop(response?),
+            }
         }
         (self.failures.rounds, self.failures.attempts) = (0, 0);
         self.learn_machines().await;

@@ -16,7 +16,7 @@ use clap::{Arg, Command};
 
 use super::advice::Advised;
 use super::connection::Given;
-use crate::util::error_chain::ErrorChain;
+use crate::tools::reached_no_machine;
 
 /// The flag that uses the variables. It takes no value.
 const USE_VARIABLES: &str = "--etcdctl-env";
@@ -137,8 +137,7 @@ pub(super) fn ignores_variables(command: &Command, line: &[OsString]) -> bool {
 
 /// Names the flag for the variables in the error of such a command, if it has reached no machine.
 pub(super) fn with_advice(error: Box<dyn Error>) -> Box<dyn Error> {
-    // Each tool has its own type of errors, and some keep only the text of their cause.
-    if !ErrorChain(&*error).to_string().contains("cannot reach a machine at ") {
+    if !reached_no_machine(&*error) {
         return error;
     }
     Advised::new(&*error, "to use the variables ETCDCTL_*, add --etcdctl-env").into()

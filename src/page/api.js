@@ -9,6 +9,7 @@ export class Refused extends Error {
     super(text);
     this.status = status;
     this.headers = headers;
+    this.code = headers.get("x-etcd-error");
   }
 }
 

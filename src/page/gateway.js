@@ -20,7 +20,7 @@ async function call(name, message, otherwise, signal = undefined) {
   try {
     return await (await ask("POST", `/v3/kv/${name}`, message, signal)).json();
   } catch (error) {
-    throw error.headers?.get("x-etcd-error") === "unknown-path" ? new Disabled(otherwise) : error;
+    throw error.code === "unknown-path" ? new Disabled(otherwise) : error;
   }
 }
 
@@ -52,5 +52,5 @@ export async function swap(name, from, to, lease = undefined) {
   const put = { key, value: encodedValue(to), lease, ignore_lease: !lease };
   const otherwise = `Keeping a lease or a deadline needs ${DISABLED}. Enter a TTL to replace it.`;
   const { succeeded } = await call("txn", { compare: [condition], success: [{ request_put: put }] }, otherwise);
-  if (!succeeded) throw new Error("Test Failed: The Key Has Changed");
+  if (!succeeded) throw Object.assign(new Error("Test Failed: The Key Has Changed"), { code: "test-failed" });
 }

@@ -72,7 +72,7 @@ function held(data, { prefix, key }) {
 
 function explained(error, prefix) {
   if (error.status === 403) return `${account.user} may not read ${prefix ? `all keys that begin with ${prefix}` : "these keys"}.`;
-  return error.status === 410 && error.headers.get("x-etcd-error") !== "mirror-gap" ? "The history of this span is no longer kept. Choose a later beginning." : error.message;
+  return error.status === 410 && error.code !== "mirror-gap" ? "The history of this span is no longer kept. Choose a later beginning." : error.message;
 }
 
 /** Renders the rankings of the keys with `prefix`, from `since` to `until`, in the order `sort`. */

@@ -75,7 +75,7 @@ export class Writes {
         this.undo(key, (await answer.json()).index, "Saved.", before === null ? null : () => putBack({ key, before, expires }, value, lease));
       }
     } catch (error) {
-      const isChanged = error.message.startsWith("Test ") || error.status === 404 || error.message.startsWith("Key Already Exists");
+      const isChanged = ["test-failed", "key-not-found", "key-exists"].includes(error.code);
       return isChanged ? this.settle(edit, path, value) : notify(error.message);
     }
     this.done(key);

@@ -1,5 +1,6 @@
 //! How the commands use the client of `etcd-follow`: its settings, and errors that name flags.
 
+use std::error::Error;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -23,6 +24,9 @@ pub(super) const SERVER_TIMEOUT_SECONDS: u64 = 12;
 
 /// The maximum length of a short response: enough for thousands of machines.
 pub(super) const MAX_SHORT_BYTES: usize = 1 << 20;
+
+const NO_TLS: &str =
+    "for https://, name its certificate authority with --ca-file; without TLS, use http://";
 
 /// The reason why a request fails.
 #[derive(Debug, thiserror::Error)]
@@ -49,15 +53,28 @@ impl From<ClientError> for RequestError {
     fn from(error: ClientError) -> Self {
         match error {
             ClientError::RequiresTls(url) => Self::RequiresTls(url),
-            ClientError::Unreachable { url, source }
-                if matches!(source.downcast_ref(), Some(Fault::NoTls)) =>
-            {
-                let advice = "for https://, name its certificate authority with --ca-file; without TLS, use http://";
-                Self::Client(ClientError::Unreachable { url, source: advice.into() })
+            ClientError::Unreachable { url, mut source } => {
+                if matches!(source.downcast_ref(), Some(Fault::NoTls)) {
+                    source = NO_TLS.into();
+                }
+                Self::Client(ClientError::Unreachable { url, source: NotReached(source).into() })
             }
             error => Self::Client(error),
         }
     }
+}
+
+/// Why no machine was reached. A transparent error leaves the [`ClientError`] within it out of the chain of
+/// sources, so this type marks the source of that.
+#[derive(Debug, thiserror::Error)]
+#[error(transparent)]
+pub(super) struct NotReached(pub(super) Box<dyn Error + Send + Sync>);
+
+/// Returns whether a command has failed because it reached no machine.
+pub(crate) fn reached_no_machine(error: &(dyn Error + 'static)) -> bool {
+    error.is::<NotReached>()
+        || matches!(error.downcast_ref(), Some(ClientError::Unreachable { .. }))
+        || error.source().is_some_and(reached_no_machine)
 }
 
 /// The reason why the configured credentials cannot be used.

@@ -106,7 +106,7 @@ pub async fn verify(
     let response = match client.send(request.timeout(VERIFY_TIMEOUT + LONG_TIMEOUT)).await {
         Err(ClientError::OutcomeUnknown { url, source }) => {
             let why = ErrorChain(&*source);
-            return Err(KeyError::Unreachable(format!("{url} has not finished comparing: {why}")));
+            return Err(KeyError::Unavailable(format!("{url} has not finished comparing: {why}")));
         }
         response => response?.check()?,
     };

@@ -32,6 +32,7 @@ pub mod take_over;
 pub(crate) mod top;
 
 pub use at_start::AT_START;
+pub(crate) use client::reached_no_machine;
 pub use client::{RequestError, TrustError, admin_client, admin_socket_url, client_of};
 pub use key_name::{KeyName, warn_of_unknown_key};
 pub use proxies::{NoProxy, refuse_proxy};

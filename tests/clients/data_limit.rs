@@ -131,6 +131,7 @@ fn store_above_its_limit_opens_and_refuses_only_what_adds_data() {
         status == Some(9) && output.contains("limit reached: 1.0 MiB of 256.0 KiB"),
         "{output}"
     );
+    assert_eq!(server.get("/health").header("x-etcd-condition"), "data-limit-reached");
     let health = ["/health", "/health?exclude=NOSPACE", "/readyz"].map(|it| server.get(it).status);
     assert_eq!(health, [503, 200, 200]);
     // Kubernetes updates and deletes like this.

@@ -166,6 +166,10 @@ fn flags_and_variables_of_etcdctl_connect_with_tls() {
     for (args, expected) in [
         (&["get", "/k"][..], (6, true)),
         (&["user", "list"], (1, true)),
+        (&["machine", "list"], (1, true)),
+        (&["history", "/k"], (6, true)),
+        (&["watch", "/k"], (6, true)),
+        (&["status"], (6, true)),
         (&["get", "/k", "-u", &chosen], (6, false)),
     ] {
         let (status, printed) = with_variables(args);

@@ -344,8 +344,18 @@ async fn follower_stays_with_a_machine_without_events() {
 #[tokio::test]
 async fn follower_stays_with_a_machine_at_the_data_limit() {
     timeout::begin();
-    let full = server(|request| match request.path {
-        "/health" => response("503 Service Unavailable", "Data Limit Reached\n"),
+    stays_despite_health(
+        "503 Service Unavailable\r\nx-etcd-condition: data-limit-reached",
+        "Full\n",
+    )
+    .await;
+    // As release 0.7.0 responds.
+    stays_despite_health("503 Service Unavailable", "Data Limit Reached\n").await;
+}
+
+async fn stays_despite_health(head: &'static str, body: &'static str) {
+    let full = server(move |request| match request.path {
+        "/health" => response(head, body),
         path if path.contains("after=") => {
             Reaction::Send(stream("00000000000000c1", [heartbeat(0), message(1)]))
         }

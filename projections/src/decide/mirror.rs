@@ -16,7 +16,6 @@ use crate::model::position::Position;
 use crate::model::refusal::Refusal;
 use crate::model::revisions::{FIRST, KeyRevisions};
 use crate::model::system_keys::is_reserved;
-use crate::model::unknown::unknown_variant;
 
 /// The last revision and version that a source may have: those of etcd are signed.
 const MAX_NUMBER: u64 = 1 << 62;

@@ -19,6 +19,7 @@ use super::problem::Problem;
 use super::request::{Fields, REQUEST_TIMEOUT};
 use crate::api::transport::error_code::ErrorCode;
 use crate::api::transport::response::Response;
+use crate::health::Code;
 use crate::node::{Client, Unavailable};
 
 /// The checks of `/readyz`.
@@ -92,13 +93,17 @@ async fn check_health(
     max_wait: Duration,
 ) -> Result<(), Problem> {
     if client.has_lost_files() {
-        return Err(Unavailable::LostFiles.into());
+        return Err(Problem::from(Unavailable::LostFiles).with_condition(Code::FilesVanished));
     }
     if !client.has_working_disk() {
-        return Err(not_ready("Disk Stalled: A Write Has Not Finished"));
+        return Err(
+            not_ready("Disk Stalled: A Write Has Not Finished").with_condition(Code::DiskStalled)
+        );
     }
     if needs_space && !client.has_room() {
-        return Err(not_ready("Disk Nearly Full: Writes Are Refused"));
+        return Err(
+            not_ready("Disk Nearly Full: Writes Are Refused").with_condition(Code::DiskFull)
+        );
     }
     if !is_local {
         client.until_readable(max_wait).await?;
@@ -106,13 +111,14 @@ async fn check_health(
             return Err(not_ready("This Machine Has No Vote Yet"));
         }
         if client.is_founding() {
-            return Err(not_ready(NEW_CLUSTER));
+            return Err(not_ready(NEW_CLUSTER).with_condition(Code::NewCluster));
         }
     }
     // Last, since `etcd-follow` stays with a machine that has only this fault. `/readyz` passes: a load
     // balancer has to forward the deletions.
     if needs_space && client.is_at_data_limit() {
-        return Err(not_ready("Data Limit Reached: Writes That Add Data Are Refused"));
+        return Err(not_ready("Data Limit Reached: Writes That Add Data Are Refused")
+            .with_condition(Code::DataLimitReached));
     }
     Ok(())
 }

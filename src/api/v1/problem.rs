@@ -15,7 +15,7 @@ use super::gap_text::read_in_gap;
 use crate::api::transport::body::BodyError;
 use crate::api::transport::error_code::ErrorCode;
 use crate::api::transport::response::Response;
-use crate::health::LimitKind;
+use crate::health::{self, LimitKind};
 use crate::node::{Cursor, Node, PastError, PointInTime, ReadError, Unavailable, WriteError};
 use crate::security::LoginError;
 
@@ -25,6 +25,9 @@ const SCHEMES: HeaderValue =
 
 /// The cause of the gap that hides a point in time.
 const X_ETCD_GAP: HeaderName = HeaderName::from_static("x-etcd-gap");
+
+/// The header with the code of the condition that fails a health check.
+const X_ETCD_CONDITION: HeaderName = HeaderName::from_static("x-etcd-condition");
 
 /// The text for everything that does not exist, as in the first etcd.
 const NOT_FOUND: &str = "404 page not found";
@@ -43,6 +46,8 @@ pub struct Problem {
     text: Cow<'static, str>,
     /// Boxed, so that results are small.
     header: Option<Box<(HeaderName, HeaderValue)>>,
+    /// The condition that fails a health check.
+    condition: Option<health::Code>,
     closes_connection: bool,
     /// Whether the cause is that other machines do not respond.
     lacks_machines: bool,
@@ -51,8 +56,14 @@ pub struct Problem {
 impl Problem {
     /// Creates a problem from its code and its line of text.
     pub fn new(code: ErrorCode, text: impl Into<Cow<'static, str>>) -> Self {
-        let (text, header) = (text.into(), None);
-        Self { code, text, header, closes_connection: false, lacks_machines: false }
+        Self {
+            code,
+            text: text.into(),
+            header: None,
+            condition: None,
+            closes_connection: false,
+            lacks_machines: false,
+        }
     }
 
     /// Returns its line of text.
@@ -204,6 +215,11 @@ impl Problem {
         Self { header: Some(Box::new((name, value))), ..self }
     }
 
+    /// Names the condition that fails a health check.
+    pub(super) fn with_condition(self, condition: health::Code) -> Self {
+        Self { condition: Some(condition), ..self }
+    }
+
     /// Closes the connection after the response.
     pub fn closing(self) -> Self {
         Self { closes_connection: true, ..self }
@@ -232,6 +248,9 @@ impl Problem {
     /// Returns the response: a status, a code and a line of text.
     pub fn into_response(self) -> Response {
         let mut response = Response::error(self.code, self.text);
+        if let Some(condition) = self.condition {
+            response = response.with(X_ETCD_CONDITION, HeaderValue::from_static(condition.name()));
+        }
         if let Some(header) = self.header {
             response = response.with(header.0, header.1);
         }

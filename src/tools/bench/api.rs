@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use etcd_follow::{Method, Request};
+use etcd_follow::{Method, Request, Response};
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use memchr::memmem;
 use percent_encoding::utf8_percent_encode;
@@ -190,11 +190,15 @@ impl Requests {
 
 /// Returns the status of a response as v2 would have it: 404 if a key does not exist, and
 /// [`CONDITION_FAILED`].
-pub(super) fn status(operation: Operation, api: Api, status: u16, body: &[u8]) -> u16 {
+pub(super) fn status(operation: Operation, api: Api, response: &Response) -> u16 {
+    common_status(operation, api, response.status.as_u16(), response.code(), &response.body)
+}
+
+fn common_status(operation: Operation, api: Api, status: u16, code: &str, body: &[u8]) -> u16 {
     let has = |text: &str| memmem::find(body, text.as_bytes()).is_some();
     match (api, operation, status) {
-        (Api::V1, Operation::Acquire { .. }, 400) if has("Key Already Exists") => CONDITION_FAILED,
-        (Api::V1, Operation::Release, 400) if body.starts_with(b"Test ") => CONDITION_FAILED,
+        (Api::V1, Operation::Acquire { .. }, 400) if code == "key-exists" => CONDITION_FAILED,
+        (Api::V1, Operation::Release, 400) if code == "test-failed" => CONDITION_FAILED,
         (Api::V3, Operation::Acquire { .. } | Operation::Release, 200)
             if !has(r#""succeeded":true"#) =>
         {
@@ -294,17 +298,18 @@ mod tests {
     fn conditions_have_the_same_status_in_each_api() {
         let acquire = Operation::Acquire { lease: 0 };
         for (api, operation, response, expected) in [
-            (Api::V1, acquire, (400, "Key Already Exists: /bench/lock\n"), CONDITION_FAILED),
-            (Api::V1, acquire, (400, "Unknown Field: x\n"), 400),
-            (Api::V1, Operation::Release, (400, "Test a==b fails\n"), CONDITION_FAILED),
-            (Api::V2, acquire, (412, ""), CONDITION_FAILED),
-            (Api::V3, acquire, (200, r#"{"header":{}}"#), CONDITION_FAILED),
-            (Api::V3, acquire, (200, r#"{"header":{},"succeeded":true}"#), 200),
-            (Api::V3, Operation::Get(42), (200, r#"{"header":{}}"#), 404),
-            (Api::V3, Operation::Put(42, None), (200, r#"{"header":{}}"#), 200),
+            (Api::V1, acquire, (400, "key-exists", ""), CONDITION_FAILED),
+            (Api::V1, acquire, (400, "invalid-request", ""), 400),
+            (Api::V1, Operation::Release, (400, "test-failed", ""), CONDITION_FAILED),
+            (Api::V2, acquire, (412, "", ""), CONDITION_FAILED),
+            (Api::V3, acquire, (200, "", r#"{"header":{}}"#), CONDITION_FAILED),
+            (Api::V3, acquire, (200, "", r#"{"header":{},"succeeded":true}"#), 200),
+            (Api::V3, Operation::Get(42), (200, "", r#"{"header":{}}"#), 404),
+            (Api::V3, Operation::Put(42, None), (200, "", r#"{"header":{}}"#), 200),
         ] {
-            let (code, body) = response;
-            assert_eq!(status(operation, api, code, body.as_bytes()), expected, "{body}");
+            let (status, code, body) = response;
+            let common = common_status(operation, api, status, code, body.as_bytes());
+            assert_eq!(common, expected, "{response:?}");
         }
         assert_eq!(lease(br#"{"header":{},"ID":"1234","TTL":"50"}"#), 1234);
     }

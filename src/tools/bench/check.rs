@@ -19,13 +19,13 @@ pub(super) async fn check(plan: &Arc<Plan>) -> Result<u64, KeyError> {
     let mut client = plan.client.clone();
     let first =
         if plan.reads() && plan.has_keys { Operation::Get(0) } else { Operation::Put(0, None) };
-    let mut checked = Err(KeyError::Unreachable("no address".to_owned()));
+    let mut checked = Err(KeyError::Unavailable("no address".to_owned()));
     for _ in plan.client.urls() {
         checked = match plan.workload {
             Workload::Lock => check_lock(plan, &mut client).await,
             _ => accepted(plan, &mut client, first).await.map(|_| 0),
         };
-        if !matches!(checked, Err(KeyError::Unreachable(_))) {
+        if !checked.as_ref().is_err_and(KeyError::is_temporary) {
             break;
         }
         client.switch_machine();
@@ -64,9 +64,9 @@ async fn accepted(
     }
     let sent = client.send_once(&Requests::new(plan, 0).build(operation)).await;
     let failed =
-        |fault| KeyError::Unreachable(format!("{url}: {}", Fault::of_connection(&url, &fault)));
+        |fault| KeyError::Unavailable(format!("{url}: {}", Fault::of_connection(&url, &fault)));
     let response = sent.map_err(failed)?;
-    let status = api::status(operation, plan.api, response.status.as_u16(), &response.body);
+    let status = api::status(operation, plan.api, &response);
     match status {
         200..300 | CONDITION_FAILED => Ok((status, response)),
         404 if matches!(operation, Operation::Get(_)) => {

@@ -115,7 +115,7 @@ impl From<&Fault> for KeyError {
                 Self::Refused(fault.to_string())
             }
             FaultKind::Locked => Self::Condition(fault.to_string()),
-            _ => Self::Unreachable(fault.to_string()),
+            _ => Self::Unavailable(fault.to_string()),
         }
     }
 }

@@ -98,7 +98,7 @@ impl Report {
             let why =
                 self.counters.faults.clone().remove(&FaultKind::Connect).map(|fault| fault.first);
             let why = why.unwrap_or_else(|| "no machine responds".to_owned());
-            return Some(KeyError::Unreachable(format!("lost all connections: {why}")));
+            return Some(KeyError::Unavailable(format!("lost all connections: {why}")));
         }
         let has_succeeded = self.main_measures().any(|of| self.counters.measured(of) > 0);
         self.counters.main_fault().filter(|_| !has_succeeded).map(|fault| (&fault).into())

@@ -88,8 +88,7 @@ impl Worker {
         }
         let sent = self.client.send_once(&self.requests.build(operation)).await;
         let response = sent.inspect_err(|fault| self.fail(fault)).ok()?;
-        let status =
-            api::status(operation, self.plan().api, response.status.as_u16(), &response.body);
+        let status = api::status(operation, self.plan().api, &response);
         if !matches!(status, 200..300 | CONDITION_FAILED) {
             self.counters().fail(Fault::refusal(status, &response));
             self.has_failed = !self.client.is_connected();

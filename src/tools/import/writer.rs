@@ -137,7 +137,7 @@ async fn write(
                     response.url,
                     response.message()
                 );
-                return Err(KeyError::Unreachable(why).into());
+                return Err(KeyError::Unavailable(why).into());
             }
             _ => {
                 let (place, message) = (step.place.to_string(), response.message());

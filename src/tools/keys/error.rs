@@ -7,7 +7,7 @@ use etcd_follow::{ClientError, Response, StatusCode};
 use etcd_log::KeyPath;
 
 use crate::tls::TlsFileError;
-use crate::tools::client::RequestError;
+use crate::tools::client::{NotReached, RequestError};
 use crate::tools::log::ToolError;
 use crate::util::error_chain::ErrorChain;
 use crate::util::point_in_time::PointInTime;
@@ -80,9 +80,12 @@ pub enum KeyError {
         /// The reason.
         why: String,
     },
-    /// No machine can be reached, or none can respond.
+    /// No machine can be reached.
+    #[error(transparent)]
+    NotReached(ClientError),
+    /// A machine, or the source of a mirror, cannot respond.
     #[error("{0}")]
-    Unreachable(String),
+    Unavailable(String),
     /// The cluster rejected the request.
     #[error("request refused: {0}")]
     Refused(String),
@@ -158,13 +161,18 @@ impl KeyError {
             | Self::NeverExisted(_) => 4,
             Self::Condition(_) | Self::Conflicts { .. } | Self::Locked { .. } => 5,
             Self::Tls(_) => 2,
-            Self::Unreachable(_) => 6,
+            Self::NotReached(_) | Self::Unavailable(_) => 6,
             Self::LockLost { .. } => 7,
             // As in shells.
             Self::Command { source, .. } if source.kind() == io::ErrorKind::NotFound => 127,
             Self::Command { .. } => 126,
             _ => 1,
         }
+    }
+
+    /// Returns whether another machine may succeed, or the same one later.
+    pub(in crate::tools) fn is_temporary(&self) -> bool {
+        matches!(self, Self::NotReached(_) | Self::Unavailable(_))
     }
 
     /// Returns the error for a response other than success.
@@ -185,7 +193,7 @@ impl KeyError {
     fn of_status(url: &str, status: StatusCode, text: &str) -> Self {
         match status.as_u16() {
             408 | 429 | 503 | 504 => {
-                Self::Unreachable(format!("{url} cannot respond: {text}; try again later"))
+                Self::Unavailable(format!("{url} cannot respond: {text}; try again later"))
             }
             401 => Self::Refused(format!("{text}; use --user or --token-file")),
             _ => Self::Refused(text.to_owned()),
@@ -212,19 +220,26 @@ impl From<ClientError> for KeyError {
 impl From<RequestError> for KeyError {
     fn from(error: RequestError) -> Self {
         let text = ErrorChain(&error).to_string();
-        let RequestError::Client(error) = error else { return Self::Unreachable(text) };
+        let RequestError::Client(error) = error else { return Self::Unavailable(text) };
         match error {
             ClientError::Refused { url, status, message } => {
                 Self::of_status(&url, status, &message)
             }
             // The error of an admin socket says how to start its machine.
-            ClientError::Unreachable { url, .. } if !url.starts_with("unix:") => {
-                Self::Unreachable(format!("{text}; {CHECK_OR_CHOOSE}"))
+            ClientError::Unreachable { ref url, .. } if url.starts_with("unix:") => {
+                Self::NotReached(error)
+            }
+            ClientError::Unreachable { url, source } => {
+                let advised = format!("{}; {CHECK_OR_CHOOSE}", ErrorChain(&*source));
+                Self::NotReached(ClientError::Unreachable {
+                    url,
+                    source: NotReached(advised.into()).into(),
+                })
             }
             ClientError::OutcomeUnknown { .. } => {
-                Self::Unreachable(format!("{text}; read the key to find out"))
+                Self::Unavailable(format!("{text}; read the key to find out"))
             }
-            _ => Self::Unreachable(text),
+            _ => Self::Unavailable(text),
         }
     }
 }

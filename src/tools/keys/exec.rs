@@ -167,7 +167,9 @@ impl Updates<'_> {
                 tokio::time::sleep(PAUSE).await;
             }
             match self.read_state().await {
-                Err(KeyError::Unreachable(why)) if self.has_begun => tracing::warn!("{why}"),
+                Err(error) if error.is_temporary() && self.has_begun => {
+                    tracing::warn!("{}", ErrorChain(&error));
+                }
                 state => return state,
             }
         }
@@ -222,5 +224,5 @@ async fn read_all(
             return Err(KeyError::Refused(why.to_owned()));
         }
     }
-    Err(KeyError::Unreachable(format!("{} ended its response too early", lines.url())))
+    Err(KeyError::Unavailable(format!("{} ended its response too early", lines.url())))
 }

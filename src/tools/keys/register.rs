@@ -15,7 +15,6 @@
 
 use std::convert::Infallible;
 use std::ffi::{OsStr, OsString};
-use std::mem::discriminant;
 use std::pin::pin;
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -79,7 +78,7 @@ pub async fn register(client: &mut Client, registration: &Registration) -> Resul
         Ok(None) => registration.run(client, sent, &mut signals).await,
         // In these two cases, the key may have been set.
         Ok(Some(signal)) => Ok(status_after(signal)),
-        Err(error @ KeyError::Unreachable(_)) => Err(error),
+        Err(error) if error.is_temporary() => Err(error),
         Err(error) => return Err(error),
     };
     registration.delete(client).await;
@@ -161,15 +160,15 @@ impl Registration {
             let renewed = self.renew(client).await;
             match &renewed {
                 Ok(()) if failure.is_some() => tracing::info!("renewed {key} again"),
-                Err(error) if failure != Some(discriminant(error)) => {
+                Err(error) if failure != Some(error.status()) => {
                     tracing::warn!("cannot renew {key}: {}; retrying", ErrorChain(error));
                 }
                 Ok(()) | Err(_) => {}
             }
-            if matches!(renewed, Err(KeyError::Unreachable(_))) {
+            if renewed.as_ref().is_err_and(KeyError::is_temporary) {
                 next = Instant::now() + interval / 6;
             }
-            failure = renewed.as_ref().err().map(discriminant);
+            failure = renewed.as_ref().err().map(KeyError::status);
         }
     }
 

@@ -177,11 +177,11 @@ impl WriteTo {
                 Ok::<_, CallError>((endpoint, ClusterId(header.cluster), header.revision))
             };
             match Box::pin(attempt).await.map_err(|error| failure(&url, &error, "")) {
-                Err(KeyError::Unreachable(why)) => failures.push(why),
+                Err(KeyError::Unavailable(why)) => failures.push(why),
                 result => return result,
             }
         }
-        Err(KeyError::Unreachable(failures.join("; ")))
+        Err(KeyError::Unavailable(failures.join("; ")))
     }
 }
 
@@ -345,7 +345,7 @@ impl Writer {
                 name(&writes[0].key)
             )),
             TxnError::Failed(error) => failure(url, &error, &done),
-            TxnError::Unknown(error) => KeyError::Unreachable(format!(
+            TxnError::Unknown(error) => KeyError::Unavailable(format!(
                 "the outcome of a transaction at {url} is unknown: {}{done}, and perhaps {} more; {again}",
                 Printable(error),
                 writes.len()
@@ -374,7 +374,7 @@ fn failure(url: &str, error: &CallError, done: &str) -> KeyError {
     let text = format!("cannot write to {url}: {}{done}", Printable(ErrorChain(error)));
     match error {
         CallError::Transport(_) | CallError::Refused(code::UNAVAILABLE, _) => {
-            KeyError::Unreachable(text)
+            KeyError::Unavailable(text)
         }
         CallError::Refused(..) if error.is_denied() => KeyError::Refused(format!(
             "{text}; name a user who may read and write the keys with --write-user or --write-cert-file"

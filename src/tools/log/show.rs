@@ -11,7 +11,7 @@ use etcd_log::{
 };
 use etcd_projections::{
     Account, Commit, Position, Refusal, Success, TreeChange, TreeEvent, lease_key, machine_key,
-    member_key, quota_key, unknown_variant,
+    member_key, quota_key,
 };
 use serde::Serialize;
 

@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep};
 use super::{Claim, Held, Holder, Lock, delete_key, leave_queues, queue, release};
 use crate::tools::keys::error::KeyError;
 use crate::tools::keys::write::{Condition, put};
+use crate::util::error_chain::ErrorChain;
 
 /// The longest wait of a single request for the end of another lock. A machine that disappears is
 /// noticed after that.
@@ -46,8 +47,8 @@ pub(super) async fn acquire<'a>(
             Ok(Ok(held)) => return Ok(held),
             Ok(Err(holder)) => held_by = holder,
             // The machines may be restarting.
-            Err(KeyError::Unreachable(why)) => {
-                tracing::warn!("{why}");
+            Err(error) if error.is_temporary() => {
+                tracing::warn!("{}", ErrorChain(&error));
                 sleep(left.map_or(PAUSE, |left| left.min(PAUSE))).await;
             }
             Err(error) => return Err(error),
@@ -185,7 +186,7 @@ async fn enter_queues(client: &mut Client, held: &Held<'_>) -> Result<Option<Hol
     if is_late() {
         // The key may have expired before its response arrived, as in an election.
         let why = format!("the response took too long for a lock of {} s", lock.ttl);
-        return Err(KeyError::Unreachable(why));
+        return Err(KeyError::Unavailable(why));
     }
     Ok(None)
 }
