@@ -1,18 +1,17 @@
 //! The status that follows from a plan: where the history begins, and why.
 
+use std::time::Duration;
+
 use bytesize::ByteSize;
 use chrono::DateTime;
 use etcd_log::{RaftIndex, Retain};
 
 use super::planner::Planner;
-use crate::retention::{HistoryLimit, HistoryStatus, retain_text};
+use crate::retention::{HistoryLimit, HistoryStatus, Point, retain_text};
 
 impl Planner<'_> {
     pub(super) fn status(&self) -> HistoryStatus {
-        let has = self.has;
-        let first = has.missing.as_ref().map_or(has.first, |missing| missing.end);
-        let base =
-            has.points.iter().find(|point| point.entry >= first).copied().unwrap_or_default();
+        let base = self.readable_base();
         let nanos = i64::try_from(base.time.0).ok().filter(|nanos| *nanos > 0);
         HistoryStatus {
             oldest_index: base.index.next(),
@@ -23,63 +22,88 @@ impl Planner<'_> {
         }
     }
 
+    /// Returns the oldest point after which no entry is missing.
+    fn readable_base(&self) -> Point {
+        let has = self.has;
+        let first = has.missing.as_ref().map_or(has.first, |missing| missing.end);
+        has.points.iter().find(|point| point.entry >= first).copied().unwrap_or_default()
+    }
+
     fn limit(&self) -> HistoryLimit {
-        let Self { has, space, settings, .. } = self;
-        let (is_reached, may_outgrow) = match settings.policy() {
-            Retain::Bytes(max) => {
-                (has.base().log_after >= max / 3, self.need_of(max) > self.allowed())
-            }
-            Retain::Age(age) => (has.base().age(has.now) >= age, has.base().age(has.now) < age),
-            Retain::Forever => (false, true),
-        };
-        let has_deleted = has.carryover.deleted.is_some();
-        if has.missing.is_some() {
+        if self.has.missing.is_some() {
             HistoryLimit::Fetching
         } else if self.shorten().is_some_and(|step| self.is_held(&step)) {
             HistoryLimit::Backup
-        } else if has.first == RaftIndex(0) {
+        } else if self.has.first == RaftIndex(0) {
             HistoryLimit::None
-        } else if may_outgrow && (has_deleted || space.need > self.allowed() / 2) {
+        } else if self.is_limited_by_disk() {
             HistoryLimit::Disk
-        } else if is_reached {
+        } else if self.has_reached_retention() {
             HistoryLimit::Retain
         } else {
             HistoryLimit::Unavailable
         }
     }
 
-    /// Estimates the size of a directory with so much sealed log.
-    fn need_of(&self, sealed: u64) -> u64 {
-        let space = &self.space;
-        space.need_of_data() + space.with_events(sealed) + sealed / 8
+    fn is_limited_by_disk(&self) -> bool {
+        let retention_wants_more = match self.settings.policy() {
+            Retain::Bytes(max) => self.need_of(max) > self.allowed(),
+            Retain::Age(_) | Retain::Forever => !self.has_reached_retention(),
+        };
+        // A restart forgets what was deleted. Up to half of the history goes at once, so the size still tells.
+        let has_met_the_limit =
+            self.has.carryover.deleted.is_some() || self.space.need > self.allowed() / 2;
+        retention_wants_more && has_met_the_limit
     }
 
-    fn shortfall(&self, retain: Retain) -> Option<String> {
+    fn has_reached_retention(&self) -> bool {
         let base = self.has.base();
-        let sealed = match retain {
+        match self.settings.policy() {
+            // History goes from landmark to landmark, which may leave only a third of the size.
+            Retain::Bytes(max) => base.log_after >= max / 3,
+            Retain::Age(age) => base.age(self.has.now) >= age,
+            Retain::Forever => false,
+        }
+    }
+
+    /// Returns a warning if the disk will be too small for a retention.
+    fn shortfall(&self, retain: Retain) -> Option<String> {
+        let sealed = self.has.base().sealed_after;
+        let expected_sealed = match retain {
             Retain::Bytes(max) => max,
-            Retain::Age(age) => {
-                // The first hours, with their imports, say little about a month.
-                let known = base.age(self.has.now);
-                let is_telling = (age / 30..age).contains(&known);
-                let percent = if is_telling {
-                    age.as_secs().saturating_mul(100) / known.as_secs().max(1)
-                } else {
-                    100
-                };
-                base.sealed_after / 100 * percent
-            }
-            Retain::Forever => base.sealed_after + base.sealed_after / 4,
+            Retain::Age(age) => self.sealed_at_age(age),
+            // No disk holds that, so the warning comes a quarter before the end.
+            Retain::Forever => sealed + sealed / 4,
         };
-        let need = self.need_of(sealed);
+        let need = self.need_of(expected_sealed);
+        // The need is only an estimate, so an eighth stays as a margin.
         let room = self.space.ceiling / 8 * 7;
-        (need > room).then(|| {
-            format!(
-                "--retain {} needs about {} of disk and has {}, so writes will be refused; enlarge the volume, or lower or remove --retain",
-                retain_text(retain),
-                ByteSize(need),
-                ByteSize(room)
-            )
-        })
+        if need <= room {
+            return None;
+        }
+        Some(format!(
+            "--retain {} needs about {} of disk and has {}, so writes will be refused; enlarge the volume, or lower or remove --retain",
+            retain_text(retain),
+            ByteSize(need),
+            ByteSize(room)
+        ))
+    }
+
+    /// Estimates the size of the sealed files once the history is so old, from their growth so far.
+    fn sealed_at_age(&self, age: Duration) -> u64 {
+        let base = self.has.base();
+        let reached = base.age(self.has.now);
+        // The first hours, with their imports, say little about a month.
+        if reached < age / 30 || reached >= age {
+            return base.sealed_after;
+        }
+        let percent = age.as_secs().saturating_mul(100) / reached.as_secs().max(1);
+        base.sealed_after / 100 * percent
+    }
+
+    /// Estimates the size of a directory with so much sealed log.
+    fn need_of(&self, sealed: u64) -> u64 {
+        let landmarks = sealed / 8;
+        self.space.need_of_data() + self.space.with_events(sealed) + landmarks
     }
 }

@@ -3,11 +3,12 @@
 //! It also verifies the checkpoints, since history depends on them: each when it is new, and then daily.
 
 use std::collections::BTreeMap;
-use std::fs;
+use std::fs::{self, Metadata};
+use std::ops::Range;
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use etcd_log::{LogStorage, LogTime, RaftIndex};
+use etcd_log::{LogFile, LogStorage, LogTime, RaftIndex};
 use rustix::io::Errno;
 use tokio::time::Instant;
 
@@ -34,24 +35,64 @@ const FIRST_ENTRIES: u64 = 64;
 #[derive(Debug, Default)]
 pub(crate) struct Stocktaking {
     /// By the first entry after each.
-    checkpoints: BTreeMap<RaftIndex, Known>,
+    checkpoints: BTreeMap<RaftIndex, KnownCheckpoint>,
     /// The time of the first batch of all.
     first_time: Option<LogTime>,
 }
 
 #[derive(Debug)]
-struct Known {
+struct KnownCheckpoint {
     file: CheckpointFile,
     bytes: u64,
     modified: Option<SystemTime>,
     /// Its logged time; `None` if that cannot be read.
     time: Option<LogTime>,
     verified: Option<Instant>,
-    condition: Condition,
+    integrity: Integrity,
+}
+
+impl KnownCheckpoint {
+    fn new(file: CheckpointFile, metadata: &Metadata) -> Self {
+        Self {
+            file,
+            bytes: metadata.len(),
+            modified: metadata.modified().ok(),
+            time: None,
+            verified: None,
+            integrity: Integrity::Usable,
+        }
+    }
+
+    /// An erasure or a repair replaces a file under the same name.
+    fn is_unchanged(&self, metadata: &Metadata) -> bool {
+        self.bytes == metadata.len() && self.modified == metadata.modified().ok()
+    }
+
+    fn needs_verification(&self) -> bool {
+        let interval = match self.integrity {
+            Integrity::Unreadable { .. } => RETRY,
+            Integrity::Usable | Integrity::Damaged => VERIFY_INTERVAL,
+        };
+        self.verified.is_none_or(|at| at.elapsed() > interval)
+    }
+
+    /// Returns its point, without the lengths of the log; `None` if it cannot be read.
+    fn point(&self) -> Option<Point> {
+        if self.integrity != Integrity::Usable {
+            return None;
+        }
+        Some(Point {
+            entry: self.file.raft_index.next(),
+            index: self.file.index,
+            time: self.time?,
+            bytes: self.bytes,
+            ..Point::default()
+        })
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Condition {
+enum Integrity {
     Usable,
     /// For a reason that may pass, such as too many open files.
     Unreadable {
@@ -60,8 +101,8 @@ enum Condition {
     Damaged,
 }
 
-impl Condition {
-    /// Returns the condition after a verification has failed.
+impl Integrity {
+    /// Returns the integrity after a verification has failed.
     fn after(self, error: &CheckpointError) -> Self {
         let before = match self {
             Self::Usable => 0,
@@ -93,48 +134,35 @@ impl Stocktaking {
         let MachineStorage { log, checkpoints, disk } = stored;
         // Before the log: a fetched checkpoint is added after the entries that follow it.
         self.list(checkpoints)?;
-        let (files, state) = (log.files(), log.state());
-        let sealed = files.iter().filter_map(|file| {
-            let path = file.sealed.as_ref()?;
-            let age = now.and_then(|now| age(path, now)).unwrap_or_default();
-            Some(LogPart { entries: file.entries.clone(), bytes: file.bytes, age })
-        });
-        let sealed: Vec<_> = sealed.collect();
-        let undeleted = state.forgotten.map_or(RaftIndex(0), |id| id.index.next());
-        let first = sealed.first().map_or(undeleted, |file| file.entries.start);
-        let unsealed = sealed.last().map_or(first, |file| file.entries.end);
+        let files = log.files();
+        let state = log.state();
 
-        let start = (first == RaftIndex(0))
-            .then(|| Point { time: self.first_time(log), ..Point::default() });
-        let (mut points, mut useless) = (Vec::from_iter(start), Vec::new());
+        let sealed = sealed_parts(&files, now);
+        let first_undeleted = state.forgotten.map_or(RaftIndex(0), |id| id.index.next());
+        let first = sealed.first().map_or(first_undeleted, |file| file.entries.start);
+        let first_unsealed = sealed.last().map_or(first, |file| file.entries.end);
+
+        let mut points = Vec::new();
+        let mut useless = Vec::new();
+        if first == RaftIndex(0) {
+            // The empty state needs no checkpoint.
+            points.push(Point { time: self.first_time(log), ..Point::default() });
+        }
         for (&entry, known) in &self.checkpoints {
-            if entry < first || known.condition == Condition::Damaged {
+            if entry < first || known.integrity == Integrity::Damaged {
                 useless.push(entry);
-            } else if let Some(time) = known
-                .time
-                .filter(|_| known.condition == Condition::Usable && is_usable(&known.file))
-            {
-                points.push(Point {
-                    entry,
-                    index: known.file.index,
-                    time,
-                    bytes: known.bytes,
-                    ..Point::default()
-                });
+            } else if is_usable(&known.file) {
+                points.extend(known.point());
             }
         }
         add_lengths(&mut points, &files);
-        let damaged = log
-            .damaged_file()
-            .and_then(|path| files.iter().find(|it| it.sealed.as_ref() == Some(&path)));
-        let all: u64 =
-            paths_in(checkpoints.dir())?.iter().flat_map(fs::metadata).map(|it| it.len()).sum();
+
         Ok(Inventory {
             first,
             sealed,
-            missing: state.missing.map(|last| unsealed..last.index.next()),
-            damaged: damaged.map(|file| file.entries.clone()),
-            passing_bytes: all.saturating_sub(points.iter().map(|point| point.bytes).sum()),
+            missing: state.missing.map(|last| first_unsealed..last.index.next()),
+            damaged: damaged_entries(log, &files),
+            passing_bytes: bytes_besides(checkpoints, &points)?,
             points,
             useless,
             all_segments_bytes: log.segment_bytes(),
@@ -148,20 +176,18 @@ impl Stocktaking {
         let files = store.list()?;
         let mut before = std::mem::take(&mut self.checkpoints);
         for file in files {
+            // It may be deleted meanwhile.
             let Ok(metadata) = fs::metadata(&file.path) else { continue };
-            let (entry, bytes, modified) =
-                (file.raft_index.next(), metadata.len(), metadata.modified().ok());
-            let known =
-                before.remove(&entry).filter(|it| (it.bytes, it.modified) == (bytes, modified));
-            let mut known = known.unwrap_or(Known {
-                file,
-                bytes,
-                modified,
-                time: None,
-                verified: None,
-                condition: Condition::Usable,
-            });
-            known.time = known.time.or_else(|| Some(read_position(&known.file.path).ok()?.1.time));
+            let entry = file.raft_index.next();
+            let mut known = match before.remove(&entry) {
+                Some(known) if known.is_unchanged(&metadata) => known,
+                Some(_) | None => KnownCheckpoint::new(file, &metadata),
+            };
+            if known.time.is_none()
+                && let Ok((_, position)) = read_position(&known.file.path)
+            {
+                known.time = Some(position.time);
+            }
             self.checkpoints.insert(entry, known);
         }
         Ok(())
@@ -177,23 +203,14 @@ impl Stocktaking {
         if self.checkpoints.values().any(|known| known.verified.is_none()) {
             return;
         }
-        let usable = self.checkpoints.values_mut().filter(|it| it.condition == Condition::Usable);
+        let usable = self.checkpoints.values_mut().filter(|it| it.integrity == Integrity::Usable);
         usable.for_each(|known| known.verified = None);
     }
 
     /// Verifies the newest checkpoint for which that is due.
     pub(crate) fn verify_next(&mut self) {
-        let is_due = |known: &Known| {
-            let interval = if matches!(known.condition, Condition::Unreadable { .. }) {
-                RETRY
-            } else {
-                VERIFY_INTERVAL
-            };
-            known.verified.is_none_or(|at| at.elapsed() > interval)
-        };
-        let due =
-            self.checkpoints.iter().rfind(|(_, known)| is_due(known)).map(|(entry, _)| *entry);
-        if let Some(entry) = due {
+        let due = self.checkpoints.iter().rfind(|(_, known)| known.needs_verification());
+        if let Some((&entry, _)) = due {
             self.verify(entry);
         }
     }
@@ -202,24 +219,59 @@ impl Stocktaking {
     pub(crate) fn verify(&mut self, entry: RaftIndex) -> bool {
         let Some(known) = self.checkpoints.get_mut(&entry) else { return false };
         known.verified = Some(Instant::now());
-        let checked = check_hash(&known.file.path);
-        known.condition = match &checked {
-            Ok(()) => Condition::Usable,
-            Err(error) => known.condition.after(error),
-        };
-        checked
-            .inspect(|()| tracing::debug!("verified {}", known.file.path.display()))
-            .inspect_err(|error| tracing::warn!("cannot use a checkpoint: {}", ErrorChain(error)))
-            .is_ok()
+        match check_hash(&known.file.path) {
+            Ok(()) => {
+                tracing::debug!("verified {}", known.file.path.display());
+                known.integrity = Integrity::Usable;
+            }
+            Err(error) => {
+                tracing::warn!("cannot use a checkpoint: {}", ErrorChain(&error));
+                known.integrity = known.integrity.after(&error);
+            }
+        }
+        known.integrity == Integrity::Usable
     }
 
     fn first_time(&mut self, log: &impl LogStorage) -> LogTime {
-        self.first_time = self.first_time.or_else(|| {
-            let read = |at| log.entries(RaftIndex(at)..RaftIndex(at + 1), 0).ok()?.pop();
-            (0..FIRST_ENTRIES).map_while(read).find_map(|entry| Some(entry.batch()?.time))
-        });
+        if self.first_time.is_none() {
+            self.first_time = read_first_time(log);
+        }
         self.first_time.unwrap_or_default()
     }
+}
+
+fn read_first_time(log: &impl LogStorage) -> Option<LogTime> {
+    for at in (0..FIRST_ENTRIES).map(RaftIndex) {
+        let entries = log.entries(at..at.next(), 0).ok()?;
+        if let Some(batch) = entries.first()?.batch() {
+            return Some(batch.time);
+        }
+    }
+    None
+}
+
+fn sealed_parts(files: &[LogFile], now: Option<LogTime>) -> Vec<LogPart> {
+    let mut parts = Vec::new();
+    for file in files {
+        let Some(path) = &file.sealed else { continue };
+        let age = now.and_then(|now| age(path, now)).unwrap_or_default();
+        parts.push(LogPart { entries: file.entries.clone(), bytes: file.bytes, age });
+    }
+    parts
+}
+
+fn damaged_entries(log: &impl LogStorage, files: &[LogFile]) -> Option<Range<RaftIndex>> {
+    let path = log.damaged_file()?;
+    let file = files.iter().find(|file| file.sealed.as_ref() == Some(&path))?;
+    Some(file.entries.clone())
+}
+
+/// Returns the size of the files among the checkpoints that are none of these points.
+fn bytes_besides(store: &CheckpointStore, points: &[Point]) -> Result<u64, CheckpointError> {
+    let paths = paths_in(store.dir())?;
+    let all: u64 = paths.iter().flat_map(fs::metadata).map(|file| file.len()).sum();
+    let of_points: u64 = points.iter().map(|point| point.bytes).sum();
+    Ok(all.saturating_sub(of_points))
 }
 
 /// Returns how long before a time a file was written, if that is known.
@@ -238,8 +290,8 @@ mod tests {
     fn only_lasting_errors_of_the_device_make_a_checkpoint_damaged() {
         let is_damaged_after = |errors: &[Errno]| {
             let errors = errors.iter().map(|it| IoError::at("read", Path::new("a"))((*it).into()));
-            errors.fold(Condition::Usable, |it, error| it.after(&error.into()))
-                == Condition::Damaged
+            errors.fold(Integrity::Usable, |it, error| it.after(&error.into()))
+                == Integrity::Damaged
         };
         assert!(is_damaged_after(&[Errno::IO; 10]));
         assert!(!is_damaged_after(&[Errno::IO; 9]));
