@@ -273,6 +273,27 @@ impl DiskSpace {
         Some(Volume { total, free, reserve: *reserve, ballast: *ballast })
     }
 
+    /// Counts the growth of a temporary file without a name, which a quota includes.
+    pub(super) fn add_unnamed(&self, bytes: u64) {
+        if let Some(file_system) = self.file_system() {
+            file_system.unnamed_bytes.fetch_add(bytes, Ordering::Relaxed);
+        }
+    }
+
+    /// Stops counting such a file, which has this size.
+    pub(super) fn remove_unnamed(&self, bytes: u64) {
+        if let Some(file_system) = self.file_system() {
+            file_system.unnamed_bytes.fetch_sub(bytes, Ordering::Relaxed);
+        }
+    }
+
+    fn file_system(&self) -> Option<&FileSystem> {
+        match &self.monitor.gauge.as_ref()?.volume {
+            MeasuredVolume::Real(file_system) => Some(file_system),
+            MeasuredVolume::Simulated(_) => None,
+        }
+    }
+
     fn update(&self, free: io::Result<u64>, reserve: Reserve, ballast: &Ballast) {
         let free = free.unwrap_or_else(|error| {
             // Unknown free space is no reason to refuse: log writes report errors of their own.

@@ -5,20 +5,22 @@
 //! | reports no size | the free space is unknown |
 //! | frees space only at its next commit, as btrfs does | it is made to commit once little is free |
 //! | has a quota that it does not report | a *probe* allocates space ahead of the directory, and frees it at once |
+//! | has such a quota, and cannot allocate without writing | a start writes a small probe, so it does not fail as the last run did |
 //!
 //! Once a probe has met a quota, the volume counts as that small.
 //!
-//! *Limits*: a probe needs `fallocate`. It does not see what other programs take of the same quota later. While it
-//! meets the quota, another write may meet it too.
+//! *Limits*: a probe does not see what other programs take of the same quota later. While it meets the quota,
+//! another write may meet it too.
 
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use std::{fs, io};
 
 use bytesize::ByteSize;
 use rustix::fs::{FallocateFlags, fallocate};
-use rustix::io::Errno;
 use rustix::process::{Resource, getrlimit};
 use tokio::time::Instant;
 
@@ -35,13 +37,45 @@ const BISECTIONS: u32 = 4;
 /// The interval at which a machine that refuses writes looks whether its quota was raised.
 const RAISE_INTERVAL: Duration = Duration::from_secs(5);
 
+/// The largest probe that is written. It delays the start.
+const MAX_WRITTEN_BYTES: u64 = 32 << 20;
+
+/// It is written in pieces of this size.
+const PIECE_BYTES: usize = 1 << 20;
+
 /// The file system of a data directory.
 #[derive(Debug)]
 pub(super) struct FileSystem {
     dir: PathBuf,
     kind: FileSystemKind,
     reserve: u64,
+    probing: Probing,
+    /// It is locked during a probe, whose space no measurement may count as used.
     probed: Mutex<Probed>,
+    /// The size of the temporary files that have no name in the directory.
+    pub(super) unnamed_bytes: AtomicU64,
+}
+
+/// How a quota is found.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Probing {
+    Allocating,
+    WritingAtStart,
+    Never,
+}
+
+impl Probing {
+    fn of(dir: &Path, kind: FileSystemKind) -> Self {
+        // In memory, a probe would count as memory of this process. Beyond a limit of file sizes, it would end it.
+        if kind == FileSystemKind::InMemory || getrlimit(Resource::Fsize).current.is_some() {
+            return Self::Never;
+        }
+        let is_unsupported = |error: io::Error| error.kind() == io::ErrorKind::Unsupported;
+        if kind == FileSystemKind::Zfs || allocate_probe(dir, 1).is_err_and(is_unsupported) {
+            return Self::WritingAtStart;
+        }
+        Self::Allocating
+    }
 }
 
 /// What the probes have found.
@@ -49,24 +83,40 @@ pub(super) struct FileSystem {
 struct Probed {
     /// The size that the directory can reach, if a quota limits that.
     quota: Option<u64>,
-    /// The size of the directory at the last probe; `None` before the first.
-    size: Option<u64>,
-    at: Option<Instant>,
+    /// The size of the directory at the last probe.
+    size: u64,
+    /// When a probe has last looked for the quota.
+    searched: Option<Instant>,
     /// The most free space since the directory was last measured. Until that falls, it has not grown.
     free: u64,
+}
+
+impl Probed {
+    fn is_search_due(&self, is_low: bool) -> bool {
+        let Some(searched) = self.searched else { return true };
+        is_low && self.quota.is_some() && searched.elapsed() >= RAISE_INTERVAL
+    }
 }
 
 impl FileSystem {
     pub(super) fn of(dir: &Path, reserve: u64) -> Self {
         let kind = os::file_system_kind(dir);
-        Self { dir: dir.to_owned(), kind, reserve, probed: Mutex::default() }
+        Self {
+            dir: dir.to_owned(),
+            kind,
+            reserve,
+            probing: Probing::of(dir, kind),
+            probed: Mutex::default(),
+            unnamed_bytes: AtomicU64::new(0),
+        }
     }
 
     /// Returns the free bytes, and the size of the volume.
     pub(super) fn measure(&self) -> io::Result<(u64, u64)> {
+        let probed = lock(&self.probed);
         let (free, total) = measure_file_system(&self.dir)?;
-        let Some(quota) = lock(&self.probed).quota else { return Ok((free, total)) };
-        Ok((free.min(quota.saturating_sub(bytes_in(&self.dir))), total.min(quota)))
+        let Some(quota) = probed.quota else { return Ok((free, total)) };
+        Ok((free.min(quota.saturating_sub(self.size())), total.min(quota)))
     }
 
     /// Makes the next measurement true. `is_low` says whether writes are refused.
@@ -77,48 +127,73 @@ impl FileSystem {
             let _committed = os::sync_file_system(&self.dir);
         }
 
-        // In memory, a probe would count as memory of this process. Beyond a limit of file sizes, it would end it.
-        if self.kind != FileSystemKind::InMemory && getrlimit(Resource::Fsize).current.is_none() {
-            let before = *lock(&self.probed);
-            let after = self.probe_if_due(before, free, is_low);
-            *lock(&self.probed) = after;
-            if let (None, Some(quota)) = (before.quota, after.quota) {
-                tracing::warn!(
-                    "a disk quota limits the data directory to about {}",
-                    ByteSize(quota)
-                );
-            }
+        let mut probed = lock(&self.probed);
+        let last = *probed;
+        *probed = match self.probing {
+            Probing::Allocating if last.is_search_due(is_low) => self.search(last, free),
+            Probing::Allocating => self.follow_growth(last, free),
+            Probing::WritingAtStart if last.searched.is_none() => self.search_by_writing(free),
+            Probing::WritingAtStart | Probing::Never => last,
+        };
+        if let (None, Some(quota)) = (last.quota, probed.quota) {
+            tracing::warn!("a disk quota limits the data directory to about {}", ByteSize(quota));
         }
+    }
+
+    /// Returns the size of the directory.
+    fn size(&self) -> u64 {
+        bytes_in(&self.dir) + self.unnamed_bytes.load(Ordering::Relaxed)
     }
 
     fn ahead(&self) -> u64 {
         self.reserve.saturating_mul(RESERVES_AHEAD)
     }
 
-    fn probe_if_due(&self, last: Probed, free: u64, is_low: bool) -> Probed {
-        let has_waited = last.at.is_some_and(|at| at.elapsed() >= RAISE_INTERVAL);
-        let may_be_raised = is_low && last.quota.is_some() && has_waited;
+    /// Returns the size of the largest probe. Other programs must not notice it.
+    fn max_probe(&self, free: u64) -> u64 {
+        self.ahead().min(free / 2)
+    }
+
+    /// Looks for a quota, or whether the known one was raised.
+    fn search(&self, last: Probed, free: u64) -> Probed {
+        let size = self.size();
+        let max = self.max_probe(free);
+        let precision = max >> BISECTIONS;
+        let is_raised = |quota: u64| {
+            let beyond_it = quota.saturating_sub(size) + precision;
+            allocate_probe(&self.dir, beyond_it.min(max)).is_ok()
+        };
+        let quota = match last.quota {
+            Some(quota) if !is_raised(quota) => Some(quota),
+            Some(_) | None => self.room_below(max).map(|room| size + room),
+        };
+        Probed { quota, size, searched: Some(Instant::now()), free }
+    }
+
+    /// Looks whether a quota is nearly used up.
+    fn search_by_writing(&self, free: u64) -> Probed {
+        let size = self.size();
+        let written = write_probe(&self.dir, self.max_probe(free).min(MAX_WRITTEN_BYTES));
+        let quota = has_met_quota(written).then_some(size);
+        Probed { quota, size, searched: Some(Instant::now()), free }
+    }
+
+    /// Probes ahead of a directory that has grown.
+    fn follow_growth(&self, last: Probed, free: u64) -> Probed {
         let may_have_grown = free.saturating_add(self.reserve / 4) < last.free;
-        if last.size.is_some() && !may_be_raised && !may_have_grown {
+        if !may_have_grown {
             return Probed { free: free.max(last.free), ..last };
         }
 
-        let size = bytes_in(&self.dir);
-        // Other programs must not notice it.
-        let ahead = self.ahead().min(free / 2);
-        let quota = match last.quota {
-            // Half of what should be left, so that it does not meet the quota each time.
-            Some(quota) if !may_be_raised => {
-                let half = ahead.min(quota.saturating_sub(size) / 2);
-                self.room_below(half).map_or(last.quota, |room| Some(size + room))
-            }
-            // A directory that has stopped growing needs none.
-            None if last.size.is_some_and(|then| size < then.saturating_add(self.reserve)) => {
-                return Probed { free, ..last };
-            }
-            Some(_) | None => self.room_below(ahead).map(|room| size + room),
+        let size = self.size();
+        let Some(quota) = last.quota else {
+            let has_grown = size >= last.size.saturating_add(self.reserve);
+            return if has_grown { self.search(last, free) } else { Probed { free, ..last } };
         };
-        Probed { quota, size: Some(size), at: Some(Instant::now()), free }
+        // Half of what should be left, so that it meets only a quota that has fallen.
+        let half = self.max_probe(free).min(quota.saturating_sub(size) / 2);
+        let quota = self.room_below(half).map_or(quota, |room| size + room);
+        Probed { quota: Some(quota), size, free, ..last }
     }
 
     /// Returns about how many bytes a quota leaves, if that is fewer than these.
@@ -139,13 +214,36 @@ impl FileSystem {
         Some(fitting)
     }
 
-    /// The file has no name, so a crash leaves nothing. Other errors say nothing of a quota.
     fn exceeds_quota(&self, bytes: u64) -> bool {
-        match tempfile::tempfile_in(&self.dir) {
-            Ok(file) => fallocate(&file, FallocateFlags::empty(), 0, bytes) == Err(Errno::DQUOT),
-            Err(error) => error.kind() == io::ErrorKind::QuotaExceeded,
-        }
+        has_met_quota(allocate_probe(&self.dir, bytes))
     }
+}
+
+/// Other errors say nothing of a quota.
+fn has_met_quota(probe: io::Result<()>) -> bool {
+    probe.is_err_and(|error| error.kind() == io::ErrorKind::QuotaExceeded)
+}
+
+/// Allocates space, and frees it. The file has no name, so a crash leaves nothing.
+fn allocate_probe(dir: &Path, bytes: u64) -> io::Result<()> {
+    let file = tempfile::tempfile_in(dir)?;
+    let allocated = fallocate(&file, FallocateFlags::empty(), 0, bytes);
+    // XFS frees the space of a closed file only later, and until then the disk would seem fuller.
+    let freed = file.set_len(0);
+    allocated?;
+    freed
+}
+
+/// Writes bytes that do not compress to a file without a name.
+fn write_probe(dir: &Path, bytes: u64) -> io::Result<()> {
+    let mut file = tempfile::tempfile_in(dir)?;
+    let mut piece = vec![0; PIECE_BYTES];
+    getrandom::fill(&mut piece).map_err(io::Error::other)?;
+    for _ in 0..bytes / PIECE_BYTES as u64 {
+        file.write_all(&piece)?;
+    }
+    // A server on the network reports its quota only then.
+    file.sync_all()
 }
 
 /// Returns the free bytes and the size of the volume with a directory, as it reports them.
@@ -179,5 +277,15 @@ mod tests {
     fn free_space_of_a_real_disk_is_known() {
         let (free, total) = measure_file_system(&std::env::temp_dir()).unwrap();
         assert!((1..=total).contains(&free));
+    }
+
+    #[test]
+    fn files_with_and_without_a_name_count_against_a_quota() {
+        let dir = tempfile::tempdir().unwrap();
+        let file_system = FileSystem::of(dir.path(), 0);
+        lock(&file_system.probed).quota = Some(1000);
+        fs::write(dir.path().join("named"), [0; 100]).unwrap();
+        file_system.unnamed_bytes.store(200, Ordering::Relaxed);
+        assert_eq!(file_system.measure().unwrap(), (700, 1000));
     }
 }

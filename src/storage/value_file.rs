@@ -33,6 +33,14 @@ struct Shared {
     open: Mutex<Option<OpenFile>>,
 }
 
+impl Drop for Shared {
+    fn drop(&mut self) {
+        if let Some(open) = &*lock(&self.open) {
+            self.disk.remove_unnamed(open.end);
+        }
+    }
+}
+
 struct OpenFile {
     file: File,
     end: u64,
@@ -90,6 +98,7 @@ impl ValueFile {
         let offset = match open.free.get_mut(&size).and_then(Vec::pop) {
             Some(offset) => offset,
             None if self.shared.disk.has_space_besides_reserve(size as u64) => {
+                self.shared.disk.add_unnamed(size as u64);
                 open.end += size as u64;
                 open.end - size as u64
             }

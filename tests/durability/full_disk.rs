@@ -2,6 +2,7 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs::{self, File};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::thread;
 use std::time::Duration;
@@ -11,7 +12,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::support::conditions::{until_condition, until_healthy};
-use crate::support::require::{RELEASE_0_6, require};
+use crate::support::require::{RELEASE_0_6, STRACE, require};
 use crate::support::small_disk::SmallDisk;
 use crate::support::{Server, WAIT_TIMEOUT, etcd, eventually, program};
 
@@ -322,4 +323,46 @@ fn hidden_quota_refuses_writes_also_after_a_restart_until_it_is_raised() {
     disk.set_quota("400M");
     eventually("writes are accepted again", || !is_refused(&server));
     overwrite(&server, 100);
+}
+
+#[test]
+#[ignore = "needs root, to mount a small disk"]
+fn hidden_quota_without_fallocate_is_found_by_the_next_start() {
+    require(&STRACE);
+    let disk = SmallDisk::btrfs(1 << 30);
+    disk.set_quota("80M");
+    let start = || {
+        let mut strace =
+            program(Path::new("strace"), &["-D", "-f", "--seccomp-bpf", "-o", "/dev/null"]);
+        strace.args(["-e", "trace=fallocate", "-e", "inject=fallocate:error=EOPNOTSUPP"]);
+        strace.arg(env!("CARGO_BIN_EXE_etcd")).args(&ARGS[..14]).arg("-d").arg(disk.data());
+        Server::start_command(&mut strace)
+    };
+    let is_written = |server: &Server, number| {
+        let reply = server.try_post("/v1/keys/k", &[("value", &value(number))], WAIT_TIMEOUT);
+        reply.is_some_and(|reply| reply.status == 200)
+    };
+    let mut server = start();
+    assert!(!(0..1000).all(|number| is_written(&server, number)));
+    assert_eq!(server.wait().code(), Some(1));
+
+    let server = start();
+    for number in 0..300 {
+        eventually("a write is accepted", || is_written(&server, number));
+    }
+    check(&server, 300);
+}
+
+#[test]
+#[ignore = "needs root, to mount a small disk"]
+fn search_for_a_quota_does_not_make_xfs_seem_full() {
+    let disk = SmallDisk::xfs();
+    assert!(Server::start_with(&disk.data(), &ARGS).stop("-TERM").0.success());
+    // Half of that is less than the reserve.
+    disk.take(disk.free_bytes() - 15_000_000);
+    let ballast = File::open(disk.data().join("ballast")).unwrap();
+
+    let server = Server::start_with(&disk.data(), &ARGS);
+    assert!(!is_refused(&server));
+    assert_eq!(ballast.metadata().unwrap().nlink(), 1, "the ballast was deleted");
 }

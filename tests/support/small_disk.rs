@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 use tempfile::TempDir;
 
-use super::require::{Tool, require};
+use super::require::{Tool, probe, require};
 
 /// A small file system, unmounted on drop.
 pub struct SmallDisk {
@@ -33,6 +33,13 @@ impl SmallDisk {
         });
         require(&BTRFS);
         Self::try_mount("mkfs.btrfs", bytes, "loop,commit=300").unwrap()
+    }
+
+    /// Mounts XFS of the smallest size that it supports.
+    pub fn xfs() -> Self {
+        static XFS: Tool<()> = Tool::new("mkfs.xfs", || probe("mkfs.xfs -V"));
+        require(&XFS);
+        Self::try_mount("mkfs.xfs", 300 << 20, "loop").expect("the permission to mount")
     }
 
     /// Mounts a file system that reports no size.

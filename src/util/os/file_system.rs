@@ -7,5 +7,7 @@ pub(crate) enum FileSystemKind {
     Btrfs,
     /// Its files take memory.
     InMemory,
+    /// It accepts `fallocate`, but allocates nothing.
+    Zfs,
     Other,
 }

@@ -95,10 +95,11 @@ impl Timer {
 
 /// Returns the kind of the file system with a directory.
 pub(crate) fn file_system_kind(dir: &Path) -> FileSystemKind {
-    // The numbers are those in statfs(2). Their type differs between architectures.
+    // The type of these magic numbers differs between architectures.
     match rustix::fs::statfs(dir).map(|it| i128::from(it.f_type)) {
         Ok(0x9123_683e) => FileSystemKind::Btrfs,
         Ok(0x0102_1994) => FileSystemKind::InMemory,
+        Ok(0x2fc1_2fc1) => FileSystemKind::Zfs,
         Ok(_) | Err(_) => FileSystemKind::Other,
     }
 }
