@@ -80,7 +80,11 @@ impl<L: LogStorage> Fetcher<L> {
         };
         let is_older = match &fetch {
             Fetch::Earlier(_) => true,
-            Fetch::Checkpoint(_, point) => point.index <= self.context.upkeep.before_oldest().0,
+            Fetch::Checkpoint(_, point) => {
+                let upkeep = self.context.upkeep.clone();
+                let (before_oldest, _) = blocking(move || upkeep.before_oldest()).await;
+                point.index <= before_oldest
+            }
             Fetch::Repair(..) | Fetch::Missing { .. } | Fetch::GiveUp(_) => false,
         };
         Some(Part { fetch, is_older })
