@@ -78,6 +78,8 @@ pub(crate) struct Inheritance {
     pub(crate) size: u64,
     /// The size of the log that could be read.
     pub(crate) log: u64,
+    /// The first entry of that log.
+    pub(crate) base: RaftIndex,
 }
 
 /// History that was deleted on purpose.

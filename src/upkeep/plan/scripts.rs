@@ -6,6 +6,7 @@
 //! next                                        writes until history is deleted, and shows each deletion
 //! volume N   others N                         sets the size of the volume, and what other programs take of it
 //! backup-stops                                the continuous backup gets nothing more
+//! lose-base                                   the oldest checkpoint is lost
 //! upgrade volume=N                            restarts without a setting, and with the few checkpoints of release 0.6.0
 //! ```
 //!
@@ -63,6 +64,8 @@ pub(super) enum Action {
     Others(u64),
     #[command(name = "backup-stops")]
     BackupStops,
+    #[command(name = "lose-base")]
+    LoseBase,
     Upgrade {
         #[arg(key)]
         volume: u64,
@@ -92,6 +95,9 @@ impl goldenscript::Runner for Machine {
             Action::BackupStops => {
                 self.has.backed_up = Some(Index(self.end().0));
                 return Ok(String::new());
+            }
+            Action::LoseBase => {
+                self.has.points.remove(0);
             }
             Action::Upgrade { volume } => {
                 self.volume = volume * MIB;

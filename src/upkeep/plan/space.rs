@@ -121,9 +121,11 @@ impl Space {
         // Such a release has recorded no grant. Within its limit, a directory needs no protection.
         let is_first_start = has.carryover.granted.is_none() && !has.sealed.is_empty();
         let inheritance = match has.carryover.inheritance {
+            // An erasure or damage has taken a part of it, so its sizes no longer apply.
+            Some(inheritance) if has.first > inheritance.base => return None,
             Some(inheritance) => inheritance,
             None if is_first_start && self.need > self.limit => {
-                Inheritance { size: self.need, log: has.base().log_after }
+                Inheritance { size: self.need, log: has.base().log_after, base: has.base().entry }
             }
             None => return None,
         };

@@ -3,13 +3,13 @@
 //! | file | contents |
 //! |---|---|
 //! | `granted` | [`Carryover::granted`] |
-//! | `inherited` | [`Carryover::inheritance`]: the size of the directory, and that of its log |
+//! | `inherited` | [`Carryover::inheritance`]: the size of the directory, that of its log, and the first entry of that |
 
 use std::fs;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
-use etcd_log::{IoError, write_durably};
+use etcd_log::{IoError, RaftIndex, write_durably};
 
 use crate::upkeep::plan::{Carryover, Inheritance};
 use crate::util::files::if_found;
@@ -28,8 +28,11 @@ pub(super) struct SizeFiles {
 impl SizeFiles {
     pub(super) fn read(dir: &Path) -> Self {
         let granted = numbers(&dir.join(GRANTED)).map(|[bytes]| bytes);
-        let inheritance =
-            numbers(&dir.join(INHERITED)).map(|[size, log]| Inheritance { size, log });
+        let inheritance = numbers(&dir.join(INHERITED)).map(|[size, log, base]| Inheritance {
+            size,
+            log,
+            base: RaftIndex(base),
+        });
         Self { dir: dir.to_owned(), granted, inheritance }
     }
 
@@ -43,8 +46,8 @@ impl SizeFiles {
         if carryover.inheritance != self.inheritance {
             let path = self.dir.join(INHERITED);
             match carryover.inheritance {
-                Some(Inheritance { size, log }) => {
-                    write_durably(&path, |mut file| writeln!(file, "{size} {log}"))?;
+                Some(Inheritance { size, log, base: RaftIndex(base) }) => {
+                    write_durably(&path, |mut file| writeln!(file, "{size} {log} {base}"))?;
                 }
                 None => {
                     if_found(fs::remove_file(&path)).map_err(IoError::at("remove", &path))?;
@@ -80,8 +83,10 @@ mod tests {
     fn grant_and_inheritance_outlast_the_process_until_they_end() {
         let dir = TempDir::new().unwrap();
         let granted = Carryover { granted: Some(900), ..Carryover::default() };
-        let inherited =
-            Carryover { inheritance: Some(Inheritance { size: 900, log: 400 }), ..granted };
+        let inherited = Carryover {
+            inheritance: Some(Inheritance { size: 900, log: 400, base: RaftIndex(7) }),
+            ..granted
+        };
         for carryover in [inherited, granted] {
             SizeFiles::read(dir.path()).update(&carryover).unwrap();
             assert_eq!(SizeFiles::read(dir.path()).carryover(), carryover);
