@@ -69,7 +69,7 @@ const LONG: usize = 10;
 const KEYS: u64 = 256;
 
 /// The build that is measured.
-const BUILD: &str = if cfg!(debug_assertions) { "test" } else { "release" };
+const BUILD: &str = if cfg!(dev_build) { "test" } else { "release" };
 
 fn main() {
     let has = |flag: &str| std::env::args().any(|argument| argument == flag);

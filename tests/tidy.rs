@@ -202,6 +202,17 @@ fn files_have_at_most_600_lines() {
     }
 }
 
+/// No build would check them: see the profiles in `Cargo.toml`.
+#[test]
+fn sources_have_no_debug_assertions() {
+    for path in ["src", "log/src", "projections/src"].into_iter().flat_map(files) {
+        let text = fs::read_to_string(&path).unwrap();
+        for word in ["debug_assert!", "debug_assert_", "debug_assertions"] {
+            assert!(!text.contains(word), "{}: {word}", path.display());
+        }
+    }
+}
+
 #[test]
 fn imports_point_downwards_without_cycles() {
     let check = |below: &str, order: Order<'_>, exceptions: &[(&str, &str)]| {

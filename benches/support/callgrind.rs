@@ -21,7 +21,7 @@ const VALUE_BYTES: usize = 256;
 
 /// The timeout of a request. The default one is too short for a build of the tests on a busy
 /// computer. A release build keeps it, because this parameter takes instructions, too.
-const TIMEOUT_QUERY: &str = if cfg!(debug_assertions) { "?timeout=60" } else { "" };
+const TIMEOUT_QUERY: &str = if cfg!(dev_build) { "?timeout=60" } else { "" };
 
 /// A kind of request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

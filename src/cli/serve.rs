@@ -28,7 +28,7 @@ use crate::storage::release::Release;
 
 /// The latest log format that `--plays-format` accepts. Test builds also accept the next one, which
 /// stands for a future format without new commands.
-const MAX_SIMULATED_FORMAT: i64 = LogFormat::NEWEST.0 as i64 + cfg!(debug_assertions) as i64;
+const MAX_SIMULATED_FORMAT: i64 = LogFormat::NEWEST.0 as i64 + cfg!(dev_build) as i64;
 
 /// How to run a machine.
 #[derive(Debug, Args)]

@@ -145,7 +145,7 @@ fn announce(identity: &Identity, machine: &Machine, data_dir: &DataDir) {
     let path = data_dir.path().canonicalize().unwrap_or_else(|_| data_dir.path().to_owned());
     tracing::info!("data: {}", path.display());
     tracing::info!("using peer protocol {PROTOCOL_VERSION}");
-    if cfg!(debug_assertions) {
+    if cfg!(dev_build) {
         tracing::info!(
             "this build is unoptimised, and several times slower; for real use, build with cargo build --release"
         );

@@ -79,7 +79,8 @@ impl<'s> Grpc<'s> {
     /// Sets keys with one transaction. Returns `false` if there is no space.
     pub(crate) fn put(&mut self, keys: impl Iterator<Item = String>, value: &str) -> bool {
         let put = |key| field(2, field(2, [field(1, key), field(2, value)].concat()));
-        let (txn, mut status) = (keys.flat_map(put).collect::<Vec<_>>(), String::new());
+        let txn = keys.map(put).collect::<Vec<_>>().concat();
+        let mut status = String::new();
         eventually("a write that is not shed", || {
             status = self.call(TXN, &txn).0.unwrap();
             status == "0" || status.contains("space exceeded")

@@ -140,7 +140,7 @@ impl Version<'_> {
     /// Lets a machine run this version at its next start.
     fn choose(self, cluster: &mut Cluster, at: usize) {
         // A test build can play a later format, so that there is one to hold back.
-        let played = NEWEST + u32::from(cfg!(debug_assertions));
+        let played = NEWEST + u32::from(cfg!(dev_build));
         let mut flags = vec![format!("--plays-format={played}")];
         let mut released = None;
         match self {
@@ -200,7 +200,7 @@ fn go_up_and_back_and_up(released: &Path, version: &str) {
         Version::Final.roll_out(cluster, &[0, 1], writers);
         assert_eq!(format(cluster.server(0)), first_format);
         Version::Final.roll_out(cluster, &[2], writers);
-        if cfg!(debug_assertions) {
+        if cfg!(dev_build) {
             eventually("the upgrade is final", || format(cluster.server(0)) > NEWEST);
         }
     });

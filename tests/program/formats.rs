@@ -94,7 +94,7 @@ fn later_log_format_raises_the_format_of_the_node_file() {
 
 /// This program refuses the data of its successors.
 #[test]
-#[cfg_attr(not(debug_assertions), ignore = "release builds cannot enable a future log format")]
+#[cfg_attr(not(dev_build), ignore = "release builds cannot enable a future log format")]
 fn future_log_format_is_refused() {
     let dirs = upgraded(&FUTURE, 11);
     for dir in dirs.iter().map(TempDir::path) {

@@ -152,7 +152,7 @@ fn start_logs_version_addresses_and_recovered_state() {
     ] {
         assert!(log.contains(part), "{log}");
     }
-    assert_eq!(log.contains("this build is unoptimised"), cfg!(debug_assertions), "{log}");
+    assert_eq!(log.contains("this build is unoptimised"), cfg!(dev_build), "{log}");
     server.post("/v1/keys/a", &[("value", "x")]);
     server.kill();
     let log = Server::start(dir.path()).startup_log.join("\n");

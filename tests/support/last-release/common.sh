@@ -21,6 +21,7 @@ share_dependencies() {
   sed -i -e "0,/^version = \"\(.*\)\"/s//version = \"\1+$2\"/" -e '/^\[profile/,$d' "$1"
   # Only its simulation needs turmoil, which would enable other features of tokio.
   sed -i "s/^turmoil.workspace.*/$(grep '^tokio.*test-util' Cargo.toml)/" "$1"
-  sed -n -e '/^etcd-.*opt-level/d' -e '/^\[profile/,$p' Cargo.toml >>"$1"
+  # Its program accepts the flags of the tests only with debug assertions.
+  sed -n -e '/^etcd = /d' -e '/^etcd-/s/, opt-level.*/ }/' -e '/^\[profile/,$p' Cargo.toml >>"$1"
   export CARGO_BUILD_BUILD_DIR="$target" CARGO_INCREMENTAL=0
 }
