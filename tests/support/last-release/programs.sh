@@ -34,6 +34,8 @@ echo 'released = { path = "../released" }' >>"$old/projections/Cargo.toml"
 cp Cargo.lock "$old"
 sed -E '/^\[\[(bench|bin)\]\]/,/^$/d' Cargo.toml >"$old/Cargo.toml"
 share_dependencies "$old/Cargo.toml" programs
+# These programs use deprecated items on purpose. The warnings would hide everything else.
+sed -i '/^\[workspace.lints.rust\]/a deprecated = "allow"' "$old/Cargo.toml"
 rm -r "$old/src" "$old/benches" "$old/examples/sqlite/tests" "$old"/tests/*.rs "$old"/tests/*/main.rs
 mkdir "$old/src"
 echo '//! Empty.' >"$old/src/lib.rs"
