@@ -356,13 +356,14 @@ fn hidden_quota_without_fallocate_is_found_by_the_next_start() {
 #[test]
 #[ignore = "needs root, to mount a small disk"]
 fn search_for_a_quota_does_not_make_xfs_seem_full() {
+    // With the default sizes: when hardly any space is left, XFS frees a file at once.
     let disk = SmallDisk::xfs();
-    assert!(Server::start_with(&disk.data(), &ARGS).stop("-TERM").0.success());
+    assert!(Server::start(&disk.data()).stop("-TERM").0.success());
     // Half of that is less than the reserve.
-    disk.take(disk.free_bytes() - 15_000_000);
+    disk.take(disk.free_bytes() - (110 << 20));
     let ballast = File::open(disk.data().join("ballast")).unwrap();
 
-    let server = Server::start_with(&disk.data(), &ARGS);
+    let server = Server::start(&disk.data());
     assert!(!is_refused(&server));
     assert_eq!(ballast.metadata().unwrap().nlink(), 1, "the ballast was deleted");
 }
