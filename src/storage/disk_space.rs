@@ -302,16 +302,23 @@ impl DiskSpace {
             }
             u64::MAX
         });
-        self.monitor.free.store(free, Ordering::Relaxed);
-        let was_low = self.is_low();
-        let is_low = if was_low {
-            free < reserve.free.saturating_add(ballast.missing()) || !ballast.restore()
+        let missing_before = ballast.missing();
+        let is_low = if self.is_low() {
+            free < reserve.free.saturating_add(missing_before) || !ballast.restore()
         } else {
             free < reserve.free
         };
         if is_low {
             ballast.delete();
         }
+
+        // The measurement precedes that change of the ballast. Until the next one, a cache would take space that is
+        // gone, or a deletion would be refused although there is space.
+        let free = match free {
+            u64::MAX => free,
+            _ => free.saturating_add(ballast.missing()).saturating_sub(missing_before),
+        };
+        self.monitor.free.store(free, Ordering::Relaxed);
         if self.monitor.is_low.swap(is_low, Ordering::Relaxed) && !is_low {
             tracing::info!("enough disk space again: accepting writes");
         }
@@ -391,6 +398,20 @@ mod tests {
             disk.update(Ok(free), reserve, &ballast);
             assert_eq!((disk.is_low(), ballast.missing() == 0), (is_low, !is_low), "{free}");
         }
+    }
+
+    #[test]
+    fn free_space_follows_the_ballast_at_once() {
+        let dir = TempDir::new().unwrap();
+        let ballast = Ballast::new(dir.path().join("ballast"), 5000);
+        let reserve = Reserve { free: 100, ballast: 5000 };
+        let disk = DiskSpace::simulated(reserve.free);
+        assert!(ballast.restore());
+
+        disk.update(Ok(10), reserve, &ballast);
+        assert!(disk.is_low() && disk.has_half_reserve());
+        disk.update(Ok(5100), reserve, &ballast);
+        assert!(!disk.is_low() && !disk.has_space_for_cache(1));
     }
 
     #[test]
