@@ -93,7 +93,7 @@ impl SegmentScan<'_> {
             Err(what) => return Ok(Found::Broken(what)),
         };
         // okaywal's own checksum is correct. So these bytes were written like this, and any fault
-        // after this point is damage, not an interrupted write.
+        // within them is damage, not an interrupted write.
         if at == segment::FILE_HEADER {
             self.check_name(number)?;
         }
@@ -102,6 +102,12 @@ impl SegmentScan<'_> {
         while offset < commit.frames.end {
             let header = frame::check(&self.bytes[offset..commit.frames.end])
                 .map_err(|what| self.damage(offset, what))?;
+            // That checksum does not cover the head of a commit, which okaywal may write on its own. In a
+            // recycled segment, an old commit of the same length then completes it.
+            if frames.is_empty() && header.commit < self.segment.first_commit {
+                let what = format!("commit {number} has the frames of commit {}", header.commit);
+                return Ok(Found::Broken(what));
+            }
             let before = frames.last().map(|(header, _)| header);
             self.check_frame(&header, before, offset, number, at == segment::FILE_HEADER)?;
             frames.push((header, offset));

@@ -124,6 +124,31 @@ fn undamaged_log_opens() {
     assert_eq!((entries.len(), torn), (5, false));
 }
 
+/// Only the head of commit 6 has reached a recycled segment, where commit 1 of the same length completes it.
+#[test]
+fn torn_commit_that_an_old_one_completes_is_discarded_unless_it_was_acknowledged() {
+    let matrix = Matrix::new();
+    let segments = matrix.dir.path().join("wal");
+    let mut recycled = matrix.bytes.clone();
+    recycled[matrix.starts[0] + 1] = 6;
+    fs::create_dir(&segments).unwrap();
+    fs::write(segments.join("witness"), &matrix.high_water).unwrap();
+    let open_torn = || {
+        fs::write(segments.join("wal-1"), &matrix.bytes).unwrap();
+        fs::write(segments.join("wal-6"), &recycled).unwrap();
+        Wal::open(&options(matrix.dir.path()))
+    };
+
+    let (wal, recovered) = open_torn().unwrap();
+    assert!(recovered.torn.is_some());
+    assert_eq!(wal.state().last, Some(entry(4).id));
+
+    write(&wal, Write::Append(vec![entry(5)]));
+    wal.close().unwrap();
+    let error = open_torn().map(drop).unwrap_err();
+    assert!(error.to_string().contains("was acknowledged"), "{error}");
+}
+
 #[test]
 fn any_flipped_bit_is_detected() {
     let matrix = Matrix::new();
