@@ -273,8 +273,16 @@ impl DiskSpace {
         Some(Volume { total, free, reserve: *reserve, ballast: *ballast })
     }
 
+    /// Counts what a cache has written. Before the next check, it could use up the reserve and the ballast.
+    pub(super) fn note_used(&self, bytes: u64) {
+        let lower = |free: u64| (free < u64::MAX).then(|| free.saturating_sub(bytes));
+        // An unknown free space stays unknown.
+        let _before = self.monitor.free.fetch_update(Ordering::Relaxed, Ordering::Relaxed, lower);
+    }
+
     /// Counts the growth of a temporary file without a name, which a quota includes.
     pub(super) fn add_unnamed(&self, bytes: u64) {
+        self.note_used(bytes);
         if let Some(file_system) = self.file_system() {
             file_system.unnamed_bytes.fetch_add(bytes, Ordering::Relaxed);
         }
@@ -412,6 +420,18 @@ mod tests {
         assert!(disk.is_low() && disk.has_half_reserve());
         disk.update(Ok(5100), reserve, &ballast);
         assert!(!disk.is_low() && !disk.has_space_for_cache(1));
+    }
+
+    #[test]
+    fn cache_stops_before_the_reserve_without_another_check() {
+        let disk = DiskSpace::simulated(100);
+        disk.note_used(50);
+        assert_eq!(disk.free_bytes(), None);
+
+        disk.set_free(200);
+        assert!(disk.has_space_for_cache(50));
+        disk.note_used(50);
+        assert!(!disk.has_space_for_cache(50));
     }
 
     #[test]

@@ -183,7 +183,13 @@ impl fmt::Debug for CheckpointWriter {
 
 /// Returns the size that a checkpoint of a state has at most.
 pub(crate) fn max_checkpoint_bytes(state: &State) -> u64 {
-    state.footprint() + RING_BYTES as u64
+    /// What the header, and each stored response, takes besides its texts.
+    const RECORD_BYTES: usize = 256;
+
+    let ring = state.ring().size().min(RING_BYTES);
+    let requests = state.requests();
+    let records = requests.size() + (requests.len() + 1) * RECORD_BYTES;
+    state.footprint() + (ring + records) as u64
 }
 
 /// Returns the size of the newest existing checkpoint.

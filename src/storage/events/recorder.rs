@@ -213,7 +213,9 @@ impl Recorder {
             open.undo_block();
             return if is_dropped { Ok(false) } else { written.map(|_| false) };
         }
-        open.end += u64::from(written?.length);
+        let length = u64::from(written?.length);
+        open.end += length;
+        self.disk.note_used(length);
         self.store.note_written(true);
         self.store.note_upkeep();
         let share = (self.store.files().kept_bytes() / 16).max(self.store.min_file_bytes);
