@@ -91,22 +91,28 @@ impl BlockCache {
         &self,
         id: BlockId,
         caching: Caching,
-        decode: impl FnOnce() -> Option<DecodedBlock>,
+        decode: impl Fn() -> Option<DecodedBlock>,
     ) -> Option<Arc<DecodedBlock>> {
-        let (id, slot) = {
+        let (entry, slot) = {
             let mut shared = lock(&self.shared);
-            let id = shared.find(id, caching).unwrap_or((id, caching));
-            (id, shared.touch(id))
+            // In this order, since an outline is completed without the lock.
+            let pending = shared.pending_outline(id);
+            let entry = shared.find(id, caching).or(pending).unwrap_or((id, caching));
+            (entry, shared.touch(entry))
         };
         let fill = || {
-            let is_outline = id.1 == Caching::Outline;
+            let is_outline = entry.1 == Caching::Outline;
             let block =
                 decode().map(|it| Arc::new(if is_outline { it.into_outline() } else { it }));
             let bytes = block.as_ref().map(|block| block.size());
-            lock(&self.shared).filled(id, bytes);
+            lock(&self.shared).filled(entry, bytes);
             block
         };
-        slot.get_or_init(fill).clone()
+        let block = slot.get_or_init(fill).clone()?;
+        if caching == Caching::Whole && !block.is_whole() {
+            return self.get(id, caching, decode);
+        }
+        Some(block)
     }
 
     /// Evicts the blocks that were not used since the last call.
@@ -137,6 +143,12 @@ impl Shared {
             cached.is_some_and(|it| kept == caching || kept == Caching::Whole || is_whole(it))
         };
         [Caching::Outline, Caching::Whole].into_iter().find(|it| serves(*it)).map(|it| (id, it))
+    }
+
+    /// Returns an outline that is being decoded. It may turn out to lack nothing.
+    fn pending_outline(&self, id: BlockId) -> Option<EntryId> {
+        let entry = (id, Caching::Outline);
+        self.blocks.get(&entry)?.slot.get().is_none().then_some(entry)
     }
 
     fn kept(&mut self, (_, caching): EntryId) -> &mut Kept {
@@ -203,6 +215,8 @@ impl Shared {
 
 #[cfg(test)]
 mod tests {
+    use std::thread;
+
     use etcd_log::{Batch, Command, KeyPath, LogTime};
     use etcd_projections::Position;
 
@@ -210,18 +224,20 @@ mod tests {
     use crate::storage::events::encoding::encode;
     use crate::storage::events::fixtures::{history, stored};
 
-    /// Reads a block that sets a value of this size. Returns the size of the value that it gets.
+    /// Returns a block that sets a value of this size.
+    fn decode(bytes: usize) -> Option<DecodedBlock> {
+        let (key, value) = (KeyPath::clean("/a").unwrap(), "v".repeat(bytes).into());
+        let log = [Batch::new(LogTime(1), vec![Command::Set { key, value, ttl: None }])];
+        let (mut raw, mut before) = (Vec::new(), Position::default());
+        for record in stored(&history(&log)) {
+            encode(&mut raw, std::mem::replace(&mut before, record.position), &record, None);
+        }
+        DecodedBlock::new(raw, Position::default()).ok()
+    }
+
+    /// Reads such a block. Returns the size of the value that it gets.
     fn read(cache: &BlockCache, offset: u64, caching: Caching, bytes: usize) -> usize {
-        let decode = || {
-            let (key, value) = (KeyPath::clean("/a").unwrap(), "v".repeat(bytes).into());
-            let log = [Batch::new(LogTime(1), vec![Command::Set { key, value, ttl: None }])];
-            let (mut raw, mut before) = (Vec::new(), Position::default());
-            for record in stored(&history(&log)) {
-                encode(&mut raw, std::mem::replace(&mut before, record.position), &record, None);
-            }
-            DecodedBlock::new(raw, Position::default()).ok()
-        };
-        let block = cache.get((0, offset), caching, decode).unwrap();
+        let block = cache.get((0, offset), caching, || decode(bytes)).unwrap();
         let at = block.heads().len() - 1;
         assert_eq!(block.key(at), b"/a");
         block.entry(at).value().unwrap().len()
@@ -277,6 +293,23 @@ mod tests {
             let cache = BlockCache::default();
             read(&cache, 0, Caching::Outline, bytes);
             assert_eq!((read(&cache, 0, Caching::Whole, bytes), cache.misses()), (bytes, misses));
+        }
+    }
+
+    #[test]
+    fn reader_of_values_waits_for_an_outline_that_may_have_them() {
+        for (bytes, misses) in [(100, 1), (100_000, 2)] {
+            let cache = BlockCache::default();
+            thread::scope(|scope| {
+                cache.get((0, 0), Caching::Outline, || {
+                    scope.spawn(|| assert_eq!(read(&cache, 0, Caching::Whole, bytes), bytes));
+                    while lock(&cache.shared).uses < 2 {
+                        thread::yield_now();
+                    }
+                    decode(bytes)
+                });
+            });
+            assert_eq!(cache.misses(), misses);
         }
     }
 }
