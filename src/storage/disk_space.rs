@@ -173,13 +173,15 @@ impl DiskSpace {
             ..Monitor::default()
         };
         let disk = Self { monitor: Arc::new(monitor) };
-        let required = reserve.free.saturating_add(ballast.missing());
+        let missing_before = ballast.missing();
+        let required = reserve.free.saturating_add(missing_before);
         let has_space = free >= required && ballast.restore();
         disk.monitor.is_low.store(!has_space, Ordering::Relaxed);
         // The log writes before the first check.
         if !has_space {
             ballast.delete();
         }
+        disk.monitor.free.store(ballast.correct(free, missing_before), Ordering::Relaxed);
 
         let watched = disk.clone();
         let monitored = disk.clone();
@@ -226,7 +228,7 @@ impl DiskSpace {
         self.monitor.is_low.store(is_full, Ordering::Relaxed);
     }
 
-    /// Returns the free space at the last check; `None` if it is unknown.
+    /// Returns the free space, as far as it was checked or counted; `None` if it is unknown.
     pub(crate) fn free_bytes(&self) -> Option<u64> {
         Some(self.monitor.free.load(Ordering::Relaxed)).filter(|free| *free < u64::MAX)
     }
@@ -273,8 +275,8 @@ impl DiskSpace {
         Some(Volume { total, free, reserve: *reserve, ballast: *ballast })
     }
 
-    /// Counts what a cache has written. Before the next check, it could use up the reserve and the ballast.
-    pub(super) fn note_used(&self, bytes: u64) {
+    /// Counts what a cache has written. Otherwise it could use up the reserve and the ballast before the next check.
+    pub(crate) fn note_used(&self, bytes: u64) {
         let lower = |free: u64| (free < u64::MAX).then(|| free.saturating_sub(bytes));
         // An unknown free space stays unknown.
         let _before = self.monitor.free.fetch_update(Ordering::Relaxed, Ordering::Relaxed, lower);
@@ -320,13 +322,7 @@ impl DiskSpace {
             ballast.delete();
         }
 
-        // The measurement precedes that change of the ballast. Until the next one, a cache would take space that is
-        // gone, or a deletion would be refused although there is space.
-        let free = match free {
-            u64::MAX => free,
-            _ => free.saturating_add(ballast.missing()).saturating_sub(missing_before),
-        };
-        self.monitor.free.store(free, Ordering::Relaxed);
+        self.monitor.free.store(ballast.correct(free, missing_before), Ordering::Relaxed);
         if self.monitor.is_low.swap(is_low, Ordering::Relaxed) && !is_low {
             tracing::info!("enough disk space again: accepting writes");
         }
@@ -351,6 +347,15 @@ impl Ballast {
     fn missing(&self) -> u64 {
         let length = fs::metadata(&self.path).map_or(0, |metadata| metadata.len());
         self.bytes.saturating_sub(length)
+    }
+
+    /// Corrects a free space that was measured before the file has changed. Until the next measurement, a cache
+    /// would take space that is gone, or a deletion would be refused although there is space.
+    fn correct(&self, free: u64, missing_before: u64) -> u64 {
+        match free {
+            u64::MAX => free,
+            _ => free.saturating_add(self.missing()).saturating_sub(missing_before),
+        }
     }
 
     /// Restores the file. Returns whether it has its full size.

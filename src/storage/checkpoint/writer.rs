@@ -189,7 +189,7 @@ pub(crate) fn max_checkpoint_bytes(state: &State) -> u64 {
     let ring = state.ring().size().min(RING_BYTES);
     let requests = state.requests();
     let records = requests.size() + (requests.len() + 1) * RECORD_BYTES;
-    state.footprint() + (ring + records) as u64
+    state.footprint() + state.staged().total_bytes() + (ring + records) as u64
 }
 
 /// Returns the size of the newest existing checkpoint.

@@ -103,7 +103,9 @@ pub(super) async fn download(
             Part::Response(Response::Done) => return Ok(draft),
             Part::Response(other) => return Err(conversation.unexpected(&other).into()),
         };
-        let (file, has_space) = (Arc::clone(&draft), disk.has_space_for_cache(0));
+        let file = Arc::clone(&draft);
+        let has_space = disk.has_space_for_cache(0);
+        let bytes = piece.len() as u64;
         let write = move || {
             if !has_space {
                 return Err(io::ErrorKind::StorageFull.into());
@@ -113,6 +115,7 @@ pub(super) async fn download(
             file.as_file().sync_data()
         };
         blocking(write).await.map_err(IoError::at("write", draft.path()))?;
+        disk.note_used(bytes);
         timeout.renew();
     }
 }
