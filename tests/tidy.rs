@@ -81,6 +81,7 @@ const FOLDERS_OF_THE_LOG: Order<'_> = &[
     &["live"],
     &["history"],
     &["wal"],
+    &["copied_file"],
     &["copier"],
     &["testing"],
     &["lib"],

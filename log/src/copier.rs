@@ -1,4 +1,5 @@
-//! The copier: writes the settled log to sealed files of its own, for backups.
+//! The copier: writes the settled log to sealed files of its own. It is for users of this library: the backups
+//! of the server are made with [`CopyWriter`](crate::CopyWriter).
 //!
 //! ```text
 //! the log    archive/ sealed segments covered by a checkpoint │ wal/ newer entries
@@ -13,10 +14,11 @@
 //! Not here: where copies are stored, and when they are made.
 
 use std::fmt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
-use crate::archive::sealed::{self, Predecessor, Sealed, SealedWriter};
+use crate::archive::sealed::{self, Predecessor, SealedWriter};
+use crate::copied_file::CopiedFile;
 use crate::disk::Disk as _;
 use crate::disk::real::RealDisk;
 use crate::error::LogError;
@@ -31,36 +33,7 @@ const LONG: u64 = 1 << 20;
 /// this many is complete, however well it compresses.
 const MAX_BYTES: u64 = 64 << 20;
 
-/// A file of a copy, whose footer has been verified.
-#[derive(Clone, Debug)]
-pub struct CopiedFile {
-    sealed: Sealed,
-    /// The path of the file.
-    path: PathBuf,
-}
-
 impl CopiedFile {
-    /// Reads a file's footer and checks the layout of the file.
-    ///
-    /// # Errors
-    ///
-    /// If the file is damaged, written by a later version, or cannot be read.
-    pub fn open(path: &Path) -> Result<Self, LogError> {
-        let sealed = Sealed::open(path, (RaftIndex(0), Index(0)))?;
-        Ok(Self { sealed, path: path.to_owned() })
-    }
-
-    /// Returns the path of the file.
-    pub fn path(&self) -> &Path {
-        &self.path
-    }
-
-    /// Returns the name under which the file must be stored. It states the first and last command.
-    pub fn name(&self) -> String {
-        let name = self.sealed.path.file_name().unwrap_or_default();
-        name.to_string_lossy().into_owned()
-    }
-
     fn is_long(&self) -> bool {
         self.sealed.bytes >= LONG || self.sealed.entry_bytes >= MAX_BYTES
     }

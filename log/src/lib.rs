@@ -62,7 +62,8 @@
 //! | `live` | [`LogReader::open_live`]: a consistent view of a log that another process is writing |
 //! | `history` | [`History`]: the history of a log as one stream of batches, opened by path |
 //! | `wal` | [`Wal`]: the write-ahead log, with the threads that write, seal and delete |
-//! | `copier` | [`Copier`]: incremental copies of the settled log, for backups |
+//! | `copied_file` | [`CopiedFile`] and [`CopyWriter`]: single sealed files, for backups |
+//! | `copier` | [`Copier`]: incremental copies of the settled log |
 //! | `testing` | simulated disks, and utilities for tests |
 //!
 //! Not here: whether a command succeeds, and the state that results from it. See the crate
@@ -101,6 +102,8 @@ mod history;
 
 mod wal;
 
+mod copied_file;
+
 mod copier;
 
 #[cfg(any(test, feature = "simulated-disk"))]
@@ -111,7 +114,8 @@ pub use archive::retention::{InvalidRetain, Retain};
 pub use archive::sealed::{
     FORMAT as SEALED_FILE_FORMAT, UNCHAINED_FORMAT as UNCHAINED_FILE_FORMAT,
 };
-pub use copier::{CopiedFile, Copier};
+pub use copied_file::{CopiedFile, CopyWriter};
+pub use copier::Copier;
 pub use error::{Damage, Gap, LogError};
 pub use files::{DurableFile, IoError, create_dir_durably, sync_dir, write_durably};
 pub use history::{Batches, History, HistoryError};

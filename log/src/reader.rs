@@ -120,7 +120,7 @@ impl LogReader {
 
     /// Returns the first entry that is not committed or not on this disk yet. A leader's entries
     /// can be committed by other machines first.
-    pub(crate) fn settled_end(&self) -> RaftIndex {
+    pub fn settled_end(&self) -> RaftIndex {
         self.end(self.state().committed).min(self.tail().unwritten())
     }
 

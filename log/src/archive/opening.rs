@@ -3,6 +3,7 @@
 //! Forgotten files are left out: they only wait for their removal, and may be damaged. Unchained ones that
 //! lead into the log stay, since they may have been fetched again.
 
+use std::cmp::Reverse;
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -106,11 +107,14 @@ impl Opening<'_> {
     fn listed(&self, dir: &Path) -> Result<Vec<(PathBuf, Index, Index)>, LogError> {
         let mut listed = list(dir)?;
         if self.tail.is_none() {
-            // While a copy is being made, a longer file with the same first command replaces the
-            // newest one. For a moment both exist.
-            let firsts: Vec<_> = listed.iter().map(|(_, first, _)| *first).collect();
-            let mut next = firsts.iter().skip(1);
-            listed.retain(|(_, first, last)| next.next() != Some(first) || last < first);
+            // While a copy is being made, a longer file replaces the newest ones. For a moment all exist.
+            listed.sort_by_key(|(_, first, last)| (*first, first <= last, Reverse(*last)));
+            let mut reached = Index(0);
+            listed.retain(|(_, first, last)| {
+                let is_replaced = first <= last && *last <= reached;
+                reached = reached.max(*last);
+                !is_replaced
+            });
         }
         Ok(listed)
     }

@@ -1,5 +1,7 @@
 //! Tests of the copier.
 
+use std::path::Path;
+
 use tempfile::TempDir;
 
 use super::*;
