@@ -15,11 +15,11 @@ mod survey;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use etcd_log::{Batch, Check, Command, Digest, Index, KeyPath, Value};
+use etcd_log::{Batch, Check, Command, Digest, Index, KeyPath, RequestHash, Value};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 
 use crate::model::erasure::{Erasure, Erasures};
-use crate::model::request::RequestRecord;
+use crate::model::request::{RecordedResult, RequestRecord};
 use crate::state::snapshot::{CheckpointItem, SnapshotHeader};
 
 pub use survey::Survey;
@@ -54,6 +54,32 @@ impl Redaction {
         (before.0 + 1..)
             .zip(&batch.commands)
             .any(|(index, it)| command::concerns(erasures, it, Index(index)))
+    }
+
+    /// Returns whether an item of a checkpoint has or had a covered value, or may tell of one.
+    pub fn concerns_item(erasures: &Erasures, item: &CheckpointItem) -> bool {
+        let is_covered = |key| erasures.of_key(key).is_some();
+        match item {
+            CheckpointItem::File { key, .. } => is_covered(key),
+            CheckpointItem::Event(event) => is_covered(&event.key),
+            CheckpointItem::Request(stored) => {
+                let record = RequestRecord::from(&**stored);
+                if let (RecordedResult::Succeeded(event), 0 | 1) = (&record.result, record.changed)
+                {
+                    return erasures.of_key(&event.key).is_some();
+                }
+                record.request.hash != RequestHash::ERASED
+            }
+            CheckpointItem::Staged(_) => true,
+            CheckpointItem::Directory { .. }
+            | CheckpointItem::Secret { .. }
+            | CheckpointItem::Revision(_) => false,
+        }
+    }
+
+    /// Also erases the last values of some covered keys, in a log that ends before they were replaced.
+    pub fn with_replaced(self, replaced: BTreeSet<KeyPath>) -> Self {
+        Self { replaced, ..self }
     }
 
     /// Moves to the span before the current one, all of whose batches a survey has seen.
