@@ -31,6 +31,13 @@ cargo_deb() {
   cargo deb --version >/dev/null 2>&1 || cargo install --locked --debug --root "$target/cargo-deb" cargo-deb@3.8.0
 }
 
+# Puts MinIO, a server of S3, on the PATH.
+minio_server() {
+  PATH="$PATH:$target/minio/bin"
+  command -v minio >/dev/null ||
+    timeout 600 micromamba create --yes --quiet --prefix "$target/minio" --channel conda-forge minio-server=2025.01.20.14.49.07
+}
+
 page_tools() {
   [ -x "$node_modules/.bin/eslint" ] || timeout 300 npm install --prefix "$target/page" \
     typescript@7.1.2 axe-core@4.14.1 eslint@10.17.0 @eslint/js@10.0.1 globals@17.15.1

@@ -137,6 +137,9 @@ tests:
       - {series: 'etcd_condition{instance="certificate-expires", code="certificate-expires", severity="any"}', values: '0x9 1x29 0x20'}
       - {series: 'etcd_condition{instance="ca-expires", code="ca-expires", severity="any"}', values: '0x9 1x29 0x20'}
       - {series: 'etcd_condition{instance="backup-behind", code="backup-behind", severity="any"}', values: '0x9 1x29 0x20'}
+      - {series: 'etcd_condition{instance="backup-unusable", code="backup-unusable", severity="any"}', values: '0x9 1x29 0x20'}
+      - {series: 'etcd_condition{instance="backup-damaged", code="backup-damaged", severity="any"}', values: '0x9 1x29 0x20'}
+      - {series: 'etcd_condition{instance="backup-upkeep-fails", code="backup-upkeep-fails", severity="any"}', values: '0x9 1x29 0x20'}
       - {series: 'etcd_condition{instance="clock-behind-log", code="clock-behind-log", severity="any"}', values: '0x9 1x29 0x20'}
       - {series: 'etcd_condition{instance="mirror-diverged", code="mirror-diverged", severity="any"}', values: '0x9 1x29 0x20'}
       - {series: 'etcd_condition{instance="mirror-interrupted", code="mirror-interrupted", severity="any"}', values: '0x9 1x29 0x20'}
@@ -169,6 +172,9 @@ tests:
           - {labels: 'ALERTS{alertname="EtcdCertificateEnds", alertstate="firing", instance="certificate-expires", port="peers", severity="ticket"}', value: 1}
           - {labels: 'ALERTS{alertname="EtcdCaEnds", alertstate="firing", instance="ca-expires", severity="ticket"}', value: 1}
           - {labels: 'ALERTS{alertname="EtcdBackupBehind", alertstate="firing", instance="backup-behind", severity="ticket"}', value: 1}
+          - {labels: 'ALERTS{alertname="EtcdBackupUnusable", alertstate="firing", instance="backup-unusable", severity="ticket"}', value: 1}
+          - {labels: 'ALERTS{alertname="EtcdBackupDamaged", alertstate="firing", instance="backup-damaged", severity="ticket"}', value: 1}
+          - {labels: 'ALERTS{alertname="EtcdBackupUpkeepFails", alertstate="firing", instance="backup-upkeep-fails", severity="ticket"}', value: 1}
           - {labels: 'ALERTS{alertname="EtcdClockBehindLog", alertstate="firing", instance="clock-behind-log", severity="ticket"}', value: 1}
           - {labels: 'ALERTS{alertname="EtcdMirrorDiverged", alertstate="firing", instance="mirror-diverged", severity="page"}', value: 1}
           - {labels: 'ALERTS{alertname="EtcdMirrorBehind", alertstate="firing", instance="mirror-interrupted", severity="ticket"}', value: 1}

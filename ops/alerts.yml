@@ -208,6 +208,33 @@ groups:
           todo: "Its log names the reason, such as a full or missing disk."
           runbook: docs/runbooks.md#the-backup-is-old
 
+      - alert: EtcdBackupUnusable
+        expr: max without (code, severity) (etcd_condition{code="backup-unusable"}) == 1
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "the backup of {{ $labels.instance }} cannot be restored, or was not verified"
+          todo: "For the cause, run etcd status."
+          runbook: docs/runbooks.md#the-backup-is-damaged
+
+      - alert: EtcdBackupDamaged
+        expr: max without (code, severity) (etcd_condition{code="backup-damaged"}) == 1
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: "the backup of {{ $labels.instance }} has lost older history"
+          todo: "For the cause, run etcd status."
+          runbook: docs/runbooks.md#the-backup-is-damaged
+
+      - alert: EtcdBackupUpkeepFails
+        expr: max without (code, severity) (etcd_condition{code="backup-upkeep-fails"}) == 1
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: "the backup of {{ $labels.instance }} cannot be checked, repaired or shortened"
+          todo: "For the cause, run etcd status."
+          runbook: docs/runbooks.md#the-backup-is-damaged
+
       - alert: EtcdClockBehindLog
         expr: max without (code, severity) (etcd_condition{code="clock-behind-log"}) == 1
         for: 15m

@@ -1,29 +1,22 @@
 //! Backups in Amazon S3 and compatible stores.
-//!
-//! The environment configures access, as for other tools: `AWS_ACCESS_KEY_ID`,
-//! `AWS_SECRET_ACCESS_KEY`, `AWS_REGION`, `AWS_ENDPOINT`. Empty variables are ignored. An endpoint
-//! that begins with `http://` is used without TLS, unless `AWS_ALLOW_HTTP` forbids it.
 
 use std::collections::BTreeSet;
-use std::ffi::OsString;
-use std::fs::{self, File};
-use std::io::Write as _;
 use std::path::Path as FilePath;
-use std::sync::{Arc, Once};
+use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use etcd_log::IoError;
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::path::Path;
 use object_store::{
-    ClientConfigKey, ClientOptions, Error, HeaderMap, HeaderValue, ObjectStore as _,
+    ClientConfigKey, ClientOptions, Error, GetOptions, HeaderMap, HeaderValue, ObjectStore as _,
     ObjectStoreExt as _, PutMode,
 };
 use tokio::runtime::Builder;
 
 use super::BackupError;
-use super::bases::{hash_of, hash_of_file};
+use super::bucket_settings::{configured, is_name};
+use super::record::{hash_of, hash_of_file};
 use super::store::{BackupStore, Sink, StoredFile};
 
 /// The maximum length of an error message of a bucket, in characters. It may be a page of XML.
@@ -42,11 +35,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_mins(30);
 /// The largest upload that takes less than [`SILENCE`] on any usable link.
 const SMALL_UPLOAD_BYTES: u64 = 512 << 10;
 
-/// The values that mean "false" in an environment variable.
-const FALSE: [&str; 5] = ["false", "0", "no", "n", "off"];
-
-/// Limits the warning about missing TLS to one: a bucket is opened again after every fault.
-static WARNED: Once = Once::new();
+/// The codes with which servers refuse an object for lack of space. The library shows them only as text.
+const FULL: [&str; 3] = ["StorageFull", "QuotaExceeded", "507 Insufficient Storage"];
 
 /// A bucket with backups.
 #[derive(Debug)]
@@ -62,8 +52,12 @@ impl Bucket {
     pub(super) fn open(url: &str) -> Result<Self, BackupError> {
         // Fails if a provider is installed already, which is fine.
         let _chosen = rustls::crypto::ring::default_provider().install_default();
+        let location = url.trim_start_matches("s3://");
+        let (name, path) = location.split_once('/').unwrap_or((location, ""));
+        if !is_name(name) {
+            return Err(BackupError::Setting(format!("{name:?} is not the name of a bucket")));
+        }
         let store = client(url, AmazonS3Builder::new(), options(SILENCE))?;
-        let path = url.trim_start_matches("s3://").split_once('/').map_or("", |(_, path)| path);
         Ok(Self { url: url.to_owned(), store, prefix: Path::from(path) })
     }
 
@@ -110,7 +104,13 @@ impl Bucket {
             waiting.join()
         });
         let waited = waited.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-        waited.map_err(|error| BackupError::Bucket { url: self.url.clone(), error })
+        waited.map_err(|error| {
+            let text = error.to_string();
+            if FULL.iter().any(|code| text.contains(code)) {
+                return BackupError::Full(reason(&error));
+            }
+            BackupError::Bucket { url: self.url.clone(), error }
+        })
     }
 }
 
@@ -127,42 +127,10 @@ fn client(
     // After the environment, whose `AWS_TIMEOUT` is meant for other programs.
     let timeout = AmazonS3ConfigKey::Client(ClientConfigKey::Timeout);
     let limit = format!("{}s", REQUEST_TIMEOUT.as_secs());
-    configured(builder.with_client_options(options), std::env::vars_os())
-        .and_then(|builder| builder.with_url(url).with_config(timeout, limit).build())
-        .map_err(|error| BackupError::Bucket { url: url.to_owned(), error })
-}
-
-/// Reads the access configuration from the environment.
-///
-/// # Errors
-///
-/// If the endpoint has no TLS, and `AWS_ALLOW_HTTP` forbids that.
-fn configured(
-    mut builder: AmazonS3Builder,
-    variables: impl Iterator<Item = (OsString, OsString)>,
-) -> Result<AmazonS3Builder, Error> {
-    let allow_http = AmazonS3ConfigKey::Client(ClientConfigKey::AllowHttp);
-    let mut is_forbidden = false;
-    let mut plain = None;
-    for (name, value) in variables {
-        let (Some(name), Some(value)) = (name.to_str(), value.to_str()) else { continue };
-        let key = name.starts_with("AWS_").then(|| name.to_ascii_lowercase().parse());
-        let Some(Ok(key)) = key.filter(|_| !value.is_empty()) else { continue };
-        let is_endpoint =
-            matches!(key, AmazonS3ConfigKey::Endpoint | AmazonS3ConfigKey::S3Endpoint);
-        if is_endpoint && value.to_ascii_lowercase().starts_with("http://") {
-            plain = Some(format!("{name}={value}"));
-        }
-        is_forbidden |= key == allow_http && FALSE.contains(&&*value.to_lowercase());
-        builder = builder.with_config(key, value);
-    }
-    let Some(endpoint) = plain else { return Ok(builder) };
-    if is_forbidden {
-        let why = format!("{endpoint} does not use TLS: set AWS_ALLOW_HTTP to true to allow that");
-        return Err(Error::Generic { store: "S3", source: why.into() });
-    }
-    WARNED.call_once(|| tracing::warn!("sending backups without TLS to {endpoint}"));
-    Ok(builder.with_config(allow_http, "true"))
+    let builder = configured(builder.with_client_options(options), std::env::vars_os());
+    let builder = builder.map_err(|why| BackupError::Setting(format!("{url}: {why}")))?;
+    let built = builder.with_url(url).with_config(timeout, limit).build();
+    built.map_err(|error| BackupError::Bucket { url: url.to_owned(), error })
 }
 
 /// Returns the message of the innermost cause. The outer errors repeat it.
@@ -223,21 +191,18 @@ impl BackupStore for Bucket {
         self.download(&self.path(name), sink)
     }
 
-    fn read_text(&self, name: &str) -> Result<Option<String>, BackupError> {
-        let path = self.path(name);
-        match self.wait(async { self.store.get(&path).await?.bytes().await }) {
-            Err(error) if error.is_missing() => Ok(None),
-            bytes => Ok(Some(String::from_utf8_lossy(&bytes?).into_owned())),
-        }
+    fn version_of(&self, name: &str) -> Result<Option<String>, BackupError> {
+        let object = self.wait(self.store.head(&self.path(name)))?;
+        Ok(object.version.filter(|version| version != "null"))
     }
 
-    fn get(&self, name: &str, to: &FilePath) -> Result<(), BackupError> {
-        let mut file = File::create_new(to).map_err(IoError::at("create", to))?;
-        let mut write = |part: &[u8]| file.write_all(part).map_err(IoError::at("write", to));
-        self.read(name, &mut write).inspect_err(|_| {
-            let _removed = fs::remove_file(to);
-        })?;
-        Ok(file.sync_all().map_err(IoError::at("sync", to))?)
+    fn has_version(&self, name: &str, version: &str) -> Result<bool, BackupError> {
+        let version = Some(version.to_owned());
+        let options = GetOptions { version, head: true, ..GetOptions::default() };
+        match self.wait(self.store.get_opts(&self.path(name), options)) {
+            Err(error) if error.is_missing() => Ok(false),
+            found => found.map(|_| true),
+        }
     }
 
     fn remove(&self, name: &str) -> Result<(), BackupError> {
@@ -246,36 +211,5 @@ impl BackupStore for Bucket {
             Err(error) if error.is_missing() => Ok(()),
             removed => removed,
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn allows_http(variables: &[(&str, &str)]) -> Result<bool, String> {
-        let variables = variables.iter().map(|(name, value)| (name.into(), value.into()));
-        let builder =
-            configured(AmazonS3Builder::new(), variables).map_err(|error| reason(&error))?;
-        let key = AmazonS3ConfigKey::Client(ClientConfigKey::AllowHttp);
-        Ok(builder.get_config_value(&key).as_deref() == Some("true"))
-    }
-
-    #[test]
-    fn http_endpoint_is_allowed_by_default() {
-        let plain = ("AWS_ENDPOINT", "http://127.0.0.1:9000");
-        for (variables, expected) in [
-            (&[plain][..], true),
-            (&[plain, ("AWS_ALLOW_HTTP", "")], true),
-            (&[plain, ("AWS_ALLOW_HTTP", "true")], true),
-            (&[("AWS_ENDPOINT_URL_S3", "http://127.0.0.1:9000")], true),
-            (&[("AWS_ENDPOINT", "https://127.0.0.1:9000")], false),
-            (&[("AWS_ENDPOINT", "")], false),
-            (&[], false),
-        ] {
-            assert_eq!(allows_http(variables), Ok(expected), "{variables:?}");
-        }
-        let refused = allows_http(&[("AWS_ALLOW_HTTP", "false"), plain]).unwrap_err();
-        assert!(refused.contains("set AWS_ALLOW_HTTP to true"), "{refused}");
     }
 }

@@ -4,7 +4,7 @@
 //! Reading needs the *identity*, which is the private key.
 
 use std::fs::{self, File};
-use std::io::{self, BufReader, Write as _};
+use std::io::{self, BufReader, Read as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::Arc;
@@ -15,11 +15,10 @@ use age::{Decryptor, Encryptor, pq, x25519};
 use etcd_log::{DurableFile, IoError, write_durably};
 
 use super::BackupError;
-use super::store::BackupStore;
-use crate::util::files::{if_found, paths_in};
+use crate::util::files::if_found;
 
-/// The file of a series that names its recipient.
-const RECIPIENT: &str = "recipient";
+/// How an encrypted file begins.
+const MAGIC: [u8; 14] = *b"age-encryption";
 
 /// The file in the data directory of a machine that was last started with a recipient.
 const OF_MACHINE: &str = "backup-recipient";
@@ -41,20 +40,6 @@ impl Recipient {
         Self { text: key.to_string(), key: Arc::new(key) }
     }
 
-    /// Returns the recipient of a series; `None` if that is not encrypted.
-    pub(super) fn of_series(
-        destination: &dyn BackupStore,
-        folder: &str,
-    ) -> Result<Option<Self>, BackupError> {
-        let name = format!("{folder}/{RECIPIENT}");
-        let invalid = |error| IoError::at("read", Path::new(&name))(io::Error::other(error));
-        Ok(destination
-            .read_text(&name)?
-            .map(|text| text.parse::<Self>())
-            .transpose()
-            .map_err(invalid)?)
-    }
-
     /// Returns the file with the recipient of a stopped machine, if it had one.
     pub(crate) fn file_in(data_dir: &Path) -> Option<PathBuf> {
         Some(data_dir.join(OF_MACHINE)).filter(|path| path.exists())
@@ -69,16 +54,6 @@ impl Recipient {
                 if_found(fs::remove_file(&path)).map(drop).map_err(IoError::at("remove", &path))
             }
         }
-    }
-
-    /// Marks a series as encrypted for this recipient.
-    pub(super) fn claim(
-        &self,
-        destination: &dyn BackupStore,
-        folder: &str,
-        drafts: &Path,
-    ) -> Result<(), BackupError> {
-        destination.write_text(&format!("{folder}/{RECIPIENT}"), &self.text, drafts)
     }
 
     fn encrypt(&self, plain: &Path, encrypted: &Path) -> io::Result<()> {
@@ -105,6 +80,12 @@ pub(super) fn encrypted(
         .map(|()| store(&draft));
     let _removed = fs::remove_file(&draft);
     stored?
+}
+
+/// Returns whether a file begins like an encrypted one.
+pub(super) fn is_encrypted(path: &Path) -> bool {
+    let mut start = [0; MAGIC.len()];
+    File::open(path).and_then(|mut file| file.read_exact(&mut start)).is_ok() && start == MAGIC
 }
 
 impl FromStr for Recipient {
@@ -139,7 +120,7 @@ impl fmt::Debug for Recipient {
 
 /// A private key.
 #[derive(Clone)]
-pub(super) struct Identity {
+struct Identity {
     recipient: Recipient,
     key: Arc<dyn age::Identity + Send + Sync>,
 }
@@ -151,19 +132,6 @@ impl Identity {
         }
         let key = line.parse::<pq::Identity>().ok()?;
         Some(Self { recipient: Recipient::new(key.to_public()), key: Arc::new(key) })
-    }
-
-    /// Replaces each file of a directory by its plain contents.
-    pub(super) fn decrypt_all(&self, dir: &Path) -> Result<(), IoError> {
-        for path in paths_in(dir)? {
-            let decrypted = write_durably(&path, |mut out| {
-                let decryptor = Decryptor::new_buffered(BufReader::new(File::open(&path)?));
-                let plain = decryptor.and_then(|it| it.decrypt(iter::once(&*self.key as _)));
-                io::copy(&mut plain.map_err(io::Error::other)?, &mut out).map(drop)
-            });
-            decrypted.map_err(|error| IoError::at("decrypt", &path)(error.source))?;
-        }
-        Ok(())
     }
 }
 
@@ -192,10 +160,20 @@ impl Identities {
         Ok(recipient)
     }
 
-    /// Returns the private key of a recipient.
-    pub(super) fn of(&self, recipient: &Recipient) -> Result<&Identity, BackupError> {
-        let found = self.0.iter().find(|identity| identity.recipient == *recipient);
-        found.ok_or_else(|| BackupError::NoIdentity(recipient.text.chars().take(62).collect()))
+    /// Fails unless the private key of a recipient is among them.
+    pub(super) fn require(&self, recipient: &Recipient) -> Result<(), BackupError> {
+        if self.0.iter().any(|identity| identity.recipient == *recipient) {
+            return Ok(());
+        }
+        Err(BackupError::NoIdentity(recipient.text.chars().take(62).collect()))
+    }
+
+    /// Writes the plain contents of a file. If none of the keys opens it, the error is of the kind `Other`.
+    pub(super) fn decrypt(&self, encrypted: &Path, mut out: &File) -> io::Result<()> {
+        let decryptor = Decryptor::new_buffered(BufReader::new(File::open(encrypted)?));
+        let keys = self.0.iter().map(|identity| &*identity.key as _);
+        let mut plain = decryptor.and_then(|it| it.decrypt(keys)).map_err(io::Error::other)?;
+        io::copy(&mut plain, &mut out).map(drop)
     }
 }
 

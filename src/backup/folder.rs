@@ -2,16 +2,18 @@
 
 use std::fs::{self, File};
 use std::io::{self, Read as _};
-use std::os::unix::fs::{MetadataExt as _, fchown, symlink};
+use std::os::unix::fs::{MetadataExt as _, fchown};
 use std::path::{Path, PathBuf};
 
-use etcd_log::{DurableFile, IoError, create_dir_durably, sync_dir, write_durably};
+use etcd_log::{DurableFile, IoError, create_dir_durably, sync_dir};
 
 use super::BackupError;
 use super::store::{BackupStore, PIECE_BYTES, Sink, StoredFile, read_pieces};
+use crate::storage::file_system::measure_file_system;
+use crate::util::error_chain::ErrorChain;
 use crate::util::files::if_found;
 
-/// How many times a directory is listed until two lists in a row are the same.
+/// How many times a directory is listed until two lists in a row agree.
 const MAX_LISTS: usize = 1000;
 
 /// A directory with backups.
@@ -27,19 +29,21 @@ impl Folder {
 
     /// Lists a directory. The flag is set if an entry is a directory itself.
     ///
-    /// While the running machine replaces its newest file by a longer one, a list may contain
-    /// neither. So a list only counts if the next one has the same files.
+    /// While the running machine replaces its newest files by a longer one, a list may contain
+    /// none of them. So a list only counts if the next one begins with the same files.
     fn entries(&self, folder: &str) -> Result<Vec<(StoredFile, bool)>, IoError> {
         let path = self.path.join(folder);
-        let mut before = None;
+        let mut before: Option<Vec<String>> = None;
         for _ in 0..MAX_LISTS {
             let entries = entries_at(&path)?;
             let names = entries.as_ref().map(|entries| {
                 let complete = entries.iter().filter(|(stored, _)| !is_incomplete(&stored.name));
                 complete.map(|(stored, _)| stored.name.clone()).collect::<Vec<_>>()
             });
-            match entries {
-                Some(entries) if names == before => return Ok(entries),
+            match (entries, &names, &before) {
+                (Some(entries), Some(names), Some(before)) if names.starts_with(before) => {
+                    return Ok(entries);
+                }
                 _ => before = names,
             }
         }
@@ -88,7 +92,7 @@ impl BackupStore for Folder {
 
     fn put(&self, name: &str, file: &Path) -> Result<(), BackupError> {
         let path = self.path.join(name);
-        create_dir_durably(path.parent().unwrap_or(&self.path))?;
+        create_dir_durably(path.parent().unwrap_or(&self.path)).map_err(write_error)?;
         let mut from = File::open(file).map_err(IoError::at("read", file))?;
         let mode = from.metadata().map_err(IoError::at("read", file))?.mode();
         let new = DurableFile::at(&path).with_mode(mode).only_new();
@@ -97,50 +101,36 @@ impl BackupStore for Folder {
                 let is_same = is_same(file, &path).map_err(IoError::at("read", &path))?;
                 if is_same { Ok(()) } else { Err(BackupError::Other(path)) }
             }
-            written => Ok(written?),
+            written => written.map_err(write_error),
         }
     }
 
     fn replace(&self, name: &str, file: &Path) -> Result<(), BackupError> {
         let path = self.path.join(name);
-        create_dir_durably(path.parent().unwrap_or(&self.path))?;
-        Ok(write_durably(&path, |mut out| {
+        create_dir_durably(path.parent().unwrap_or(&self.path)).map_err(write_error)?;
+        let mode = file.metadata().map_err(IoError::at("read", file))?.mode();
+        let written = DurableFile::at(&path).with_mode(mode).write(|mut out| {
             // The file stays as private as it was.
             if let Ok(old) = fs::metadata(&path) {
                 let _kept = out.set_permissions(old.permissions());
                 let _kept = fchown(out, Some(old.uid()), Some(old.gid()));
             }
             io::copy(&mut File::open(file)?, &mut out).map(drop)
-        })?)
-    }
-
-    fn read_text(&self, name: &str) -> Result<Option<String>, BackupError> {
-        let path = self.path.join(name);
-        Ok(if_found(fs::read_to_string(&path)).map_err(IoError::at("read", &path))?)
+        });
+        written.map_err(write_error)
     }
 
     fn read(&self, name: &str, sink: Sink<'_>) -> Result<(), BackupError> {
         Ok(read_pieces(&self.path.join(name), sink)?)
     }
 
-    fn get(&self, name: &str, to: &Path) -> Result<(), BackupError> {
-        let path = self.path.join(name);
-        let mut from = File::open(&path).map_err(IoError::at("read", &path))?;
-        let mut file = File::create_new(to).map_err(IoError::at("create", to))?;
-        io::copy(&mut from, &mut file).map_err(IoError::at("copy", &path))?;
-        Ok(file.sync_all().map_err(IoError::at("sync", to))?)
-    }
-
-    fn link_or_copy(&self, name: &str, to: &Path) -> Result<(), BackupError> {
-        let path = self.path.join(name);
-        let path = path.canonicalize().map_err(IoError::at("read", &path))?;
-        Ok(symlink(path, to).map_err(IoError::at("create", to))?)
-    }
-
-    fn clear_up(&self, folder: &str) -> Result<(), BackupError> {
-        let mut drafts =
-            self.entries(folder)?.into_iter().filter(|(it, _)| is_incomplete(&it.name));
-        drafts.try_for_each(|(draft, _)| self.remove(&format!("{folder}/{}", draft.name)))
+    fn clear_up(&self, folder: &str, is_left: &dyn Fn(&str) -> bool) -> Result<(), BackupError> {
+        for (StoredFile { name, .. }, _) in self.entries(folder)? {
+            if name.strip_suffix(".tmp").is_some_and(is_left) {
+                self.remove(&format!("{folder}/{name}"))?;
+            }
+        }
+        Ok(())
     }
 
     fn remove(&self, name: &str) -> Result<(), BackupError> {
@@ -153,6 +143,22 @@ impl BackupStore for Folder {
 
     fn remove_if_empty(&self, folder: &str) {
         let _removed = fs::remove_dir(self.path.join(folder));
+    }
+
+    fn free_bytes(&self) -> Option<u64> {
+        let (free, total) = measure_file_system(&self.path).ok()?;
+        // Some network file systems report no sizes.
+        (total > 0).then_some(free)
+    }
+}
+
+/// Tells a full destination from other failures.
+fn write_error(error: IoError) -> BackupError {
+    match error.source.kind() {
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
+            BackupError::Full(ErrorChain(&error).to_string())
+        }
+        _ => error.into(),
     }
 }
 
@@ -205,8 +211,7 @@ mod tests {
             [("x", 3)]
         );
         assert_eq!(folder.folders("c").unwrap(), ["m"]);
-        folder.get("c/m/x", &dir.path().join("back")).unwrap();
-        assert_eq!(fs::read(dir.path().join("back")).unwrap(), b"one");
+        assert_eq!(fs::read(dir.path().join("b/c/m/x")).unwrap(), b"one");
         for _ in 0..2 {
             folder.remove("c/m/x").unwrap();
         }

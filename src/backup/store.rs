@@ -5,6 +5,7 @@ use std::fs::File;
 use std::io::{self, BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use etcd_log::IoError;
@@ -16,7 +17,7 @@ use super::folder::Folder;
 pub(super) const PIECE_BYTES: usize = 64 << 10;
 
 /// Receives the bytes of a file, piece by piece.
-pub(super) type Sink<'s> = &'s mut dyn FnMut(&[u8]) -> Result<(), IoError>;
+pub type Sink<'s> = &'s mut dyn FnMut(&[u8]) -> Result<(), IoError>;
 
 /// The URL of a backup destination: a path, `file:///backups`, or `s3://bucket/prefix`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,7 +44,7 @@ pub enum InvalidUrl {
 }
 
 /// A file in a backup.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct StoredFile {
     /// The file's name in the listed directory.
     pub name: String,
@@ -84,13 +85,6 @@ pub trait BackupStore: fmt::Debug + Send + Sync {
     /// If the file cannot be written.
     fn replace(&self, name: &str, file: &Path) -> Result<(), BackupError>;
 
-    /// Returns the text of a small file; `None` if it does not exist.
-    ///
-    /// # Errors
-    ///
-    /// If it cannot be read.
-    fn read_text(&self, name: &str) -> Result<Option<String>, BackupError>;
-
     /// Stores a line as a file, through a draft in a local directory.
     ///
     /// # Errors
@@ -110,30 +104,13 @@ pub trait BackupStore: fmt::Debug + Send + Sync {
     /// If the file does not exist or cannot be read, or the sink fails.
     fn read(&self, name: &str, sink: Sink<'_>) -> Result<(), BackupError>;
 
-    /// Copies a file to a new local path.
-    ///
-    /// # Errors
-    ///
-    /// If the file does not exist, or cannot be read or written.
-    fn get(&self, name: &str, to: &Path) -> Result<(), BackupError>;
-
-    /// Makes a file readable at a new local path, without a copy if possible. Only for files that
-    /// are not deleted meanwhile.
-    ///
-    /// # Errors
-    ///
-    /// As [`Self::get`].
-    fn link_or_copy(&self, name: &str, to: &Path) -> Result<(), BackupError> {
-        self.get(name, to)
-    }
-
-    /// Deletes the incomplete files in a directory, which an interrupted process has left. Buckets
-    /// never show any.
+    /// Deletes the incomplete files in a directory, which an interrupted process has left, if `is_left` holds for
+    /// their final names. Buckets never show any.
     ///
     /// # Errors
     ///
     /// As [`Self::remove`].
-    fn clear_up(&self, _folder: &str) -> Result<(), BackupError> {
+    fn clear_up(&self, _folder: &str, _is_left: &dyn Fn(&str) -> bool) -> Result<(), BackupError> {
         Ok(())
     }
 
@@ -146,6 +123,29 @@ pub trait BackupStore: fmt::Debug + Send + Sync {
 
     /// Tries to delete an empty directory. Buckets have none.
     fn remove_if_empty(&self, _folder: &str) {}
+
+    /// Returns the free space, if the destination tells it.
+    fn free_bytes(&self) -> Option<u64> {
+        None
+    }
+
+    /// Returns the version of a file, if the destination keeps the files that are replaced.
+    ///
+    /// # Errors
+    ///
+    /// If the file cannot be read.
+    fn version_of(&self, _name: &str) -> Result<Option<String>, BackupError> {
+        Ok(None)
+    }
+
+    /// Returns whether it still has such a version.
+    ///
+    /// # Errors
+    ///
+    /// If it does not tell.
+    fn has_version(&self, _name: &str, _version: &str) -> Result<bool, BackupError> {
+        Ok(false)
+    }
 }
 
 /// Passes a local file to a sink.
@@ -196,11 +196,11 @@ impl BackupUrl {
     /// # Errors
     ///
     /// If its configuration is invalid.
-    pub fn open(&self) -> Result<Box<dyn BackupStore>, BackupError> {
+    pub fn open(&self) -> Result<Arc<dyn BackupStore>, BackupError> {
         match self {
-            Self::Folder(path) => Ok(Box::new(Folder::new(path.clone()))),
+            Self::Folder(path) => Ok(Arc::new(Folder::new(path.clone()))),
             #[cfg(feature = "s3")]
-            Self::Bucket(url) => Ok(Box::new(super::bucket::Bucket::open(url)?)),
+            Self::Bucket(url) => Ok(Arc::new(super::bucket::Bucket::open(url)?)),
         }
     }
 }

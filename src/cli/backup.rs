@@ -9,7 +9,7 @@ use clap::{Args, Subcommand};
 use etcd_log::{IoError, Retain};
 
 use super::output::{is_closed_pipe, wait};
-use super::values::{parse_life, secret};
+use super::values::{parse_interval, parse_life, secret};
 use crate::backup::{BackupUrl, Identities, Recipient};
 use crate::tools::backup::{self, BackupCommandError};
 use crate::util::text_file;
@@ -108,15 +108,19 @@ impl BackupCommand {
     }
 }
 
-/// Parses an age. It refuses `6m`: taking months for minutes would delete almost all history.
-pub(super) fn parse_backup_age(text: &str) -> Result<Duration, &'static str> {
-    if text == "forever" {
-        return Ok(Duration::MAX);
-    }
-    let age = match text.parse() {
-        Ok(Retain::Age(age)) => Some(age),
-        _ if text.contains(['m', 'M']) => None,
-        _ => parse_life(text).ok().map(Duration::from_secs),
+/// Parses an age or a size. It refuses `6m` and `90`: a wrong guess at the unit would delete almost all history.
+pub(super) fn parse_backup_retain(text: &str) -> Result<Retain, &'static str> {
+    let retain = match text.parse() {
+        Ok(Retain::Bytes(_)) if !text.ends_with(['B', 'b', 'i', 'G', 'g', 'T', 't']) => None,
+        Ok(retain) => Some(retain),
+        Err(_) if text.contains(['m', 'M']) => None,
+        Err(_) => parse_life(text).ok().map(|seconds| Retain::Age(Duration::from_secs(seconds))),
     };
-    age.filter(|age| !age.is_zero()).ok_or("expected an age like 90d, 12h or 2w, or forever")
+    let nothing = [Retain::Age(Duration::ZERO), Retain::Bytes(0)];
+    let retain = retain.filter(|retain| !nothing.contains(retain));
+    retain.ok_or("expected an age like 90d, 12h or 2w, a size like 50GiB, or forever")
+}
+
+pub(super) fn parse_check_interval(text: &str) -> Result<Duration, String> {
+    parse_interval(text).or_else(|_| parse_life(text).map(Duration::from_secs))
 }

@@ -115,6 +115,6 @@ impl ForkArgs {
     pub(super) fn fork(self) -> Fork {
         let Self { log, at, into, name, without_end } = self;
         let from = LogPath::new(log).without_end(without_end);
-        Fork { from, at, into, name, is_outdated: false }
+        Fork { from, at, into, name }
     }
 }

@@ -10,9 +10,9 @@ use super::backup::IdentityArg;
 use super::default_names::DEFAULT_NAME;
 use super::etcd_settings::{Members, parse_members, parse_switch};
 use super::output::wait;
-use super::values::parse_name;
+use super::values::{parse_name, parse_size};
 use crate::backup::BackupUrl;
-use crate::tools::restore::{self, Restore};
+use crate::tools::restore::{self, Restore, Room, Target};
 use crate::tools::take_over::SnapshotRestore;
 use crate::util::point_in_time::PointInTime;
 
@@ -39,10 +39,21 @@ pub(super) struct RestoreArgs {
     /// Backups, or a snapshot or data directory of etcd
     #[arg(value_name = "PATH|URL")]
     from: BackupUrl,
+    /// Further places with backups of the same cluster
+    #[arg(value_name = "PLACE")]
+    others: Vec<BackupUrl>,
     /// Restore the state at this point in time: an index, a
     /// date and time, or a duration before the end (-1h30m)
     #[arg(long, value_name = "WHEN", allow_hyphen_values = true, verbatim_doc_comment)]
     at: Option<PointInTime>,
+    /// If the newest state is damaged, restore the last
+    /// intact one, and lose all later writes
+    #[arg(long, conflicts_with = "at", verbatim_doc_comment)]
+    intact_part: bool,
+    /// Bring at most this much history; 0 for the state alone
+    /// [default: what fits on the volume]
+    #[arg(long, value_name = "SIZE", value_parser = parse_size, verbatim_doc_comment)]
+    history: Option<u64>,
     /// Data directory of the new machine (new or empty)
     /// [default for a snapshot: NAME.etcd]
     #[arg(verbatim_doc_comment)]
@@ -92,7 +103,7 @@ struct SnapshotArgs {
 
 impl RestoreArgs {
     pub(super) fn run(self) -> Result<(), Box<dyn Error>> {
-        let Self { from, at, into, name, identity, snapshot } = self;
+        let Self { from, others, at, intact_part, history, into, name, identity, snapshot } = self;
         let revision_bump = snapshot.revision_bump()?;
         let without_hash = snapshot.skip_hash_check == Some(true);
         let is_for_snapshot =
@@ -107,6 +118,12 @@ impl RestoreArgs {
                 if at.is_some() {
                     return Err(usage("--at is for backups; a snapshot has no times").into());
                 }
+                if intact_part || history.is_some() || !others.is_empty() {
+                    return Err(usage(
+                        "--intact-part, --history and further places are for backups",
+                    )
+                    .into());
+                }
                 let name = name.unwrap_or_else(|| DEFAULT_NAME.to_owned());
                 let into = into.unwrap_or_else(|| format!("{name}.etcd").into());
                 let members = snapshot.initial_cluster.map(|it| it.0).unwrap_or_default();
@@ -119,7 +136,15 @@ impl RestoreArgs {
                     usage(&format!("{from} is not a snapshot file, and backups need --data-dir"))
                 };
                 let into = into.ok_or_else(missing)?;
-                let what = Restore { from, at, into, name, identities: identity.read()? };
+                let newest = if intact_part { Target::LastIntact } else { Target::Newest };
+                let what = Restore {
+                    from: [from].into_iter().chain(others).collect(),
+                    target: at.map_or(newest, Target::At),
+                    room: history.map(Room::Log),
+                    into,
+                    name,
+                    identities: identity.read()?,
+                };
                 wait(async |out| restore::restore(&what, out))
             }
         }

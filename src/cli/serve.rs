@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use clap::builder::ArgPredicate;
 use clap::{ArgGroup, Args};
-use etcd_log::LogFormat;
+use etcd_log::{LogFormat, Retain};
 use etcd_projections::WatchRing;
 
-use super::backup::parse_backup_age;
+use super::backup::{parse_backup_retain, parse_check_interval};
 use super::etcd_settings::{EtcdArgs, HAS_NETWORK, parse_switch};
 use super::mirror_args::MirrorArgs;
 use super::output::LineFormat;
@@ -203,10 +203,16 @@ pub(super) struct ServeArgs {
     backup_interval: Duration,
 
     /// Keep this much history in that backup: an
-    /// age (90d, 2w), or forever
-    #[arg(long, value_name = "AGE", default_value = "forever", value_parser = parse_backup_age, requires = "backup_to")]
+    /// age (90d), a size (50GiB), or forever
+    #[arg(long, value_name = "LIMIT", default_value = "forever", value_parser = parse_backup_retain, requires = "backup_to")]
     #[arg(help_heading = "Storage", verbatim_doc_comment)]
-    backup_retain: Duration,
+    backup_retain: Retain,
+
+    /// Interval at which that backup is read
+    /// back; 7 times as long for its history
+    #[arg(long, value_name = "TIME", default_value = "1d", value_parser = parse_check_interval, requires = "backup_to")]
+    #[arg(help_heading = "Storage", verbatim_doc_comment)]
+    backup_check: Duration,
 
     /// Encrypt backups for this public key
     /// of age (etcd backup keygen)

@@ -96,6 +96,8 @@ codes! {
     NotErased = "not-erased", Problem;
     /// The continuous backup is overdue.
     BackupBehind = "backup-behind", Problem;
+    /// Its newest state cannot be restored, or was not verified for long.
+    BackupUnusable = "backup-unusable", Problem;
     /// The certificate of a port has expired, or soon will.
     CertificateExpires = "certificate-expires", Problem;
     /// A mirror does not record.
@@ -109,6 +111,10 @@ codes! {
     DataOutgrowsDisk = "data-outgrows-disk", Warning;
     /// The disk is too small for `--retain`.
     RetainDoesNotFit = "retain-does-not-fit", Warning;
+    /// The continuous backup has lost history that the machine cannot replace.
+    BackupDamaged = "backup-damaged", Warning;
+    /// It cannot be checked, repaired or shortened.
+    BackupUpkeepFails = "backup-upkeep-fails", Warning;
     /// A trusted CA has expired, or soon will.
     CaExpires = "ca-expires", Warning;
     /// The logged time is far ahead of the machine's clock.

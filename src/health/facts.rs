@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use chrono::{DateTime, Utc};
+use etcd_log::Index;
 use etcd_log::LogFormat;
 use serde::{Deserialize, Serialize};
 
@@ -43,7 +44,7 @@ pub(crate) struct Facts {
     pub(crate) erasure_failure: Option<String>,
     /// Why they stay in its backup.
     pub(crate) backup_obstacle: Option<String>,
-    pub(crate) backup: Option<BackupAge>,
+    pub(crate) backup: Option<BackupFacts>,
 
     /// Its own data limit.
     pub(crate) data_limit: Option<Limit>,
@@ -117,16 +118,40 @@ pub(crate) struct MirrorFacts {
     pub(crate) since_comparison: Option<Duration>,
 }
 
-/// The age of a continuous backup.
+/// How current and how complete a continuous backup is.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct BackupAge {
+pub struct BackupFacts {
     /// The time since it was last up to date; before the first backup, since the machine's start.
     pub age_seconds: u64,
     /// The interval between backups.
     pub interval_seconds: u64,
     /// Whether no backup has succeeded since the machine's start.
     pub pending: bool,
+    /// The oldest index that a restore reaches.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub oldest_index: Option<Index>,
+    /// Its logged time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub oldest_time: Option<DateTime<Utc>>,
+    /// The time within which all that the newest state needs was read back.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub verified_seconds: Option<u64>,
+    /// The same; before the first check, the time since the machine's start.
+    #[serde(skip)]
+    pub unverified_seconds: u64,
+    /// The interval between checks.
+    #[serde(skip)]
+    pub check_seconds: u64,
+    /// Why the newest state cannot be restored.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unusable: Option<String>,
+    /// Why earlier states cannot be.
+    #[serde(skip)]
+    pub damage: Option<String>,
+    /// Why it cannot be checked, repaired or shortened.
+    #[serde(skip)]
+    pub failure: Option<String>,
 }
 
 /// A limit for the data, and how much of it is used.

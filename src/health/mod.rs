@@ -22,5 +22,5 @@ mod verdict;
 
 pub use condition::{Code, Condition, Severity};
 pub(crate) use facts::{AbsentLimit, DiskForData, Facts, Member, MemberFault, MirrorFacts, Usage};
-pub use facts::{BackupAge, Limit, LimitKind};
+pub use facts::{BackupFacts, Limit, LimitKind};
 pub(crate) use verdict::{conditions, duration_text};

@@ -46,7 +46,12 @@ fn machine_without_its_files_does_not_blame_the_others() {
 #[test]
 fn backup_is_behind_five_minutes_after_it_was_due() {
     let after = |age_seconds, pending| {
-        let backup = Some(BackupAge { age_seconds, interval_seconds: 3600, pending });
+        let backup = Some(BackupFacts {
+            age_seconds,
+            interval_seconds: 3600,
+            pending,
+            ..BackupFacts::default()
+        });
         texts(&Facts { backup, ..Facts::default() })
     };
     assert_eq!(after(3900, false), [""; 0]);
@@ -56,6 +61,17 @@ fn backup_is_behind_five_minutes_after_it_was_due() {
     );
     assert_eq!(after(300, true), [""; 0]);
     assert!(after(301, true)[0].contains("no backup has succeeded since the start 5m ago"));
+}
+
+#[test]
+fn current_backup_needs_a_check() {
+    let after = |unverified_seconds| {
+        let backup =
+            BackupFacts { unverified_seconds, check_seconds: 3600, ..BackupFacts::default() };
+        codes(&Facts { backup: Some(backup), ..Facts::default() })
+    };
+    assert_eq!(after(7500), [""; 0]);
+    assert_eq!(after(7501), ["backup-unusable"]);
 }
 
 #[test]

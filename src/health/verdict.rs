@@ -48,6 +48,7 @@ pub(crate) fn conditions(facts: &Facts) -> Vec<Condition> {
     verdict.disk();
     verdict.history();
     verdict.backup();
+    verdict.backup_check();
     verdict.limits();
     verdict.certificates();
     verdict.security();
@@ -218,6 +219,34 @@ impl Verdict<'_> {
             format!("backup is {age} old")
         };
         self.add(Code::BackupBehind, facts, "the machine's log names the reason");
+    }
+
+    fn backup_check(&mut self) {
+        let Some(backup) = &self.facts.backup else { return };
+        let elsewhere = "if this lasts, write one to another place with etcd backup make";
+        let overdue = backup.check_seconds.saturating_mul(2).saturating_add(BACKUP_MARGIN_SECONDS);
+        if let Some(why) = &backup.unusable {
+            self.add(Code::BackupUnusable, format!("backup cannot be restored: {why}"), elsewhere);
+        } else if backup.unverified_seconds > overdue && !backup.pending {
+            let facts =
+                format!("backup was not verified for {}", duration_text(backup.unverified_seconds));
+            self.add(Code::BackupUnusable, facts, "run etcd backup verify");
+        }
+        if let Some(damage) = &backup.damage {
+            self.add(
+                Code::BackupDamaged,
+                format!("backup {damage}"),
+                "see \"The backup is damaged\" in the runbooks",
+            );
+        }
+        if let Some(why) = &backup.failure {
+            let facts = format!("cannot check, repair or shorten the backup: {why}");
+            self.add(
+                Code::BackupUpkeepFails,
+                facts,
+                "check the space and the permissions of its destination",
+            );
+        }
     }
 
     fn limits(&mut self) {

@@ -10,8 +10,7 @@ use etcd_projections::Access;
 use super::Node;
 use crate::backup::BackupTask;
 use crate::health::{
-    self, AbsentLimit, BackupAge, Code, Condition, Facts, Limit, LimitKind, Member, MemberFault,
-    Severity,
+    self, AbsentLimit, Code, Condition, Facts, Limit, LimitKind, Member, MemberFault, Severity,
 };
 use crate::storage::etcd_snapshot::passwords_without_bcrypt;
 
@@ -56,7 +55,7 @@ impl Node {
             retain_shortfall: inner.upkeep.history_status().shortfall,
             erasure_failure: inner.upkeep.erasure_failure(),
             backup_obstacle: cleanliness.and_then(|backup| backup.obstacle),
-            backup: self.backup_age(),
+            backup: self.backup_facts(),
             data_limit: Some(inner.data_limits.binding(self.memory().plan())),
             absent_limit: self.absent_limit(),
             root_quota: self.root_quota(),
@@ -98,15 +97,6 @@ impl Node {
             faulty.push(Member { name, peer_url: machine.peer_url.to_string(), fault });
         }
         faulty
-    }
-
-    fn backup_age(&self) -> Option<BackupAge> {
-        let (_, interval) = self.inner.backup_task.as_ref()?.always.as_ref()?;
-        Some(BackupAge {
-            age_seconds: self.inner.metrics.backup_age().unwrap_or_default().as_secs(),
-            interval_seconds: interval.as_secs(),
-            pending: !self.inner.metrics.has_backed_up(),
-        })
     }
 
     fn absent_limit(&self) -> Option<AbsentLimit> {

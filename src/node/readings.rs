@@ -42,6 +42,7 @@ impl Node {
         self.read_revisions(&mut read);
         self.read_state(&mut read);
         self.read_history(&mut read);
+        self.read_backup(&mut read);
         self.read_memory(&mut read);
         self.read_mirror(&mut read);
         read

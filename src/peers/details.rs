@@ -10,7 +10,7 @@ use etcd_log::Index;
 use serde::{Deserialize, Serialize};
 
 use super::mirror::Recording;
-use crate::health::{BackupAge, Condition, Limit};
+use crate::health::{BackupFacts, Condition, Limit};
 use crate::retention::{HistoryLimit, HistoryStatus};
 
 /// The details of a machine. The API shows them in the same form.
@@ -27,7 +27,7 @@ pub struct Details {
     /// Whether authentication is enabled in its state.
     pub authentication: bool,
     /// Its continuous backup, if it has one.
-    pub backup: Option<BackupAge>,
+    pub backup: Option<BackupFacts>,
     /// When the certificate of each port with TLS expires: `clients`, `peers`.
     pub certificates: BTreeMap<String, DateTime<Utc>>,
     /// When the first CA that each of these ports trusts expires.

@@ -1,4 +1,4 @@
-//! Removing erased values from a log and its checkpoints: those of a machine, or of a backup.
+//! Removing erased values from the log and the checkpoints of a machine.
 //!
 //! Not here: which values go (`etcd_projections::Redaction`), how a sealed file is replaced (`etcd-log`), and
 //! the steps around that on a running machine (`upkeep::erase`).

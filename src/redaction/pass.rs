@@ -78,19 +78,6 @@ impl<L: LogStorage> Pass<'_, L> {
         }
     }
 
-    /// Returns the erasures in the log before an entry.
-    ///
-    /// # Errors
-    ///
-    /// If it cannot be replayed.
-    pub fn erasures(&mut self, end: RaftIndex) -> Result<Erasures, EraseError> {
-        let start = self.starts(end, Index(u64::MAX))?.into_iter().next();
-        let start = start.ok_or(EraseError::NoStart(self.log.first()))?;
-        let mut state = self.state_of(start.as_ref())?;
-        self.replay(&mut state, first_after(start.as_ref())..end, |_, _| {})?;
-        Ok(state.state().tree().erasures())
-    }
-
     /// Redacts everything before the entry `end`, where a replay must reach `expected`, if that is given.
     /// Returns the first entry that may have needed a change: 0 if that may be one that is no longer kept.
     /// Also returns what it cannot redact, which the caller has to delete.

@@ -23,6 +23,7 @@ pub struct Progress {
     /// The last entry that may be redacted.
     pub last: RaftIndex,
     /// For each recent pass, oldest first: what was done before it, and the first entry that it may have redacted.
+    /// Releases before 0.8.0 clean their backups by it.
     pub passes: Vec<(Index, RaftIndex)>,
     /// How far later erasures have got.
     #[serde(flatten)]
@@ -96,12 +97,6 @@ impl Progress {
         Self { done: all.last(), last, passes, erasures, ..Self::default() }
     }
 
-    /// Returns the first entry that the erasures after this one may have redacted, if that is remembered.
-    pub fn first_redacted_after(&self, erasure: Index) -> Option<RaftIndex> {
-        let oldest = self.passes.iter().rposition(|(before, _)| *before <= erasure)?;
-        self.passes[oldest..].iter().map(|(_, first)| *first).min()
-    }
-
     /// Writes the file durably.
     ///
     /// # Errors
@@ -132,14 +127,5 @@ mod tests {
             assert_eq!(serde_json::to_string(&progress).unwrap(), text);
             assert_eq!(serde_json::from_str::<Progress>(&text).unwrap(), progress);
         }
-    }
-
-    #[test]
-    fn copy_that_has_missed_passes_needs_the_entries_of_all() {
-        let passes =
-            [(10, 5), (20, 2), (30, 8)].map(|(done, first)| (Index(done), RaftIndex(first)));
-        let progress = Progress { done: Index(40), passes: passes.into(), ..Progress::default() };
-        let first = |done| progress.first_redacted_after(Index(done)).map(|entry| entry.0);
-        assert_eq!([0, 10, 25, 30].map(first), [None, Some(2), Some(2), Some(8)]);
     }
 }

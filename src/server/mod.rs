@@ -48,7 +48,7 @@ use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet, block_in_place};
 
 use crate::api::{self, Stage, Startup};
-use crate::backup::{BackupTask, BackupUrl, Recipient};
+use crate::backup::{BackupSource, BackupTask, Recipient};
 use crate::consensus::{Consensus, Environment, NodeIdentity};
 use crate::memory::Memory;
 use crate::node::Node;
@@ -66,7 +66,7 @@ use crate::storage::founding_file::FoundingFile;
 use crate::storage::identity::RequiredFormat;
 use crate::storage::machine_storage::MachineStorage;
 use crate::storage::recovery::start_state;
-use crate::storage::unstarted;
+use crate::storage::{replaced, unfinished, unstarted};
 use crate::upkeep::BackfillSource;
 use crate::util::clock::Clock;
 use crate::util::error_chain::ErrorChain;
@@ -92,8 +92,8 @@ pub use prepare::{StartTools, ToolResult};
 pub(crate) use security::{client_tls, peer_tls};
 pub use signals::survive_hangup;
 
-/// How long consensus may take to stop.
-const STOP_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long the log may take to close.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long work that may be abandoned is given to end by itself.
 const ABANDON_TIMEOUT: Duration = Duration::from_millis(100);
@@ -108,6 +108,7 @@ pub fn run(mut options: Options, tools: StartTools) -> Result<(), ServeError> {
     stderr::start_queue().map_err(system("start threads"))?;
     refuse_directory_of_etcd(&options)?;
     let data_dir = DataDir::open(&options.data_dir)?.with_log_format(options.log_format);
+    unfinished::refuse(data_dir.path())?;
     spare_port_of_etcd(&data_dir, &mut options);
     if let Err(error) = rlimit::increase_nofile_limit(u64::MAX) {
         tracing::warn!("cannot raise the limit of open files: {error}");
@@ -237,13 +238,7 @@ impl Server {
         let starts_after = applied.min(reader.last_archived().max(reader.state().purged));
         let disk = DiskSpace::watch(data_dir.path().to_owned(), options.reserve);
         let checkpoints = checkpoints.with_disk(disk.clone());
-        let backup = backup_task(
-            data_dir,
-            &identity,
-            (&wal, &checkpoints),
-            (options.backup_to, options.backup_retain),
-            options.backup_recipient,
-        );
+        let backup = backup_task(data_dir, &identity, &wal, &checkpoints, &options);
         task::spawn(backup.clone().run(metrics.clone()));
         let starting = assemble::start(NodeParts {
             identity: NodeIdentity {
@@ -347,10 +342,7 @@ impl Server {
             data_dir.update_identity(&Identity { removed: true, ..identity })?;
         }
         let ports = OpenPorts { clients: serving, peers, close_peers };
-        ports.close(&node, &consensus, startup, ended.is_ok()).await;
-        if tokio::time::timeout(STOP_TIMEOUT, consensus.shutdown()).await.is_err() {
-            tracing::warn!("consensus did not stop in time");
-        }
+        stop::finish(ports, &node, &consensus, startup, ended.is_ok()).await;
         // One that is found during the stop counts, too.
         let ended = match (ended, consensus.exclusion()) {
             (Ok(()), Some(late)) => Err(exclude_running(data_dir, &consensus, late).await),
@@ -388,29 +380,25 @@ async fn prepare_new(
 fn backup_task(
     data_dir: &DataDir,
     identity: &Identity,
-    (wal, checkpoints): (&Wal, &CheckpointStore),
-    (always, retain): (Option<(BackupUrl, Duration)>, Option<Duration>),
-    recipient: Option<Recipient>,
+    wal: &Wal,
+    checkpoints: &CheckpointStore,
+    options: &Options,
 ) -> BackupTask {
+    let recipient = options.backup_recipient.clone();
     // No erasure would find the values in what the last process has left.
     let _removed = std::fs::remove_dir_all(data_dir.drafts());
     if let Err(error) = Recipient::record(recipient.as_ref(), data_dir.path()) {
         tracing::warn!("cannot record whether backups are encrypted: {}", ErrorChain(&error));
     }
-    BackupTask {
+    let source = BackupSource {
+        cluster: identity.cluster,
+        replaces: replaced::clusters(data_dir.path()),
+        node: identity.node,
         log: wal.reader(),
         checkpoints: checkpoints.clone(),
-        drafts: data_dir.drafts(),
-        of: (identity.cluster, identity.node),
         end: None,
-        always,
-        retain,
-        wake: Arc::default(),
-        turn: Arc::default(),
-        recipient,
-        cleanliness: Arc::default(),
-        copied: Arc::default(),
-    }
+    };
+    BackupTask::new(source, data_dir.drafts(), recipient, options.backup.clone())
 }
 
 /// Opens the checkpoints. Returns them with the one from which the machine starts, and its file.
@@ -445,9 +433,9 @@ async fn close(wal: Wal) -> Result<(), ServeError> {
     }
     let dir = wal.reader().dir().to_owned();
     let closed = tokio::task::spawn_blocking(move || wal.close());
-    match tokio::time::timeout(STOP_TIMEOUT, closed).await {
+    match tokio::time::timeout(CLOSE_TIMEOUT, closed).await {
         Ok(Ok(closed)) => Ok(closed?),
         Ok(Err(panic)) => std::panic::resume_unwind(panic.into_panic()),
-        Err(_) => Err(LogError::Stalled { dir, seconds: STOP_TIMEOUT.as_secs() }.into()),
+        Err(_) => Err(LogError::Stalled { dir, seconds: CLOSE_TIMEOUT.as_secs() }.into()),
     }
 }

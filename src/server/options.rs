@@ -9,7 +9,7 @@ use etcd_log::{LogFormat, MemberRole, Retain};
 
 use super::error::ServeError;
 use crate::api::{Limits, ListenAddress, Origin, PortRole, RequestIdUse, RequestLimits};
-use crate::backup::{BackupUrl, Recipient};
+use crate::backup::{Continuous, Recipient};
 use crate::consensus::Timing;
 use crate::mirror::MirrorOptions;
 use crate::node::{AutoCompaction, JoinPolicy, MetricsPolicy, Node};
@@ -203,10 +203,8 @@ pub struct Options {
     pub segment_bytes: u32,
     /// How much history is kept; `None` for the default, as far as it fits.
     pub retain: Option<Retain>,
-    /// The URL of the backup, and its interval.
-    pub backup_to: Option<(BackupUrl, Duration)>,
-    /// The age up to which that backup keeps history; `None` keeps all.
-    pub backup_retain: Option<Duration>,
+    /// The continuous backup.
+    pub backup: Option<Continuous>,
     /// The public key for which all backups are encrypted.
     pub backup_recipient: Option<Recipient>,
     /// The heartbeat interval and the election timeout.

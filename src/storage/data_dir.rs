@@ -32,6 +32,7 @@ use super::excluded::EXCLUDED;
 use super::forced::FORCED;
 use super::identity::{self, NewerLogFormat};
 use super::lock::{lock_now, lock_to_read};
+use super::replaced::REPLACES;
 use super::unstarted::UNSTARTED;
 use crate::util::files::if_found;
 
@@ -50,7 +51,7 @@ const MIRROR: &str = "is-mirror";
 const PROTECTED: &str = "is-protected";
 
 /// The entries that [`DataDir::move_aside`] moves, besides those of another etcd.
-pub(super) const CONTENTS: [&str; 15] = [
+pub(super) const CONTENTS: [&str; 16] = [
     "node.json",
     "joining.json",
     "founding.json",
@@ -66,6 +67,7 @@ pub(super) const CONTENTS: [&str; 15] = [
     UNSTARTED,
     FORCED,
     EXCLUDED,
+    REPLACES,
 ];
 
 /// A data directory that this process has locked.

@@ -23,6 +23,9 @@ pub enum DataDirError {
     /// It already contains data.
     #[error("{} already holds the data of a machine", .0.display())]
     NotEmpty(PathBuf),
+    /// A restore into it has not ended.
+    #[error("{}: a restore was interrupted; run it again, or remove the directory", .0.display())]
+    Unfinished(PathBuf),
     /// It contains the data of another etcd.
     #[error("{}: found {found}, which this program cannot read", dir.display())]
     OtherEtcd {

@@ -24,6 +24,8 @@ pub mod other_etcd;
 mod ownership;
 pub mod recovery;
 pub mod release;
+pub(crate) mod replaced;
 pub mod restored_file;
+pub(crate) mod unfinished;
 pub(crate) mod unstarted;
 pub mod value_file;

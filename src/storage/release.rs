@@ -18,8 +18,10 @@ pub struct Release {
     version: &'static str,
     /// The newest log format that it reads.
     pub log_format: LogFormat,
-    /// Whether it restores a backup that `--backup-retain` has shortened.
+    /// Whether it can use a backup with several checkpoints, or one that `--backup-retain` has shortened.
     pub has_backup_retention: bool,
+    /// Whether it reads a backup while one file replaces several.
+    pub has_joined_backup_parts: bool,
     /// Whether it can be a mirror.
     pub has_mirror: bool,
 }
@@ -31,18 +33,21 @@ const RELEASES: [Release; 3] = [
         version: "0.6.0",
         log_format: LogFormat(9),
         has_backup_retention: false,
+        has_joined_backup_parts: false,
         has_mirror: false,
     },
     Release {
         version: "0.7.0",
         log_format: LogFormat(10),
         has_backup_retention: true,
+        has_joined_backup_parts: false,
         has_mirror: true,
     },
     Release {
         version: env!("CARGO_PKG_VERSION"),
         log_format: LogFormat::NEWEST,
         has_backup_retention: true,
+        has_joined_backup_parts: true,
         has_mirror: true,
     },
 ];

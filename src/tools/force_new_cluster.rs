@@ -27,6 +27,7 @@ use crate::storage::checkpoint::CheckpointStore;
 use crate::storage::data_dir::{DataDir, Identity};
 use crate::storage::excluded;
 use crate::storage::recovery::{RecoveryError, start_state};
+use crate::storage::replaced;
 use crate::util::error_chain::ErrorChain;
 use crate::util::printable::Printable;
 
@@ -106,6 +107,7 @@ impl<'d> Survivor<'d> {
         let Self { data_dir, identity, mut log, survived } = self;
         let (state, unfetched) = (&survived.state, unfetched(&log.wal));
         let cluster = NewCluster::Replacement { reached: state.position().index };
+        replaced::add(data_dir.path(), identity.cluster)?;
         // Write the identity before the log. After a crash in between, the machine has a new cluster ID
         // and no other members, and can be recovered again. In the other order, it would continue under
         // the old ID.
@@ -137,7 +139,7 @@ fn unfetched(wal: &Wal) -> Option<RangeInclusive<Index>> {
 }
 
 /// Replays the whole log, including entries that may not be committed.
-pub(super) fn replay(data_dir: &DataDir, wal: &Wal) -> Result<SurvivingLog, ToolError> {
+fn replay(data_dir: &DataDir, wal: &Wal) -> Result<SurvivingLog, ToolError> {
     let store = CheckpointStore::new(data_dir.checkpoints(), 1);
     let committed = wal.state().committed;
     let (start, _) = start_state(data_dir, &store, wal, 1)?;

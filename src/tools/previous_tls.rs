@@ -3,15 +3,11 @@
 //! The flags of a lost machine need not show that it used TLS: automatic certificates are in the data
 //! directory, and not in a backup. The addresses in the log show it.
 
-use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::path::Path;
-use std::sync::Arc;
 
-use etcd_log::{Command, LogReader, Machine, RaftIndex};
+use etcd_log::Machine;
 
-use super::log::ToolError;
-use crate::storage::checkpoint::{CheckpointStore, leads_into};
 use crate::storage::data_dir::{DataDir, DataDirError};
 use crate::tls::authorities_of;
 
@@ -30,31 +26,6 @@ impl PreviousTls {
             clients: others.clients
                 || matches!(machine.client_url.split_once("://"), Some(("https" | "unixs", _))),
         })
-    }
-
-    /// Returns the ports on which any machine used TLS at the end of the log in a directory. A
-    /// restore of an earlier time must keep the TLS that was enabled after it.
-    pub(super) fn at_end_of_log(dir: &Path) -> Result<Self, ToolError> {
-        let (log, _) = LogReader::open(&dir.join("wal"), &dir.join("archive"), &mut |_| {})?;
-        let mut machines = BTreeMap::new();
-        let replaces_start = |file: &_| log.first() > RaftIndex(0) && leads_into(file, log.first());
-        if let Some(base) =
-            CheckpointStore::new(dir.join("checkpoints"), 1).oldest(replaces_start)?
-        {
-            let joined = base.state.machines();
-            machines.extend(joined.iter().map(|it| (Arc::clone(&it.name), it.clone())));
-        }
-        // Damage after the restored time does not prevent a restore.
-        for entry in log.iter(log.first()..RaftIndex(u64::MAX)).map_while(Result::ok) {
-            for command in entry.batch().iter().flat_map(|batch| &batch.commands) {
-                match command.inner() {
-                    Command::Join(it) => drop(machines.insert(Arc::clone(&it.name), it.clone())),
-                    Command::Leave { name } => drop(machines.remove(name)),
-                    _ => {}
-                }
-            }
-        }
-        Ok(Self::of(machines.values()))
     }
 
     /// Makes the machine in a directory use TLS between machines, if the cluster did.

@@ -32,6 +32,13 @@ pub(super) fn is_interrupted() -> bool {
     IS_INTERRUPTED.load(Ordering::SeqCst)
 }
 
+/// After a signal, blocks until the program has ended, so the errors that the removal causes are not reported.
+pub(super) fn wait_if_interrupted() {
+    while is_interrupted() {
+        thread::park();
+    }
+}
+
 /// A temporary directory that other users cannot read. After a signal, dropping it blocks until the program has
 /// ended, so the errors that its removal causes are not reported.
 pub(super) struct ScratchDir(PathBuf);

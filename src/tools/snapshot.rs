@@ -91,8 +91,8 @@ impl Snapshot<'_> {
         let chosen = accounts.read()?;
         let StateAt { mut state, time, hindsight, knows_end } = match from {
             SnapshotSource::Machine(client) => state_of_machine(client, at).await?,
-            SnapshotSource::Log(log) => state_at(&log, at, false)?,
-            SnapshotSource::Backups(url, keys) => state_in_backups((&url, &keys), at, out)?,
+            SnapshotSource::Log(log) => state_at(&log, at)?,
+            SnapshotSource::Backups(url, keys) => state_in_backups(url, &keys, at, out)?,
         };
         if let Some(at) = at.filter(|_| state.position().index == Index(0)) {
             return Err(ToolError::BeforeAll(at).into());

@@ -133,9 +133,9 @@ fn lost_cluster_is_restored_from_backups_up_to_the_newest_one() {
             assert!(kept.is_none() || kept == expected, "{} at {at}", machine.display());
         }
     }
-    // If the longest backup is damaged, the restore logs that and uses another one.
+    // If the longest backup is damaged, another one is used, with the flag if that ends earlier.
     let machine = damage_longest(place.path());
-    let (skipped, other) = restore(&found.path().join("other"), &[]);
+    let (skipped, other) = restore(&found.path().join("other"), &["--intact-part"]);
     assert!(skipped.starts_with(&format!("skipped backup {}: ", machine.display())), "{skipped}");
     assert!((MIN_INDEX..=last).contains(&other), "{other} of {last}");
     let longer = machines(place.path()).into_iter().filter(|backup| *backup != machine);

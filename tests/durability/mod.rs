@@ -3,10 +3,6 @@
 
 mod archive;
 mod backup;
-mod backup_erasure;
-mod backup_upkeep;
-#[cfg(feature = "s3")]
-mod bucket;
 mod checkpoint_damage;
 mod checkpoints;
 mod clock;

@@ -8,7 +8,7 @@ use std::process::Command;
 use etcd_log::LogFormat;
 use tempfile::TempDir;
 
-use crate::support::{Server, etcd};
+use crate::support::{Server, etcd, eventually};
 
 /// The folders, oldest first.
 const RELEASES: [&str; 3] = ["0.5.4-7094f630", "0.6.0-fd130252", "0.7.0-40adec48"];
@@ -80,6 +80,36 @@ fn backups_are_restored() {
         release.run(&format!("backup verify {backup}"));
         release.run(&format!("restore {backup} -d restored"));
         release.assert_serves("restored");
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn backups_are_continued_and_checked() {
+    let plain = RELEASES.map(|name| (name, "backup"));
+    let others =
+        [(RELEASES[1], "encrypted"), (RELEASES[2], "encrypted"), (RELEASES[2], "shortened")];
+    for (name, backup) in plain.into_iter().chain(others) {
+        let release = Release::copy(name);
+        let mut command =
+            etcd(&["-c0", "-s0", "-ddata", "--backup-interval=50ms", "--backup-to", backup]);
+        let mut place = backup.to_owned();
+        if backup == "encrypted" {
+            let identity = fs::read_to_string(release.path("identity.txt")).unwrap();
+            let recipient = identity.split_whitespace().find(|word| word.starts_with("age1"));
+            command.args(["--backup-recipient", recipient.unwrap()]);
+            place.push_str(" --identity identity.txt");
+        }
+        let server = Server::start_command(command.current_dir(&release.0));
+        release.run("set /later kept -d data");
+        eventually("it is checked", || release.run("status -d data").contains("s ago"));
+        server.stop("-TERM");
+
+        let verified = release.run(&format!("backup verify {place}"));
+        assert_eq!(verified.matches("good: ").count(), 1, "{name}: {verified}");
+        release.run(&format!("restore {place} --history 0 -d restored"));
+        let _restored = Server::start(&release.path("restored"));
+        assert_eq!(release.run("get /later -d restored"), "kept\n");
     }
 }
 

@@ -7,6 +7,7 @@ pub const PAGES: &[&str] = &[
     "README.md",
     "docs/api.md",
     "docs/architecture.md",
+    "docs/backups.md",
     "docs/benchmarks.md",
     "docs/cli.md",
     "docs/cluster.md",

@@ -11,6 +11,7 @@ use tracing::level_filters::LevelFilter;
 
 use super::ServeArgs;
 use crate::api::{CLIENT_PORT, ETCD_PORT, Limits, ListenAddress, PortRole, RequestIdUse};
+use crate::backup::Continuous;
 use crate::cli::default_names::{DEFAULT_NAME, MIRROR_DIR, default_dir, default_name};
 use crate::cli::retain_arg::RetainArg;
 use crate::consensus::Timing;
@@ -28,6 +29,16 @@ const TIMING: Timing = Timing {
 };
 
 impl ServeArgs {
+    fn continuous_backup(&self) -> Option<Continuous> {
+        Some(Continuous {
+            url: self.backup_to.clone()?,
+            interval: self.backup_interval,
+            retain: self.backup_retain,
+            check_interval: self.backup_check,
+            compatible_with: self.compatible_with,
+        })
+    }
+
     pub(in crate::cli) fn log_level(&self) -> LevelFilter {
         if self.verbose { LevelFilter::DEBUG } else { self.etcd.tuning.log_level() }
     }
@@ -39,6 +50,7 @@ impl ServeArgs {
 
     /// Returns the options as far as they can be told, and every reason not to start with them.
     pub(in crate::cli) fn into_options_and_errors(self) -> (Options, Vec<Box<dyn Error>>) {
+        let backup = self.continuous_backup();
         let (name, data_dir) = self.name_and_data_dir();
         let (timing, listen) = (self.timing(), self.listen_addresses());
         let retain = self.retain.as_ref().map(|it| it.policy);
@@ -81,8 +93,7 @@ impl ServeArgs {
             ),
             segment_bytes: self.segment_bytes,
             retain,
-            backup_to: self.backup_to.map(|to| (to, self.backup_interval)),
-            backup_retain: Some(self.backup_retain).filter(|age| *age < Duration::MAX),
+            backup,
             backup_recipient: self.backup_recipient,
             timing,
             reserve: Reserve { free: self.disk_reserve, ballast: self.ballast_bytes },
@@ -169,7 +180,8 @@ fn errors_in(options: &Options, has_client_urls: bool) -> impl Iterator<Item = S
 /// Finds a flag whose results the release in `--compatible-with` could not use.
 fn incompatible_flag(options: &Options) -> Option<ServeError> {
     let release = options.compatible_with?;
-    if options.backup_retain.is_some() && !release.has_backup_retention {
+    let is_shortened = options.backup.as_ref().is_some_and(|it| it.retain != Retain::Forever);
+    if is_shortened && !release.has_backup_retention {
         return Some(ServeError::Incompatible { flag: "--backup-retain", release });
     }
     if options.mirror.is_some() && !release.has_mirror {

@@ -5,8 +5,6 @@
 //! ```
 //!
 //! The result equals an import of an export up to that point. The original log is not changed.
-//!
-//! A restore also accepts a log that lacks its beginning. The new one then begins at the same checkpoint.
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -20,7 +18,7 @@ use super::log_path::LogPath;
 use super::mirror_gaps::MirrorGaps;
 use super::progress::Progress;
 use super::source::Source;
-use super::walk::{Read, Walk, check_start};
+use super::walk::{Read, Walk};
 use crate::storage::data_dir::Identity;
 use crate::tools::new_cluster::{LogWriter, NewCluster, NewMachine, report_founder};
 use crate::util::point_in_time::{Bound, PointInTime};
@@ -40,9 +38,6 @@ pub struct Fork {
     pub into: PathBuf,
     /// The name of the new machine. The default is the name of the first machine in the log.
     pub name: Option<String>,
-    /// Whether another log is known to have later commands. If so, a time after the end of this log
-    /// is an error.
-    pub is_outdated: bool,
 }
 
 /// Creates a machine, as the only member of a new cluster, with the history up to a point in time.
@@ -53,48 +48,33 @@ pub struct Fork {
 /// directory is in use or not empty. The directory is then left unchanged.
 pub fn fork(fork: &Fork, out: &mut dyn Write) -> Result<(), ToolError> {
     let machine = NewMachine::create(&fork.into, DEFAULT_NAME)?;
-    let (identity, Position { index, time, .. }) = fork_into(machine, fork, NewCluster::Copy)?;
+    let (identity, Position { index, time, .. }) = fork_into(machine, fork)?;
     writeln!(out, "forked after index {index}, at {time}")?;
     report_founder(&identity, out)?;
     Ok(writeln!(out, "start it: etcd -d {}", Printable(fork.into.display()))?)
 }
 
 /// Writes the log of a new machine, and finishes it. Also returns the end of the copied history.
-pub(in crate::tools) fn fork_into(
-    mut machine: NewMachine,
-    fork: &Fork,
-    cluster: NewCluster,
-) -> Result<(Identity, Position), ToolError> {
+fn fork_into(mut machine: NewMachine, fork: &Fork) -> Result<(Identity, Position), ToolError> {
     let source = &Source::open(&fork.from)?;
-    let shortened = source.directory().filter(|opened| opened.log.first() > RaftIndex(0));
-    if let (Some(opened), NewCluster::Copy) = (shortened, cluster) {
+    if let Some(opened) = source.directory().filter(|opened| opened.log.first() > RaftIndex(0)) {
         return Err(ToolError::NoBeginning(opened.log.first()));
     }
     let bound = Some(source.bound(fork.at)?);
-    let (walk, mut log) = match shortened {
-        Some(opened) => {
-            let base = opened.start(1)?;
-            check_start(base.state.position(), Some(fork.at), bound)?;
-            let log = LogWriter::begin_after(&machine.dir, machine.identity.node, &base)?;
-            (opened.walk_from(base), log)
-        }
-        None => (source.walk(1)?, machine.begin_log()?),
+    let mut walk = source.walk(1)?.shown(Progress::of("fork", source));
+    let mut log = machine.begin_log()?;
+    machine.identity.name = match &fork.name {
+        Some(name) => name.as_str().into(),
+        None => first_name(source)?,
     };
-    let joined = walk.state().machines().iter().next().map(|machine| Arc::clone(&machine.name));
-    machine.identity.name =
-        fork.name.as_deref().map(Arc::from).or(joined).map_or_else(|| first_name(source), Ok)?;
-    let mut walk = walk.shown(Progress::of("fork", source));
-    if fork.is_outdated {
-        walk = walk.reject_times_after_end();
-    }
     copy(&mut walk, bound, &mut log)?;
     if walk.position().index == Index(0) {
         return Err(ToolError::BeforeAll(fork.at));
     }
     walk.check_end(Some(fork.at), bound)?;
     MirrorGaps::of(source, walk.state()).check("At", Some(fork.at), walk.position())?;
-    log.close(cluster.batches(walk.state(), &machine.identity))?;
-    Ok((machine.finish_after(walk.state(), cluster)?, walk.position()))
+    log.close(NewCluster::Copy.batches(walk.state(), &machine.identity))?;
+    Ok((machine.finish_after(walk.state(), NewCluster::Copy)?, walk.position()))
 }
 
 /// Copies the batches up to a bound. Returns the name of the first machine in them.

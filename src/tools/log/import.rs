@@ -72,7 +72,7 @@ pub fn import(import: &Import, dir: &Path, out: &mut dyn Write) -> Result<(), To
 fn import_directory(import: &Import, dir: &Path, out: &mut dyn Write) -> Result<(), ToolError> {
     let Import { from, name, at } = import.clone();
     let at = at.unwrap_or(PointInTime::Ago(0));
-    fork(&Fork { from, at, into: dir.to_owned(), name, is_outdated: false }, out)
+    fork(&Fork { from, at, into: dir.to_owned(), name }, out)
 }
 
 /// Starts the replay of an exported log, for a new directory. Also returns where it has to stop.

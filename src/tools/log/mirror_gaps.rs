@@ -12,9 +12,14 @@ use crate::util::error_chain::ErrorChain;
 use crate::util::point_in_time::PointInTime;
 
 /// The last state of a mirror's log, or any state of another log.
-pub(super) struct MirrorGaps(State);
+pub(in crate::tools) struct MirrorGaps(State);
 
 impl MirrorGaps {
+    /// Returns the gaps that the last state of a log knows.
+    pub(in crate::tools) fn at_end(state: State) -> Self {
+        Self(state)
+    }
+
     /// Reads the gaps of a log that has a state. It reads nothing if that shows an ordinary cluster.
     pub(super) fn of(source: &Source, reached: &State) -> Self {
         let mut gaps = Self(reached.clone());
@@ -56,7 +61,7 @@ impl MirrorGaps {
 
     /// Refuses the state at a position, which is that of a point in time or else the end of the log, if a gap
     /// hides it. `subject` names the point in the error.
-    pub(super) fn check(
+    pub(in crate::tools) fn check(
         &self,
         subject: &str,
         point: Option<PointInTime>,
@@ -72,7 +77,7 @@ impl MirrorGaps {
     }
 
     /// Returns the last state that it has read.
-    pub(super) fn newest(&self) -> &State {
+    pub(in crate::tools) fn newest(&self) -> &State {
         &self.0
     }
 }

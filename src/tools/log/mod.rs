@@ -56,29 +56,47 @@ pub use bisect::{Condition, bisect};
 pub use diff::{DiffQuery, diff};
 pub use divergence::first_difference;
 pub use export::export;
-pub(super) use fork::fork_into;
 pub use fork::{Fork, fork};
 pub use history::{HistoryQuery, history};
 pub use import::{Import, import};
 pub use log_path::LogPath;
 pub use lookup::{key_to_read, never_existed};
+pub(super) use mirror_gaps::MirrorGaps;
 pub(super) use opened::Opened;
 pub use projection::{Projection, print};
 pub use remote::Following;
 pub(super) use remote::write_net_change;
 pub use replay::replay;
-pub(super) use replay::{StateAt, state_at};
+pub(super) use replay::{StateAt, newest_state, state_at};
+pub(super) use revision::bound_of;
 pub use serve::{SERVED_EVENTS, serve};
 pub use show::{Selection, show};
 pub use stats::stats;
 pub use style::OutputStyle;
 pub(super) use text::write_lines as write_json_lines;
 pub use verify::verify;
+pub(super) use verify::{CheckpointCount, Verification, compare_checkpoint};
+pub(super) use walk::{Read, Walk};
 
 /// The reason why a command that reads or writes a log fails.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ToolError {
+    /// A backup cannot be read.
+    #[error(transparent)]
+    Backup(#[from] crate::backup::BackupError),
+    /// The logged times do not tell which commands precede a time.
+    #[error(
+        "cannot find that time: a clock was ahead, and logged {logged} after command {last}; name an index up to {}, or {} if only the dates of the files are wrong", newest.0, last.0
+    )]
+    ClockWasAhead {
+        /// The last command with an earlier logged time.
+        last: Index,
+        /// The next logged time.
+        logged: etcd_log::LogTime,
+        /// The last command.
+        newest: Index,
+    },
     /// The credentials for a machine are invalid.
     #[error(transparent)]
     Trust(#[from] TrustError),

@@ -49,35 +49,52 @@ pub(in crate::tools) struct StateAt {
     pub(in crate::tools) knows_end: bool,
 }
 
-/// Replays a log up to a point in time that it must contain, or to its end. If another log has later
-/// commands, this one `is_outdated`, and a time after its end is an error.
+impl StateAt {
+    /// Describes a state with the hindsight of a `later` one. `asked` is the point, if that is a time.
+    pub(in crate::tools) fn new(
+        state: State,
+        asked: Option<LogTime>,
+        later: &MirrorGaps,
+        knows_end: bool,
+    ) -> Result<Self, ToolError> {
+        let time = asked.unwrap_or(state.position().time);
+        let newest = later.newest().tree();
+        let last = later.newest().position().time;
+        // An ordinary cluster has no writes after its log. The source of a mirror may have.
+        if newest.mirror().is_some() && time > last {
+            let revision = PointInTime::Revision(newest.revision());
+            return Err(ToolError::InGap(format!(
+                "{time} is after the last command of the mirror, at {last}; name a revision, such as {revision}"
+            )));
+        }
+        let mut hindsight = Hindsight::of(later.newest(), state.tree());
+        hindsight.behind_since = hindsight.behind_since.or(newest.mirror().map(|_| last));
+        Ok(Self { state, time, hindsight, knows_end })
+    }
+}
+
+/// Replays a log up to a point in time that it must contain, or to its end.
 pub(in crate::tools) fn state_at(
     from: &LogPath,
     at: Option<PointInTime>,
-    is_outdated: bool,
 ) -> Result<StateAt, ToolError> {
     let source = Source::open(from)?;
     let bound = at.map(|at| source.bound(at)).transpose()?;
     let walk = if at.is_some() { source.walk(1)? } else { source.walk_from_newest()? };
     let mut walk = walk.shown(Progress::of("replay", &source));
-    if is_outdated {
-        walk = walk.reject_times_after_end();
-    }
     walk.check_start(at, bound)?;
     walk.go(bound)?;
     walk.check_end(at, bound)?;
     let (gaps, knows_end) = MirrorGaps::with_newest(&source, walk.state());
     gaps.check("At", at, walk.position())?;
-    let time = if let Some(Bound::Time(time)) = bound { time } else { walk.position().time };
-    let (newest, last) = (gaps.newest().tree(), gaps.newest().position().time);
-    // An ordinary cluster has no writes after its log. The source of a mirror may have.
-    if newest.mirror().is_some() && time > last {
-        let revision = PointInTime::Revision(newest.revision());
-        return Err(ToolError::InGap(format!(
-            "{time} is after the last command of the mirror, at {last}; name a revision, such as {revision}"
-        )));
-    }
-    let mut hindsight = Hindsight::of(gaps.newest(), walk.state().tree());
-    hindsight.behind_since = hindsight.behind_since.or(newest.mirror().map(|_| last));
-    Ok(StateAt { state: walk.into_state(), time, hindsight, knows_end })
+    let asked = if let Some(Bound::Time(time)) = bound { Some(time) } else { None };
+    StateAt::new(walk.into_state(), asked, &gaps, knows_end)
+}
+
+/// Replays a log from its newest checkpoint to its end.
+pub(in crate::tools) fn newest_state(from: &LogPath) -> Result<State, ToolError> {
+    let source = Source::open(from)?;
+    let mut walk = source.walk_from_newest()?.shown(Progress::of("replay", &source));
+    walk.go(None)?;
+    Ok(walk.into_state())
 }

@@ -11,7 +11,7 @@ use crate::past::end_of_listing;
 use crate::util::point_in_time::{Bound, PointInTime};
 
 /// Returns where a replay stops to have the keys of a revision.
-pub(super) fn bound_of(revision: Revision, mut walk: Walk) -> Result<Bound, ToolError> {
+pub(in crate::tools) fn bound_of(revision: Revision, mut walk: Walk) -> Result<Bound, ToolError> {
     let (point, start) = (PointInTime::Revision(revision), walk.position().index);
     if revision < walk.state().tree().revision() {
         return Err(ToolError::NoLongerKept { point, oldest: start });

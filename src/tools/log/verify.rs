@@ -7,8 +7,9 @@
 //! The log of a running machine is verified up to its last write before the command started.
 
 use std::io::Write;
+use std::ops::Range;
 
-use etcd_log::{Digest, Index, LogTime};
+use etcd_log::{Digest, Index, LogTime, RaftIndex};
 use etcd_projections::{Position, RequestRecord, Skipped, State, TreeEntry, WatchRing};
 use serde::Serialize;
 
@@ -24,7 +25,7 @@ use crate::storage::checkpoint::{Checkpoint, CheckpointFile};
 /// The result of a successful verification.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Verification {
+pub(in crate::tools) struct Verification {
     /// Whether a machine may be running, so that the log may have grown since.
     live: bool,
     /// The number of log entries; zero for an exported log.
@@ -46,16 +47,16 @@ struct Verification {
 
 /// The number of valid checkpoints.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
-struct CheckpointCount {
+pub(in crate::tools) struct CheckpointCount {
     /// Checkpoints that were compared with the log.
     #[serde(rename = "checkpoints")]
-    compared: usize,
+    pub(in crate::tools) compared: usize,
     /// Checkpoints at or before the beginning of the replay, which cannot be compared.
     #[serde(rename = "checkpointsBefore")]
-    before: usize,
+    pub(in crate::tools) before: usize,
     /// Checkpoints after the end of the replay, which cannot be compared.
     #[serde(rename = "checkpointsBehind")]
-    behind: usize,
+    pub(in crate::tools) behind: usize,
 }
 
 /// Verifies frames, checksums and continuity, replays the log, and compares the state with each
@@ -119,7 +120,7 @@ fn verify_checkpoints(opened: &Opened, walk: &mut Walk) -> Result<CheckpointCoun
         while let Some(file) = ahead.next_if(|file| Some(file.raft_index) <= entry) {
             let checkpoint = store.read(&file.path)?;
             if Some(file.raft_index) == entry {
-                compare(file, &checkpoint, walk.state(), !opened.has_segments())?;
+                compare_checkpoint(file, &checkpoint, walk.state(), !opened.has_segments())?;
                 found.compared += 1;
             } else {
                 found.before += 1;
@@ -139,6 +140,22 @@ fn verify_checkpoints(opened: &Opened, walk: &mut Walk) -> Result<CheckpointCoun
 }
 
 impl Verification {
+    /// Describes a log that has only sealed files, of these sizes.
+    pub(in crate::tools) fn of_sealed(
+        state: &State,
+        entries: Range<RaftIndex>,
+        sizes: &[u64],
+        checkpoints: CheckpointCount,
+    ) -> Self {
+        Self {
+            entries: entries.end.0 - entries.start.0,
+            sealed_files: sizes.len(),
+            sealed_bytes: sizes.iter().sum(),
+            checkpoints,
+            ..Self::of(state)
+        }
+    }
+
     fn of(state: &State) -> Self {
         let Position { index, event, time } = state.position();
         let unused = Skipped::of(state.tree()).unused_numbers();
@@ -147,7 +164,7 @@ impl Verification {
         Self { commands, events, index, time, digest, ..Self::default() }
     }
 
-    fn write(&self, out: &mut dyn Write) -> Result<(), ToolError> {
+    pub(in crate::tools) fn write(&self, out: &mut dyn Write) -> Result<(), ToolError> {
         let Self { entries, commands, events, index, time, .. } = self;
         let CheckpointCount { compared, before, behind } = self.checkpoints;
         let last = format_args!(
@@ -186,7 +203,8 @@ impl Verification {
     }
 }
 
-fn compare(
+/// Fails if a checkpoint differs from the state that the log gives.
+pub(in crate::tools) fn compare_checkpoint(
     file: &CheckpointFile,
     found: &Checkpoint,
     expected: &State,

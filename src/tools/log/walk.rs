@@ -14,7 +14,7 @@ use crate::util::clock::Clock;
 use crate::util::point_in_time::{Bound, PointInTime};
 
 /// An item of a log.
-pub(super) enum Read {
+pub(in crate::tools) enum Read {
     /// An entry. It has no ID if the log was exported.
     Entry { id: Option<LogId>, payload: Payload },
     /// The end marker of an exported log.
@@ -22,20 +22,20 @@ pub(super) enum Read {
 }
 
 /// The items of a log, in order.
-pub(super) type Reads = Box<dyn Iterator<Item = Result<Read, ToolError>> + Send>;
+pub(in crate::tools) type Reads = Box<dyn Iterator<Item = Result<Read, ToolError>> + Send>;
 
 /// An applied entry.
-pub(super) struct AppliedEntry {
+pub(in crate::tools) struct AppliedEntry {
     /// The ID of the entry; `None` in an exported log.
-    pub(super) id: Option<LogId>,
+    pub(in crate::tools) id: Option<LogId>,
     /// The payload; of a batch, the part that was applied.
-    pub(super) payload: Payload,
+    pub(in crate::tools) payload: Payload,
     /// The commits of the batch, if the entry contains one.
     pub(super) commits: Vec<Commit>,
 }
 
 /// A replay in progress.
-pub(super) struct Walk {
+pub(in crate::tools) struct Walk {
     state: State,
     reads: Reads,
     /// An item that was read, but not applied completely.
@@ -57,13 +57,13 @@ struct PartlyApplied {
 
 impl Walk {
     /// Starts a replay from the state before the first item.
-    pub(super) fn new(state: State, reads: Reads) -> Self {
+    pub(in crate::tools) fn new(state: State, reads: Reads) -> Self {
         let now = Clock::default().now();
         Self { state, reads, pending: None, has_ticked: false, progress: None, now }
     }
 
     /// Rejects every time after the end of the log, even if it has passed.
-    pub(super) fn reject_times_after_end(self) -> Self {
+    pub(in crate::tools) fn reject_times_after_end(self) -> Self {
         Self { now: LogTime(0), ..self }
     }
 
@@ -73,12 +73,12 @@ impl Walk {
     }
 
     /// Returns the current state.
-    pub(super) fn state(&self) -> &State {
+    pub(in crate::tools) fn state(&self) -> &State {
         &self.state
     }
 
     /// Returns the current position.
-    pub(super) fn position(&self) -> Position {
+    pub(in crate::tools) fn position(&self) -> Position {
         self.state.position()
     }
 
@@ -100,7 +100,10 @@ impl Walk {
 
     /// Applies the next entry, or the part of it before the bound. Returns `None` at the bound or
     /// at the end.
-    pub(super) fn next(&mut self, bound: Option<Bound>) -> Result<Option<AppliedEntry>, ToolError> {
+    pub(in crate::tools) fn next(
+        &mut self,
+        bound: Option<Bound>,
+    ) -> Result<Option<AppliedEntry>, ToolError> {
         let limit = match bound {
             Some(Bound::Index(last)) => last.0.saturating_sub(self.position().index.0),
             Some(Bound::Time(_)) | None => u64::MAX,
@@ -173,13 +176,21 @@ impl Walk {
     }
 
     /// Returns the final state.
-    pub(super) fn into_state(self) -> State {
+    pub(in crate::tools) fn into_state(self) -> State {
         self.state
     }
 
     /// Returns whether the log is known to continue after the bound.
     pub(super) fn continues(&self) -> bool {
         self.pending.is_some()
+    }
+
+    /// Returns the time of the batch before which a bound has stopped it.
+    pub(in crate::tools) fn next_time(&self) -> Option<LogTime> {
+        match &self.pending.as_ref()?.read {
+            Read::Entry { payload: Payload::Batch(batch), .. } => Some(batch.time),
+            Read::Entry { .. } | Read::End(_) => None,
+        }
     }
 
     /// Returns whether the clock has advanced since the last command.
@@ -197,7 +208,7 @@ impl Walk {
     }
 
     /// Returns an error if the log ends before a point in time.
-    pub(super) fn check_end(
+    pub(in crate::tools) fn check_end(
         &self,
         point: Option<PointInTime>,
         bound: Option<Bound>,

@@ -13,7 +13,7 @@ use etcd_projections::State;
 use super::batches::NewCluster;
 use super::log_writer::LogWriter;
 use crate::storage::data_dir::{DataDir, DataDirError, Identity, check_other_etcd};
-use crate::storage::etcd_guard;
+use crate::storage::{etcd_guard, unfinished};
 use crate::tools::log::ToolError;
 use crate::util::files::paths_in;
 use crate::util::printable::Printable;
@@ -31,6 +31,25 @@ impl NewMachine {
     /// Locks an empty directory, and creates it if it does not exist.
     pub(crate) fn create(path: &Path, name: &str) -> Result<Self, DataDirError> {
         let dir = DataDir::open(path)?;
+        unfinished::refuse(path)?;
+        Self::in_locked(dir, name)
+    }
+
+    /// As [`Self::create`], for a restore, which may be killed and run again.
+    pub(crate) fn for_restore(path: &Path, name: &str) -> Result<Self, DataDirError> {
+        if !unfinished::is_marked(path) {
+            Self::check_unused(path)?;
+        }
+        let dir = DataDir::open(path)?;
+        unfinished::remove_files(&dir)?;
+        let mut machine = Self::in_locked(dir, name)?;
+        // The mark comes first, and goes last.
+        machine.missing.push(unfinished::mark(path)?);
+        Ok(machine)
+    }
+
+    fn in_locked(dir: DataDir, name: &str) -> Result<Self, DataDirError> {
+        let path = dir.path();
         if dir.identity()?.is_some() || dir.wal().exists() || dir.archive().exists() {
             dir.remove_created();
             return Err(DataDirError::NotEmpty(path.to_owned()));
@@ -43,7 +62,7 @@ impl NewMachine {
 
     /// Refuses a directory with other files, for a restore. It could be that of the backups, which a new
     /// archive would hide, or one above the directory that the machine serves.
-    pub(crate) fn check_unused(path: &Path) -> Result<(), DataDirError> {
+    fn check_unused(path: &Path) -> Result<(), DataDirError> {
         let is_guard = |it: &PathBuf| etcd_guard::paths(path).contains(it) && it.is_file();
         let mut found = paths_in(path).unwrap_or_default().into_iter();
         if found.all(|it| it.ends_with("LOCK") || it.ends_with("lost+found") || is_guard(&it)) {
@@ -63,6 +82,7 @@ impl NewMachine {
     pub(crate) fn finish(mut self, format: LogFormat) -> Result<Identity, DataDirError> {
         let _removed = fs::remove_dir_all(self.dir.drafts());
         self.dir.claim(&self.identity, format)?;
+        unfinished::unmark(self.dir.path())?;
         self.is_finished = true;
         Ok(self.identity.clone())
     }
@@ -84,6 +104,7 @@ impl NewMachine {
         self.dir.keep_etcd_out()?;
         self.dir.clear_pending_join()?;
         self.dir.restore_ownership();
+        unfinished::unmark(self.dir.path())?;
         self.is_finished = true;
         Ok(())
     }

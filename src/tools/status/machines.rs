@@ -21,6 +21,9 @@ pub(super) fn write(machines: &[MachineRow], out: &mut dyn Write) -> io::Result<
     write_compatibility(machines, out)?;
     write_erasure(machines, out)?;
     write_section("history", machines, out, |it| it.history.as_deref().map(history_text))?;
+    if machines.iter().any(|it| it.status.as_ref().is_some_and(|it| it.backup.is_some())) {
+        write_section("backups", machines, out, |it| Some(backup_text(it)))?;
+    }
     write_section("capacity", machines, out, capacity_text)?;
     write_section("CAs", machines, out, |it| authorities_text(it, now))
 }
@@ -43,6 +46,7 @@ fn cells(machine: &MachineRow, now: DateTime<Utc>) -> [String; 8] {
         of(&|status| ByteSize(status.bytes).to_string()),
         of(&|status| match &status.backup {
             None => "none".to_owned(),
+            Some(backup) if backup.unusable.is_some() => "unusable".to_owned(),
             Some(backup) if backup.pending => "pending".to_owned(),
             Some(backup) => duration_text(backup.age_seconds),
         }),
@@ -156,13 +160,30 @@ fn history_text(history: &HistoryStatus) -> String {
         HistoryLimit::Fetching => "fetching older history",
         HistoryLimit::Unavailable => "no older history is available",
     };
-    // Rounded up, so that a read at the printed time succeeds.
-    let time = history.oldest_time.and_then(|time| {
+    format!("since {}{}, {limit}", history.oldest_index, at_text(history.oldest_time))
+}
+
+fn backup_text(details: &Details) -> String {
+    let Some(backup) = &details.backup else { return "none".to_owned() };
+    if backup.unusable.is_some() {
+        return "cannot be restored".to_owned();
+    }
+    let Some(oldest) = backup.oldest_index else { return "not checked yet".to_owned() };
+    let verified = match backup.verified_seconds {
+        Some(seconds) => format!("verified {} ago", duration_text(seconds)),
+        None => "not verified yet".to_owned(),
+    };
+    format!("restores back to {oldest}{}, {verified}", at_text(backup.oldest_time))
+}
+
+/// Describes the time at which a history begins. It is rounded up, so that a read at the printed time succeeds.
+fn at_text(time: Option<DateTime<Utc>>) -> String {
+    let time = time.and_then(|time| {
         let fraction = i64::from(time.timestamp_subsec_nanos() > 0);
         DateTime::from_timestamp(time.timestamp() + fraction, 0)
     });
-    let time = time.map(|time| format!(" at {}", time.to_rfc3339_opts(SecondsFormat::Secs, true)));
-    format!("since {}{}, {limit}", history.oldest_index, time.unwrap_or_default())
+    let text = time.map(|time| format!(" at {}", time.to_rfc3339_opts(SecondsFormat::Secs, true)));
+    text.unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -109,8 +109,7 @@ impl SnapshotRestore {
     }
 
     fn create(&self, mut snapshot: Snapshot) -> Result<Summary, RestoreError> {
-        NewMachine::check_unused(&self.into)?;
-        let mut machine = NewMachine::create(&self.into, &self.name)?;
+        let mut machine = NewMachine::for_restore(&self.into, &self.name)?;
         let survey = Survey::of(&mut snapshot).map_err(|it| self.invalid(it))?;
         let survey = survey.bumped_by(self.revision_bump);
         let all: Vec<_> = self.members.iter().map(|(_, address)| address.clone()).collect();

@@ -1,14 +1,14 @@
 //! Compares the responses and the files of the machines with the model.
 
-use std::fs;
 use std::path::Path;
 
 use etcd::node::{Freshness, HistoryQuery, PastError, PointInTime};
 use etcd_log::Retain;
 
 use super::Year;
+use super::backups::follow_advice;
 use super::cluster::{Cluster, TIMEOUT};
-use super::host::{DISTANCE, SEGMENT};
+use super::host::{BACKUP_INTERVAL, DISTANCE, SEGMENT};
 use super::model::{ALL, Model, PLAIN, key};
 use super::volume::{bytes_in, files_in, number_of, secrets_in};
 use crate::past::files_of;
@@ -114,14 +114,9 @@ impl Year {
             let serving = cluster.serving(name);
             let done = serving.node.erased();
             let backup = serving.backup.cleanliness();
-            // The operator follows the advice for the part of a backup before a gap.
-            let obstacle = backup.as_ref().and_then(|it| it.obstacle.as_deref());
-            if let Some((series, _)) =
-                obstacle.and_then(|it| it.split_once(" ends before the erasure"))
-                && self.model.overtaken.contains(name)
-                && Path::new(series).exists()
-            {
-                fs::remove_dir_all(series).unwrap();
+            if let Some(obstacle) = backup.as_ref().and_then(|it| it.obstacle.as_deref()) {
+                follow_advice(obstacle, &cluster.volumes[name].backup());
+                cluster.run(BACKUP_INTERVAL);
             }
             let is_done = done >= last && backup.as_ref().is_none_or(|it| it.done >= last);
             is_done
@@ -136,7 +131,7 @@ impl Year {
     }
 
     /// Checks that no file has an erased value. Returns whether one has a current secret.
-    fn search(&self, dir: &Path) -> bool {
+    pub(super) fn search(&self, dir: &Path) -> bool {
         let erased = self.model.erased_secrets();
         let current = number_of(self.model.guard().unwrap().as_bytes()).unwrap();
         let mut has_current = false;

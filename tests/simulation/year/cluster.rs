@@ -5,7 +5,7 @@ use std::fmt::Debug;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use etcd::health::Code;
+use etcd::health::{Code, Condition};
 use etcd::node::Client;
 use etcd::security::Principal;
 use etcd_log::{Retain, Wal};
@@ -44,6 +44,18 @@ pub(super) struct Setup {
     pub(super) retain: Option<Retain>,
     pub(super) volume_bytes: u64,
     pub(super) has_backup: bool,
+    pub(super) is_encrypted: bool,
+}
+
+impl Setup {
+    /// Returns a retention with which a restore has all that is promised.
+    pub(super) fn backup_retain(self) -> Retain {
+        match self.retain {
+            Some(Retain::Bytes(bytes)) => Retain::Bytes(3 * bytes),
+            Some(retain) => retain,
+            None => Retain::Forever,
+        }
+    }
 }
 
 pub(super) struct Cluster {
@@ -103,8 +115,8 @@ impl Cluster {
         let host = Arc::new(Host {
             name: name.to_owned(),
             data: volume.data(),
-            retain: self.setup.retain,
-            backup: self.setup.has_backup.then(|| volume.backup()),
+            setup: self.setup,
+            backup: volume.backup(),
             others: self.volumes.keys().filter(|it| *it != name).cloned().collect(),
             links: self.links.clone(),
             seed: self.dice.number(),
@@ -132,6 +144,12 @@ impl Cluster {
 
     pub(super) fn client(&mut self, name: &str) -> Client {
         self.serving(name).node.client(Principal::Owner)
+    }
+
+    pub(super) fn conditions(&mut self, name: &str) -> Vec<Condition> {
+        let serving = self.serving(name);
+        let _entered = serving.runtime.enter();
+        serving.node.conditions()
     }
 
     pub(super) fn wal(&mut self, name: &str) -> Wal {

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use etcd::backup::{BackupTask, BackupUrl};
+use etcd::backup::{BackupSource, BackupTask, BackupUrl, Continuous};
 use etcd::consensus::{Environment, NodeIdentity, Timing};
 use etcd::memory::Memory;
 use etcd::metrics::Metrics;
@@ -26,6 +26,9 @@ use etcd_log::{LogFormat, LogStorage as _, LogTime, Machine, Retain, Wal, WalOpt
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
+use super::backups::recipient;
+use super::cluster::Setup;
+use super::destination;
 use super::volume::measure;
 use crate::links::Links;
 use crate::machine::{described, listen};
@@ -45,14 +48,15 @@ pub(super) const DISTANCE: u64 = 64 * MIB;
 const RING: usize = 8;
 
 const HEARTBEAT: Duration = Duration::from_millis(250);
-const BACKUP_INTERVAL: Duration = Duration::from_secs(2);
+pub(super) const BACKUP_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_mins(5);
 
 /// One start of a machine.
 pub(super) struct Host {
     pub(super) name: String,
     pub(super) data: PathBuf,
-    pub(super) retain: Option<Retain>,
-    pub(super) backup: Option<PathBuf>,
+    pub(super) setup: Setup,
+    pub(super) backup: PathBuf,
     /// The names of the other machines.
     pub(super) others: Vec<String>,
     pub(super) links: Links,
@@ -132,6 +136,19 @@ impl Host {
         Ok(identity)
     }
 
+    fn backup_task(&self, dir: &DataDir, source: BackupSource) -> BackupTask {
+        let continuous = self.setup.has_backup.then(|| Continuous {
+            url: BackupUrl::Folder(self.backup.clone()),
+            interval: BACKUP_INTERVAL,
+            retain: self.setup.backup_retain(),
+            check_interval: CHECK_INTERVAL,
+            compatible_with: None,
+        });
+        let recipient = self.setup.is_encrypted.then(recipient);
+        BackupTask::new(source, dir.drafts(), recipient, continuous)
+            .simulated(destination::open, MIB)
+    }
+
     fn parts(
         &self,
         dir: &DataDir,
@@ -154,7 +171,15 @@ impl Host {
         let reserve = Reserve { free: RESERVE, ballast: RESERVE };
         let disk = DiskSpace::watch_with(self.data.clone(), reserve, measure);
         let checkpoints = checkpoints.with_disk(disk.clone());
-        let retention = Settings { retain: self.retain, segment_bytes: SEGMENT };
+        let retention = Settings { retain: self.setup.retain, segment_bytes: SEGMENT };
+        let source = BackupSource {
+            cluster: identity.cluster,
+            replaces: Vec::new(),
+            node: identity.node,
+            log: log.reader(),
+            checkpoints: checkpoints.clone(),
+            end: None,
+        };
         Ok(NodeParts {
             identity: NodeIdentity {
                 cluster: identity.cluster,
@@ -164,21 +189,7 @@ impl Host {
                 creates_cluster: !identity.joined,
             },
             environment,
-            backup_task: Some(BackupTask {
-                log: log.reader(),
-                checkpoints: checkpoints.clone(),
-                drafts: dir.drafts(),
-                of: (identity.cluster, identity.node),
-                end: None,
-                always: self.backup.clone().map(|to| (BackupUrl::Folder(to), BACKUP_INTERVAL)),
-                // A restore must then still have all that is promised.
-                retain: if let Some(Retain::Age(age)) = self.retain { Some(age) } else { None },
-                wake: Arc::default(),
-                turn: Arc::default(),
-                recipient: None,
-                cleanliness: Arc::default(),
-                copied: Arc::default(),
-            }),
+            backup_task: Some(self.backup_task(dir, source)),
             stored: MachineStorage { log, checkpoints, disk },
             start: StartPoint { checkpoint, file, starts_after },
             backfill: BackfillSource(Arc::new(move || Some(Box::new(filled.backfill()?)))),

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 use std::time::Duration;
-use std::{fs, io, thread};
+use std::{fs, thread};
 
-use etcd::backup::{BackupUrl, Identities};
+use etcd::backup::BackupUrl;
 use etcd::node::LeaveError;
-use etcd::tools::restore::{Restore, restore};
+use etcd::tools::restore::Target;
 use etcd_log::LogStorage as _;
 
 use super::checks::read_history;
@@ -52,16 +52,12 @@ impl Year {
     fn long_absence(&mut self) {
         let name = self.any_machine();
         self.cluster.crash(&name);
-        let had = self.model.writes.len();
         self.burst();
         if self.dice.one_in(2) {
             self.erase();
         }
         self.skip(DAY * *self.dice.pick(&[1, 10]));
         self.start(&name);
-        if had < self.model.promised {
-            self.model.overtaken.insert(name);
-        }
     }
 
     /// Each machine misses an erasure, and so continues from a checkpoint of the leader.
@@ -203,7 +199,8 @@ impl Year {
 
     /// What the continuous backup lacks stays, whatever the retention.
     fn fail_backup(&mut self) {
-        if !self.cluster.setup.has_backup {
+        // On a small volume, writes come first.
+        if !self.cluster.setup.has_backup || self.cluster.setup.retain.is_none() {
             return self.burst();
         }
         let name = self.any_machine();
@@ -230,20 +227,15 @@ impl Year {
         self.check_history(&source);
         let folder = memory_dir();
         let from = if self.cluster.setup.has_backup {
-            let last = Some(self.cluster.client(&source).position().index);
-            self.cluster.until(|it| {
-                (it.serving(&source).backup.backed_up() >= last)
-                    .then_some(())
-                    .ok_or("the backup is behind")
-            });
-            BackupUrl::Folder(self.cluster.volumes[&source].backup())
+            self.wait_for_backup(&source);
+            self.cluster.volumes[&source].backup()
         } else {
             let url = BackupUrl::Folder(folder.path().to_owned());
             self.cluster.request(&source, |client| {
                 let url = url.clone();
                 async move { client.back_up(url, None, TIMEOUT).await }
             });
-            url
+            folder.path().to_owned()
         };
         for name in self.cluster.names() {
             self.cluster.crash(&name);
@@ -251,12 +243,7 @@ impl Year {
         let _lost = std::mem::take(&mut self.cluster.volumes);
         let name = self.cluster.add();
         let into = self.cluster.volumes[&name].data();
-        let identities = Identities::default();
-        restore(
-            &Restore { from, at: None, into, name: Some(name.clone()), identities },
-            &mut io::sink(),
-        )
-        .unwrap();
+        self.restore_into(&from, Target::Newest, &into, &name);
         self.cluster.volumes[&name].shrink_segments();
         self.model.note_restore(self.cluster.setup);
         self.start(&name);

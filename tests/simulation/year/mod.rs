@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! seed ─▶ the size of the data, the retention, the volume, five incidents
-//! each period:  writes, and weeks that are skipped ─▶ an incident, perhaps with a crash ─▶ checks
+//! each period:  writes, and weeks that are skipped ─▶ an incident, perhaps with a crash ─▶ a fault of a backup ─▶ checks
 //! ```
 //!
 //! A retention leaves open where exactly a history begins. So for the last periods, the operator lifts it:
@@ -12,8 +12,11 @@
 //! written. No write fails on a full volume. The log has threads, so a seed repeats its incidents, but not
 //! the exact run.
 
+mod backup_faults;
+mod backups;
 mod checks;
 mod cluster;
+mod destination;
 mod host;
 mod incidents;
 mod model;
@@ -66,15 +69,13 @@ impl Year {
         let data_bytes = dice.pick(&[8, 20, 20, 100]) * MIB;
         let small = min_volume(data_bytes);
         let size = dice.pick(&[200, 400]) * MIB;
-        // A restore needs room for the whole continuous backup.
-        let has_backup = matches!(seed % 9, 2 | 6);
+        let has_backup = seed % 5 < 3;
         let (retain, volume_bytes) = match seed % 3 {
             1 => (None, small + dice.pick(&[0, 0, 300, 600]) * MIB),
-            2 if has_backup => (Some(Retain::Bytes(size)), LARGE_VOLUME),
             2 => (Some(Retain::Bytes(size)), small + 3 * size),
             _ => (Some(Retain::Age(DAY * *dice.pick(&[7, 30, 30]))), LARGE_VOLUME),
         };
-        let setup = Setup { retain, volume_bytes, has_backup };
+        let setup = Setup { retain, volume_bytes, has_backup, is_encrypted: seed % 10 == 2 };
         eprintln!("seed {seed}: {data_bytes} bytes of data, {setup:?}");
         let cluster = Cluster::new(seed, setup);
         Self { cluster, model: Model::default(), dice, keys: data_bytes / VALUE_BYTES }
@@ -121,6 +122,9 @@ impl Year {
                 Some(self.cluster.now() + self.dice.millis(0, *self.dice.pick(&[500, 8000])));
         }
         incident(self);
+        if self.cluster.setup.has_backup {
+            self.disturb_backup();
+        }
         for name in self.cluster.names() {
             self.check_machine(&name);
             self.check_files(&name);

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_log::{Index, KeyPath, Retain, Value};
-use etcd_projections::TreeEvent;
+use etcd_log::{Index, KeyPath, KeyRange, Retain, Value};
+use etcd_projections::{KeyTree, TreeEvent};
 
 use super::cluster::Setup;
 use super::host::SEGMENT;
@@ -37,12 +37,13 @@ pub(super) struct Model {
     current: BTreeMap<KeyPath, usize>,
     /// The first write that each machine must be able to read.
     pub(super) promised: usize,
-    /// The machines that were away for longer than the retention, so that their backups may have a gap.
-    pub(super) overtaken: BTreeSet<String>,
+    /// Whether a full destination may have cost a backup some of its retention.
+    pub(super) has_short_backup: bool,
+    /// Whether the backups may have another history too.
+    pub(super) is_rolled_back: bool,
     /// The number of writes before the last erasure.
     pub(super) erased: usize,
-    /// The number of writes before the last restore. The files of a backup are not scaled down, so one may have
-    /// all of these, and they go together.
+    /// The number of writes before the last restore. One checkpoint may precede all of these, so they go together.
     pub(super) restored: Option<usize>,
     /// The number of writes before the last compaction.
     pub(super) compacted: usize,
@@ -94,7 +95,7 @@ impl Model {
         self.restored = Some(self.writes.len());
         // In a restored cluster, all earlier revisions count as compacted.
         self.compacted = self.writes.len();
-        if setup.retain.is_none() {
+        if setup.retain.is_none() || self.has_short_backup {
             self.promised = self.writes.len();
         }
     }
@@ -171,6 +172,14 @@ impl Model {
         assert_eq!(files.len(), plain.len(), "after write {write}");
         for change in plain {
             self.check_value(files[&change.key].value().unwrap(), change, 0);
+        }
+    }
+
+    /// Checks that a tree has exactly the current values.
+    pub(super) fn check_state(&self, tree: &KeyTree) {
+        assert_eq!(tree.keys_in(&KeyRange::with_prefix(&key(ALL))).count(), self.current.len());
+        for (key, at) in &self.current {
+            assert!(tree.value(key) == Some(&self.changes[*at].value), "{key} has another value");
         }
     }
 

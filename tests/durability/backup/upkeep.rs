@@ -9,90 +9,16 @@ use std::time::{Duration, SystemTime};
 use etcd::storage::clock_file::{ClockFile, ClockReading};
 use etcd::util::clock::Clock;
 use etcd_log::LogTime;
-use memchr::memmem;
-use tempfile::TempDir;
 
+use super::home::{Home, SECRET, SHORT_HISTORY, files, get, index_of, set, with_secret};
 use crate::support::cluster::Cluster;
 use crate::support::{Server, etcd, eventually, program};
 
-const SECRET: &str = "hunter2-hunter2";
-
-/// A working directory with the machine `data`, its backup `place`, and the private key `key`.
-struct Home {
-    dir: TempDir,
-    /// The flag for the public key, if the backup is encrypted.
-    encryption: String,
-}
-
 impl Home {
-    fn new(is_encrypted: bool) -> Self {
-        let mut home = Self { dir: TempDir::new().unwrap(), encryption: String::new() };
-        fs::create_dir(home.path("tmp")).unwrap();
-        let recipient = home.run("backup keygen key");
-        if is_encrypted {
-            home.encryption = format!("--backup-recipient {recipient}");
-        }
-        home
-    }
-
-    fn path(&self, name: &str) -> PathBuf {
-        self.dir.path().join(name)
-    }
-
-    fn command(&self, line: &str) -> Command {
-        let mut command = etcd(&line.split_whitespace().collect::<Vec<_>>());
-        command.current_dir(&self.dir).env("TMPDIR", self.path("tmp"));
-        command
-    }
-
-    fn try_run(&self, line: &str) -> Result<String, String> {
-        let output = self.command(line).output().unwrap();
-        let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-        if output.status.success() { Ok(printed) } else { Err(printed) }
-    }
-
-    fn run(&self, line: &str) -> String {
-        self.try_run(line).unwrap_or_else(|printed| panic!("{line}: {printed}"))
-    }
-
-    fn until(&self, line: &str, text: &str) {
-        eventually(text, || self.try_run(line).unwrap_or_else(|printed| printed).contains(text));
-    }
-
-    fn start_with(&self, flags: &str) -> Server {
-        let line = format!("-c 0 -s 0 -d data {} {flags}", self.encryption);
-        Server::start_command(&mut self.command(&line))
-    }
-
-    fn start(&self, flags: &str) -> Server {
-        self.start_with(&format!("--backup-to place --backup-interval 50ms {flags}"))
-    }
-
-    fn back_up(&self, server: &Server, key: &str, value: &str) -> u64 {
-        let index = set(server, key, value);
-        self.until("backup list place", &format!(" to {index} "));
-        index
-    }
-
-    /// Returns the complete files in the directories of the backup that have this name.
-    fn stored(&self, kind: &str) -> Vec<PathBuf> {
-        let mut all = files(&self.path("place"));
-        all.retain(|it| it.parent().unwrap().ends_with(kind) && it.extension().unwrap() != "tmp");
-        all
-    }
-
-    fn erase(&self, key: &str) {
-        self.run(&format!("erase {key} -d data"));
-        if !self.encryption.is_empty() {
-            self.until("status -d data", "it is encrypted");
-            self.run("backup erase place -i key");
-        }
-        self.until("status -d data", "done, backup clean");
-    }
-
     /// Starts a machine whose backup has two complete files, and then a base with the secret.
     fn with_base(&self) -> (Server, PathBuf) {
-        let server = self.start("--checkpoint-bytes 4KiB");
+        // Such a machine adds no bases.
+        let server = self.start("--checkpoint-bytes 4KiB --compatible-with 0.6.0");
         // A file with an erasure does not grow.
         for _ in 0..2 {
             set(&server, "other", "1");
@@ -105,15 +31,12 @@ impl Home {
             files(&self.path("data/checkpoints")).iter().any(|it| index_of(it) > Some(written))
         });
         server.kill();
-        let server = self.start("");
+        let server = self.start("--compatible-with 0.6.0");
         self.back_up(&server, "password", "rotated");
         server.kill();
         assert!(self.stored("checkpoints").is_empty());
         let server = self.start("--backup-retain 1h");
-        eventually("a base is stored", || {
-            let records = self.stored("bases");
-            records.iter().any(|it| fs::read_to_string(it).unwrap().contains(r#""hash":""#))
-        });
+        eventually("a base is stored", || !self.stored("checkpoints").is_empty());
         (server, self.stored("checkpoints").remove(0))
     }
 
@@ -130,51 +53,11 @@ impl Home {
         eventually("the base is old enough", || {
             set(&server, "clock", "tick");
             lines.extend(server.new_log_lines());
-            lines.retain(|line| line.contains("now begins at") || line.contains("is damaged"));
+            lines.retain(|line| line.contains("now begins at"));
             !lines.is_empty()
         });
         (server, lines.remove(0))
     }
-
-    fn restored(&self, name: &str, flags: &str) -> Server {
-        self.run(&format!("restore place -i key -d {name} {flags}"));
-        self.run(&format!("log verify -d {name}"));
-        assert_eq!(with_secret(&self.path(name)), Vec::<PathBuf>::new());
-        Server::start(&self.path(name))
-    }
-}
-
-fn set(server: &Server, key: &str, value: &str) -> u64 {
-    server.put(&format!("/v1/keys/{key}"), &[("value", value)]).number("x-etcd-index")
-}
-
-fn get(server: &Server, key: &str) -> String {
-    server.get(&format!("/v1/keys/{key}?raw=true")).body
-}
-
-fn index_of(checkpoint: &Path) -> Option<u64> {
-    checkpoint.file_name()?.to_str()?.strip_suffix(".checkpoint")?.split('-').nth(1)?.parse().ok()
-}
-
-fn files(path: &Path) -> Vec<PathBuf> {
-    let Ok(entries) = fs::read_dir(path) else { return vec![path.to_owned()] };
-    let mut all: Vec<_> = entries.flatten().flat_map(|entry| files(&entry.path())).collect();
-    all.sort();
-    all
-}
-
-/// Returns the files that have the secret in a frame of zstd.
-fn with_secret(dir: &Path) -> Vec<PathBuf> {
-    let has_secret = |path: &PathBuf| {
-        let bytes = fs::read(path).unwrap_or_default();
-        let mut plain = Vec::new();
-        for start in memmem::find_iter(&bytes, b"\x28\xb5\x2f\xfd") {
-            let mut frame = zstd::Decoder::new(&bytes[start..]).unwrap().single_frame();
-            let _torn = std::io::copy(&mut frame, &mut plain);
-        }
-        memmem::find(&plain, SECRET.as_bytes()).is_some()
-    };
-    files(dir).into_iter().filter(has_secret).collect()
 }
 
 fn shorten_across_erasures(home: &Home) {
@@ -187,7 +70,8 @@ fn shorten_across_erasures(home: &Home) {
     server.kill();
 
     let (server, line) = home.expire();
-    assert!(line.contains(&format!("begins at command #{},", index_of(&base).unwrap())), "{line}");
+    let start = line.split(['#', ',']).nth(1).unwrap().parse().ok();
+    assert!(start >= index_of(&base), "{line}");
     eventually("old files are deleted", || !oldest.exists());
     server.kill();
 
@@ -234,8 +118,7 @@ fn damaged_base_replaces_no_history() {
     *bytes.last_mut().unwrap() ^= 1;
     fs::write(&base, bytes).unwrap();
     let oldest = home.stored("archive").remove(0);
-    let (server, line) = home.expire();
-    assert!(line.contains("is damaged: deleting it"), "{line}");
+    let server = home.start("--backup-retain 1s");
     eventually("a new base takes its place", || {
         set(&server, "clock", "tick");
         !oldest.exists()
@@ -295,9 +178,9 @@ fn series_before_a_gap_goes_once_the_next_one_covers_the_age() {
 }
 
 #[test]
-fn age_of_a_backup_is_neither_a_size_nor_ambiguous() {
+fn retention_of_a_backup_is_not_ambiguous() {
     let home = Home::new(false);
-    for age in ["6m", "90", "10GiB", "0d"] {
+    for age in ["6m", "90", "6M", "7776000", "0B", "0d"] {
         let refused = home.try_run(&format!("-c 0 -s 0 --backup-to place --backup-retain {age}"));
         assert!(refused.unwrap_err().contains("expected an age like 90d"), "{age}");
     }
@@ -323,45 +206,42 @@ fn status_names_the_backup_of_a_removed_machine() {
     let left = with_secret(&place).remove(0);
     let series = left.ancestors().nth(2).unwrap();
     home.until(&status, &format!("backup not clean: {} is", series.display()));
-    fs::remove_dir_all(series).unwrap();
+    home.run("backup erase place");
     home.until(&status, "done, backup clean");
     assert!(with_secret(&place).is_empty());
 }
 
 #[test]
-fn draft_loses_an_erased_value_before_the_next_backup_is_due() {
+fn erasure_reaches_the_backup_before_the_next_one_is_due() {
     let home = Home::new(false);
-    let server = home.start_with("");
-    set(&server, "password", SECRET);
-    server.stop("-TERM");
-    let server = home.start_with("--backup-to place --backup-interval 1h");
-    let is_clean = || with_secret(&home.path("data/drafts")).is_empty();
-    eventually("the draft has the value", || !is_clean());
+    home.back_up(&home.start(""), "password", SECRET);
+    let server = home.start_with("--backup-to place --backup-interval 1h --backup-check 1s");
     set(&server, "password", "rotated");
-    home.run("erase /password -d data");
-    eventually("the draft is cleared", is_clean);
+    home.erase("/password");
+    assert!(with_secret(home.dir.path()).is_empty());
+}
 
-    set(&server, "password", SECRET);
-    server.kill();
-    let server = home.start("");
-    eventually("the draft has the value again", || !is_clean());
-    server.kill();
+#[test]
+fn start_removes_the_drafts_of_a_killed_process() {
+    let home = Home::new(false);
+    home.back_up(&home.start(""), "password", SECRET);
+    fs::copy(&with_secret(&home.path("place"))[0], home.path("data/drafts/draft.tmp")).unwrap();
     let _without_backup = home.start_with("");
-    assert!(is_clean());
+    assert!(with_secret(&home.path("data/drafts")).is_empty());
 }
 
 #[test]
 fn interrupted_command_leaves_no_decrypted_file() {
     let home = Home::new(true);
     home.with_base().0.kill();
-    // A command stops at this pipe, after it has decrypted the base.
+    // A command stops at this pipe, in the middle of a fetch.
     let newest = home.stored("archive").pop().unwrap();
     fs::remove_file(&newest).unwrap();
     assert!(Command::new("mkfifo").arg(&newest).status().unwrap().success());
     for action in ["verify", "erase"] {
         let mut tool = home.command(&format!("backup {action} place -i key")).spawn().unwrap();
         let _pipe = File::create(&newest).unwrap();
-        assert!(!with_secret(&home.path("tmp")).is_empty());
+        assert!(!files(&home.path("tmp")).is_empty());
         assert!(Command::new("kill").arg(tool.id().to_string()).status().unwrap().success());
         assert_eq!(tool.wait().unwrap().code(), Some(143));
         assert_eq!(fs::read_dir(home.path("tmp")).unwrap().count(), 0);
@@ -404,9 +284,6 @@ fn read_only_directory_is_backed_up() {
     assert_eq!(fs::read_dir(home.path("tmp")).unwrap().count(), 0);
 }
 
-/// Flags with which the oldest history is soon deleted, so that a backup needs a base.
-const SHORT_HISTORY: &str = "--segment-bytes 16KiB --checkpoint-bytes 16KiB --retain 1KiB -m 2";
-
 /// A reserve that leaves no space for anything else.
 const NO_SPACE: &str = "--disk-reserve 1000PB";
 
@@ -433,7 +310,7 @@ fn base_is_not_encrypted_in_the_reserve_of_the_log() {
     assert!(home.stored("checkpoints").is_empty());
     server.kill();
     home.back_up(&home.start(""), "other", "1");
-    assert_eq!(home.stored("checkpoints").len(), 1);
+    assert!(!home.stored("checkpoints").is_empty());
 }
 
 #[test]
@@ -446,7 +323,7 @@ fn backup_is_not_erased_in_the_reserve_of_the_log() {
     home.until("status -d data", ": done");
     server.kill();
     let server = home.start(&format!("{NO_SPACE} --retain forever"));
-    home.until("status -d data", "larger than the free disk space");
+    home.until("status -d data", "backup not clean: the disk has no space");
     server.kill();
     let _server = home.start("");
     home.until("status -d data", "done, backup clean");

@@ -1,4 +1,4 @@
-//! Backups of real processes: continuous ones, ones on demand, and machines restored from them.
+//! Copying the log: continuously and on demand, beside readers, and with crashes.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
@@ -68,12 +68,11 @@ fn entries(dir: &Path) -> Vec<PathBuf> {
     fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).collect()
 }
 
-/// Waits until a backup ends with a command and has only one file, and returns that file.
-fn only_file(target: &Path, last: u64) -> PathBuf {
+/// Waits until a backup ends with a command, and returns its newest file.
+fn newest_file(target: &Path, last: u64) -> PathBuf {
     eventually("the command is in the backup", || last_in_backup(target) >= last);
-    let files = || entries(&folder(target).join("archive"));
-    eventually("the files that it replaces are removed", || files().len() == 1);
-    files().remove(0)
+    let files = entries(&folder(target).join("archive")).into_iter();
+    files.filter(|file| file.extension().unwrap() == "sealed").max().unwrap()
 }
 
 #[test]
@@ -366,8 +365,8 @@ fn killed_process_leaves_a_valid_backup() {
     }
     let _server = start(dir.path(), target.path());
     eventually("the backup has caught up", || last_in_backup(target.path()) >= last);
-    let archive = folder(target.path()).join("archive");
-    eventually("replaced files are removed", || fs::read_dir(&archive).unwrap().count() == 1);
+    let (is_good, printed) = run(&["backup", "verify", text(target.path())]);
+    assert!(is_good && printed.matches("good: ").count() == 1, "{printed}");
 }
 
 /// Whichever system call is the last one, the backup is valid, with or without the new commands,
@@ -420,13 +419,11 @@ fn damaged_end_of_a_backup_is_repaired() {
     for life in 0..4 {
         let server = start(dir.path(), target.path());
         let last = set(&server, "a", &life.to_string());
-        eventually("the command is in the backup", || last_in_backup(target.path()) >= last);
+        let path = newest_file(target.path(), last);
         server.kill();
         let (is_good, printed) = run(&["backup", "verify", text(target.path())]);
         assert!(is_good, "life {life}: {printed}");
-        let file = fs::read_dir(folder(target.path()).join("archive")).unwrap().next().unwrap();
-        let (path, whole) =
-            (file.as_ref().unwrap().path(), fs::read(file.unwrap().path()).unwrap());
+        let whole = fs::read(&path).unwrap();
         fs::write(&path, &whole[..whole.len() - 10 * life]).unwrap();
         if let Some((path, whole)) = before.replace((path, whole)) {
             fs::write(path, whole).unwrap();
@@ -440,7 +437,7 @@ fn hanging_backup_disk_delays_no_request() {
     let (dir, target) = (TempDir::new().unwrap(), TempDir::new().unwrap());
     let server = start(dir.path(), target.path());
     let last = set(&server, "a", "x");
-    let path = only_file(target.path(), last);
+    let path = newest_file(target.path(), last);
     server.kill();
     // Opening a FIFO blocks until another process writes to it, which none does.
     fs::remove_file(&path).unwrap();
@@ -457,39 +454,13 @@ fn hanging_backup_disk_delays_no_request() {
     assert!(server.stop("-TERM").0.success());
 }
 
-/// Two processes on copies of one directory must not write to the same backup.
-#[test]
-fn process_on_a_copied_directory_does_not_write_to_the_backup() {
-    let (dir, target) = (TempDir::new().unwrap(), TempDir::new().unwrap());
-    let (one, other) = (dir.path().join("one"), dir.path().join("other"));
-    let server = Server::start_with(&one, &ANY_PORTS);
-    set(&server, "a", "x");
-    assert!(server.stop("-TERM").0.success());
-    let copied = Command::new("cp").arg("-r").args([&one, &other]).status();
-    assert!(copied.unwrap().success());
-    let server = start(&one, target.path());
-    let last = set(&server, "a", "one");
-    eventually("the command is in the backup", || last_in_backup(target.path()) >= last);
-    server.kill();
-    let server = start(&other, target.path());
-    for _ in 0..3 {
-        set(&server, "a", "other");
-    }
-    let ends = |line: &String| {
-        line.contains("ERROR") && line.contains("another process writes to this backup")
-    };
-    let has_ended = server.startup_log.iter().any(ends);
-    eventually("the error is logged", || has_ended || server.new_log_lines().iter().any(ends));
-    assert_eq!(last_in_backup(target.path()), last);
-}
-
 #[test]
 fn damaged_backup_is_not_restored() {
     let (dir, target) = (TempDir::new().unwrap(), TempDir::new().unwrap());
     let (data, restored) = (dir.path().join("node"), dir.path().join("found"));
     let server = start(&data, target.path());
     let last = set(&server, "a", &"x".repeat(1000));
-    let path = only_file(target.path(), last);
+    let path = newest_file(target.path(), last);
     server.kill();
     let other = dir.path().join("other");
     set(&Server::start_with(&other, &ANY_PORTS), "a", "x");

@@ -1,8 +1,4 @@
-//! Backups in S3, with moto as the server. The tests need the feature `s3`:
-//!
-//! ```text
-//! pip install 'moto[server]' && cargo test --features s3 --test processes bucket
-//! ```
+//! Backups in S3, with a real server. `.ci/run s3` installs it, and builds with the feature `s3`.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io::{self, Read as _, Write as _};
@@ -18,34 +14,61 @@ use tempfile::TempDir;
 use crate::support::port::kept_port;
 use crate::support::{Server, WAIT_TIMEOUT, agent, etcd, eventually};
 
-/// A mock S3 server with one bucket.
+const USER: &str = "tester";
+const PASSWORD: &str = "only-for-tests";
+
+/// A server with one bucket.
 struct Bucket {
     server: Child,
     address: String,
+    _dir: TempDir,
+}
+
+/// Sends a signed request. Returns the body of the response, if it has succeeded.
+fn request(method: &str, url: &str, body: &str) -> Option<String> {
+    let output = Command::new("curl")
+        .args(["--silent", "--fail", "--noproxy", "*", "--aws-sigv4", "aws:amz:us-east-1:s3"])
+        .args(["--user", &format!("{USER}:{PASSWORD}"), "--request", method, url])
+        .args(["--header", "x-amz-content-sha256: UNSIGNED-PAYLOAD", "--data-binary", body])
+        .args(["--header", "content-type: application/xml"])
+        .output()
+        .unwrap();
+    output.status.success().then(|| String::from_utf8(output.stdout).unwrap())
+}
+
+/// Returns the texts of the elements with a name.
+fn elements<'x>(xml: &'x str, name: &str) -> Vec<&'x str> {
+    xml.split(&format!("<{name}>")).skip(1).map(|rest| rest.split('<').next().unwrap()).collect()
 }
 
 impl Bucket {
     fn start() -> Self {
-        let port = kept_port();
-        let server = Command::new("moto_server")
-            .args(["-H", "127.0.0.1", "-p", &port.to_string()])
+        let dir = TempDir::new().unwrap();
+        let address = format!("127.0.0.1:{}", kept_port());
+        let server = Command::new("minio")
+            .args(["server", "--quiet", "--address", &address, "--certs-dir", "certs", "data"])
+            .current_dir(&dir)
+            .envs([("MINIO_ROOT_USER", USER), ("MINIO_ROOT_PASSWORD", PASSWORD)])
+            .envs([("MINIO_BROWSER", "off"), ("MINIO_UPDATE", "off"), ("MINIO_CI_CD", "on")])
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn();
-        let server = server.expect("moto_server is installed: pip install 'moto[server]'");
-        let bucket = Self { server, address: format!("http://127.0.0.1:{port}") };
-        let made =
-            || agent(WAIT_TIMEOUT).put(format!("{}/backups", bucket.address)).send_empty().is_ok();
-        eventually("the bucket is created", made);
+        let server = server.expect("minio is installed, as by .ci/run s3");
+        let bucket = Self { server, address: format!("http://{address}"), _dir: dir };
+        eventually("the bucket is created", || bucket.request("PUT", "", "").is_some());
         bucket
+    }
+
+    fn request(&self, method: &str, path: &str, body: &str) -> Option<String> {
+        request(method, &format!("{}/backups{path}", self.address), body)
     }
 
     /// Sets the endpoint and the credentials of a command.
     fn admit<'c>(&self, command: &'c mut Command) -> &'c mut Command {
         command
             .env("AWS_ENDPOINT", &self.address)
-            .env("AWS_ACCESS_KEY_ID", "x")
-            .env("AWS_SECRET_ACCESS_KEY", "x")
+            .env("AWS_ACCESS_KEY_ID", USER)
+            .env("AWS_SECRET_ACCESS_KEY", PASSWORD)
             .env("AWS_REGION", "us-east-1")
     }
 
@@ -61,10 +84,8 @@ impl Bucket {
         Server::start_command(self.admit(command.arg(data).args(["--backup-interval", "100ms"])))
     }
 
-    /// Returns the response to an unsigned request.
     fn get(&self, query: &str) -> String {
-        let response = agent(WAIT_TIMEOUT).get(format!("{}/backups?{query}", self.address)).call();
-        response.unwrap().body_mut().read_to_string().unwrap()
+        self.request("GET", &format!("?{query}"), "").unwrap()
     }
 
     /// Returns the address of a proxy that creates each object just before its second part arrives.
@@ -80,11 +101,8 @@ impl Bucket {
                     line.extend(byte);
                 }
                 let line = String::from_utf8(line).unwrap();
-                if let Some((request, _)) = line.split_once("?partNumber=2") {
-                    agent(WAIT_TIMEOUT)
-                        .put(request.replace("PUT ", &address))
-                        .send("rival")
-                        .unwrap();
+                if let Some((start, _)) = line.split_once("?partNumber=2") {
+                    request("PUT", &start.replace("PUT ", &address), "rival").unwrap();
                 }
                 let mut server = TcpStream::connect(address.trim_start_matches("http://")).unwrap();
                 server.write_all(line.as_bytes()).unwrap();
@@ -209,6 +227,72 @@ fn erased_value_leaves_the_bucket() {
     assert_eq!(values_in_backup("after"), [false, true]);
 }
 
+#[test]
+fn versioned_bucket_is_not_clean_while_it_has_old_versions() {
+    let dir = TempDir::new().unwrap();
+    let bucket = Bucket::start();
+    let enabled = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+    bucket.request("PUT", "?versioning=", enabled).unwrap();
+    let server = bucket.start_machine(dir.path(), "s3://backups", &[]);
+    for value in ["hunter2", "rotated"] {
+        server.put("/v1/keys/password", &[("value", value)]);
+    }
+    assert_eq!(server.post("/v1/erase/password", &[]).status, 200);
+    let status = || bucket.run(&["status", "-u", &server.url]);
+    eventually("it is reported", || status().contains("not clean: the bucket keeps old versions"));
+    let printed = bucket.run(&["backup", "erase", "s3://backups"]);
+    assert!(printed.contains("not clean: the bucket keeps old versions"), "{printed}");
+
+    for version in bucket.get("versions=").split("<Version>").skip(1) {
+        let [key, id, is_latest] =
+            ["Key", "VersionId", "IsLatest"].map(|it| elements(version, it)[0]);
+        if is_latest == "false" {
+            bucket.request("DELETE", &format!("/{key}?versionId={id}"), "").unwrap();
+        }
+    }
+    eventually("it is clean", || status().contains("backup clean"));
+}
+
+#[test]
+fn damaged_and_emptied_bucket_is_filled_again() {
+    let dir = TempDir::new().unwrap();
+    let bucket = Bucket::start();
+    let server = bucket.start_machine(dir.path(), "s3://backups", &[]);
+    server.put("/v1/keys/a", &[("value", "x")]);
+    let is_good =
+        || bucket.run(&["backup", "verify", "s3://backups"]).contains("last command is #3 ");
+    eventually("it is backed up", is_good);
+    for (method, names) in [("PUT", ".sealed"), ("DELETE", "")] {
+        let listed = bucket.get("list-type=2");
+        for key in elements(&listed, "Key").iter().filter(|key| key.ends_with(names)) {
+            bucket.request(method, &format!("/{key}"), names).unwrap();
+        }
+        eventually("it is repaired", is_good);
+    }
+}
+
+#[test]
+fn no_setting_of_a_bucket_ends_the_machine() {
+    let bucket = Bucket::start();
+    for (name, value, expected) in [
+        ("AWS_REGION", "us-east-1\n", "restores back to #1"),
+        ("AWS_ACCESS_KEY_ID", "tester\r\n", "restores back to #1"),
+        (
+            "AWS_ENDPOINT",
+            bucket.address.trim_start_matches("http://"),
+            "AWS_ENDPOINT must be a URL",
+        ),
+        ("AWS_SESSION_TOKEN", "two\nlines", "AWS_SESSION_TOKEN must be one word"),
+    ] {
+        let dir = TempDir::new().unwrap();
+        let mut command =
+            etcd(&["-c0", "-s0", "--backup-to=s3://backups", "--backup-interval=100ms"]);
+        bucket.admit(&mut command).env(name, value).arg("-d").arg(dir.path());
+        let server = Server::start_command(&mut command);
+        eventually(expected, || bucket.run(&["status", "-u", &server.url]).contains(expected));
+    }
+}
+
 /// Writes so many times 750 kB that do not compress.
 fn fill(server: &Server, count: usize) {
     let mut bytes = vec![0; 750_000];
@@ -230,7 +314,7 @@ fn large_file_goes_in_parts_and_never_replaces_that_of_another_writer() {
     server.stop("-TERM");
     let make = |target| ["backup", "make", target, "-d", dir.path().to_str().unwrap()];
     let printed = bucket.run(&make("s3://backups/alone"));
-    let listed = bucket.get("prefix=alone").replace("&quot;", "\"");
+    let listed = bucket.get("prefix=alone").replace("&#34;", "\"");
     assert!(listed.contains("-2\"</ETag>"), "the tag counts the parts: {printed}{listed}");
     let verified = bucket.run(&["backup", "verify", "s3://backups/alone"]);
     assert!(verified.contains("good: "), "{verified}");
@@ -240,7 +324,7 @@ fn large_file_goes_in_parts_and_never_replaces_that_of_another_writer() {
     let printed = String::from_utf8(raced.unwrap().stderr).unwrap();
     assert!(printed.contains("another process writes to this backup"), "{printed}");
     assert!(bucket.get("prefix=raced").contains("<Size>5</Size>"));
-    assert!(!bucket.get("uploads").contains("<Upload>"), "the parts are deleted");
+    assert!(!bucket.get("uploads=").contains("<Upload>"), "the parts are deleted");
 }
 
 #[test]

@@ -1,0 +1,153 @@
+//! Carrying a machine's erasures over to its series.
+
+use etcd_log::Index;
+use etcd_projections::Erasures;
+use tokio::time::Instant;
+
+use super::{PAUSE_FACTOR, Upkeep};
+use crate::backup::BackupError;
+use crate::backup::erase::{Cleaning, Relation};
+use crate::backup::layout::Series;
+use crate::backup::series::StoredSeries;
+use crate::backup::task::Place;
+use crate::redaction::{EraseError, Pace, Progress};
+use crate::util::error_chain::ErrorChain;
+
+impl Upkeep {
+    /// Cleans what needs it, and publishes how far that has got.
+    pub(super) fn clean(&mut self, place: &Place, pauses: &mut Pace) {
+        let progress = self.task.source.erasures();
+        let begun = Instant::now();
+        if progress.done == Index(0) || begun < self.next_cleaning {
+            return;
+        }
+        let failure = match self.clean_all(place, &progress, pauses) {
+            Err(BackupError::Erase(EraseError::Stopped)) => return,
+            Ok(()) | Err(BackupError::Erase(EraseError::Waiting(_))) => None,
+            Err(error) => Some(error),
+        };
+
+        let obstacle = failure.as_ref().map(|error| ErrorChain(error).to_string());
+        let mut facts = self.task.shared.facts();
+        facts.is_full |= matches!(failure, Some(BackupError::Full(_)));
+        if let Some(why) = &obstacle {
+            self.next_cleaning = Instant::now() + begun.elapsed() * PAUSE_FACTOR;
+            if facts.cleanliness.obstacle.is_none() {
+                tracing::warn!("the backup still has erased values: {why}");
+            }
+        }
+        facts.cleanliness.obstacle = obstacle;
+    }
+
+    /// Cleans all series of this machine, the newest first. Fails if one of them, or that of a removed machine,
+    /// is not clean then.
+    fn clean_all(
+        &self,
+        place: &Place,
+        progress: &Progress,
+        pauses: &mut Pace,
+    ) -> Result<(), BackupError> {
+        let Some(current) = self.claim.as_ref().map(|claim| claim.series) else { return Ok(()) };
+        let members = self.cluster.members();
+        let mut names = place.all()?;
+        names.retain(|name| name.node == current.node || !members.contains(&name.node));
+        names.sort_by_key(|name| (name.node == current.node, *name == current));
+
+        let mut result = Ok(());
+        let mut done = progress.done;
+        for name in names.into_iter().rev() {
+            let series = place.open(name)?;
+            let erased = series.erased()?;
+            if erased < progress.done && !series.list()?.is_empty() {
+                self.limit_done(erased);
+                if let Err(error) = self.clean_series(place, name, &series, progress, pauses) {
+                    done = done.min(erased);
+                    result = result.and(Err(error));
+                }
+            }
+            if let Err(error) = series.check_old_versions() {
+                done = match error {
+                    BackupError::OldVersions(_, after) => done.min(after),
+                    _ => Index(0),
+                };
+                result = result.and(Err(error));
+            }
+        }
+        if let Some((location, erased)) = self.unclean_predecessor(place, progress.done)? {
+            done = done.min(erased);
+            result = result.and(Err(BackupError::OfReplaced(location)));
+        }
+        self.task.shared.facts().cleanliness.done = done;
+        result
+    }
+
+    /// Returns the backups of a cluster that this one replaces, and their last erasure, if that precedes one. They
+    /// are not cleaned: after a restore for practice, that cluster still runs.
+    fn unclean_predecessor(
+        &self,
+        place: &Place,
+        erasure: Index,
+    ) -> Result<Option<(String, Index)>, BackupError> {
+        for cluster in &self.task.source.replaces {
+            let place = place.of_cluster(*cluster);
+            for name in place.all()? {
+                let erased = place.open(name)?.erased()?;
+                if erased < erasure {
+                    return Ok(Some((self.settings.url.below(&cluster.to_string()), erased)));
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    fn limit_done(&self, erased: Index) {
+        let cleanliness = &mut self.task.shared.facts().cleanliness;
+        cleanliness.done = cleanliness.done.min(erased);
+    }
+
+    fn clean_series(
+        &self,
+        place: &Place,
+        name: Series,
+        series: &StoredSeries,
+        progress: &Progress,
+        pauses: &mut Pace,
+    ) -> Result<(), BackupError> {
+        // Several machines would rewrite it at the same time.
+        if name.node != self.task.source.node {
+            return Err(BackupError::OfRemoved(series.location.clone()));
+        }
+        let current = self.claim.as_ref().map_or(name, |claim| claim.series);
+        let is_current = name == current;
+        {
+            let facts = self.task.shared.facts();
+            if facts.copied < progress.done || facts.claim != self.claim {
+                return Err(EraseError::Waiting("the next backup").into());
+            }
+        }
+        if series.recipient.is_some() {
+            return Err(BackupError::Encrypted(self.settings.url.clone()));
+        }
+
+        // An ended series may have erasures that the machine has postponed.
+        let erasures = if is_current {
+            progress.erasures.iter().cloned().collect()
+        } else {
+            Erasures::clone(&self.cluster.erasures())
+        };
+        let others = place.all()?.into_iter().filter(|other| *other != name);
+        let mut cleaning = Cleaning {
+            series,
+            relation: if is_current { Relation::Continued } else { Relation::Ended },
+            erasures: &erasures,
+            latest: &place.open(current)?,
+            current_value: &|key| self.cluster.value(key),
+            others: &others.map(|other| place.open(other)).collect::<Result<Vec<_>, _>>()?,
+            pace: pauses,
+        };
+        self.task.shared.facts().cleanliness.is_rewriting = true;
+        let cleaned = cleaning.run();
+        self.task.shared.facts().cleanliness.is_rewriting = false;
+        cleaned
+    }
+}

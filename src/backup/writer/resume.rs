@@ -1,0 +1,190 @@
+//! Continuing a series, if the log of the machine continues its history.
+//!
+//! The two are compared by the [mark](crate::backup::Mark) of the last command in the series, which needs no
+//! private key. In doubt, the series has ended: a new one only costs space.
+
+use std::time::{Duration, SystemTime};
+
+use etcd_log::RaftIndex;
+
+use super::begin::before_base;
+use super::tail::Tail;
+use super::{Boundary, Writer};
+use crate::backup::BackupError;
+use crate::backup::layout::Series;
+use crate::backup::listing::{Base, Listing, Part};
+use crate::backup::record::Finding;
+use crate::backup::series::StoredSeries;
+use crate::backup::shared::Claim;
+use crate::backup::source::{BackupSource, name_of};
+use crate::backup::task::BackupTask;
+use crate::storage::checkpoint::read_position;
+
+/// By how much a destination may round the time of a file down.
+const TIME_RESOLUTION: Duration = Duration::from_secs(2);
+
+const OTHER_HISTORY: &str = "it has commands that this machine lacks, as after a rollback";
+const GAP: &str = "the log no longer has its last command";
+const LOST_END: &str = "its newest files are missing or damaged";
+
+/// How a series relates to the log of a machine.
+pub(super) enum Found {
+    /// It has no file.
+    Nothing,
+    Prefix(Prefix),
+    /// It cannot be continued, for this reason.
+    Ended(&'static str),
+}
+
+/// A series whose history the log continues.
+pub(super) struct Prefix {
+    listing: Listing,
+    /// The end of the newest intact part. The log has the commands of the damaged ones after it.
+    end: Boundary,
+}
+
+/// Compares a series with the log.
+pub(super) fn examine(task: &BackupTask, series: &StoredSeries) -> Result<Found, BackupError> {
+    let source = &task.source;
+    let listing = series.list()?;
+    let other = |how| Err(BackupError::OtherRecipient(series.location.clone(), how));
+    match (&series.recipient, &task.recipient) {
+        (Some(_), None) => return other("encrypted, and this backup is not"),
+        (Some(its), Some(own)) if its != own => return other("encrypted for another key"),
+        _ if listing.is_empty() => return Ok(Found::Nothing),
+        (None, Some(_)) if is_plain(series, &listing)? => return other("not encrypted"),
+        (None, Some(_)) => return Ok(Found::Ended("it no longer names its public key")),
+        _ => {}
+    }
+    if series.is_closed()? {
+        return Ok(Found::Ended("values were erased in it that later commands may need"));
+    }
+    if listing.last() > source.log.last_command() {
+        return Ok(Found::Ended(OTHER_HISTORY));
+    }
+
+    let end = match (newest_intact(source, series, &listing)?, &listing.bases[..]) {
+        (Some(part), [.., base]) if base.index > part.last => Err(LOST_END),
+        (Some(part), _) => end_of(source, series, part)?,
+        (None, []) if source.log.first() == RaftIndex(0) => Ok(Boundary::default()),
+        (None, [base]) => end_of_base(source, series, base)?,
+        (None, _) => Err(LOST_END),
+    };
+    Ok(end.map_or_else(Found::Ended, |end| Found::Prefix(Prefix { listing, end })))
+}
+
+/// Returns whether a series that names no public key can be read without a private one.
+fn is_plain(series: &StoredSeries, listing: &Listing) -> Result<bool, BackupError> {
+    let Some(part) = listing.parts.last() else { return Ok(false) };
+    match series.read_back(&part.file) {
+        Err(BackupError::NoIdentity(_)) => Ok(false),
+        read => Ok(read? == Finding::Intact),
+    }
+}
+
+/// Returns the newest part that is intact, or whose commands the log cannot replace.
+fn newest_intact<'l>(
+    source: &BackupSource,
+    series: &StoredSeries,
+    listing: &'l Listing,
+) -> Result<Option<&'l Part>, BackupError> {
+    for part in listing.parts.iter().rev() {
+        if part.last <= source.before() || series.read_back(&part.file)? != Finding::Damaged {
+            return Ok(Some(part));
+        }
+    }
+    Ok(None)
+}
+
+/// Returns the end of a part, or else why the log does not continue it.
+fn end_of(
+    source: &BackupSource,
+    series: &StoredSeries,
+    part: &Part,
+) -> Result<Result<Boundary, &'static str>, BackupError> {
+    let last = part.last;
+    let Some(own) = source.mark_of(last)? else {
+        return Ok(Err(if last <= source.before() { GAP } else { OTHER_HISTORY }));
+    };
+    let after_command = own.id.index.next();
+    let Some(extent) = series.extent(part)? else {
+        // A release before 0.8.0 has encrypted it. At least, it cannot have a command that was logged later.
+        let is_later = SystemTime::from(own.time.to_utc()) > part.file.written + TIME_RESOLUTION;
+        return Ok(if is_later {
+            Err(OTHER_HISTORY)
+        } else {
+            Ok(Boundary { last, next: after_command })
+        });
+    };
+
+    // A plain part of such a release may end with entries without commands.
+    let (next_command, _) = source.log.find(last.next())?;
+    if extent.last != own || extent.entries.end > next_command {
+        return Ok(Err(OTHER_HISTORY));
+    }
+    Ok(Ok(Boundary { last, next: extent.entries.end }))
+}
+
+/// The same for a series that has nothing but its first base.
+fn end_of_base(
+    source: &BackupSource,
+    series: &StoredSeries,
+    base: &Base,
+) -> Result<Result<Boundary, &'static str>, BackupError> {
+    let checkpoints = source.usable_checkpoints()?;
+    let Some(own) = checkpoints.iter().find(|own| name_of(own) == base.file.name) else {
+        return Ok(Err(LOST_END));
+    };
+    let (_, position) = read_position(&own.path)?;
+    if series.time_of(base)? != Some(position.time) {
+        return Ok(Err(LOST_END));
+    }
+    before_base(source, own).map(Ok)
+}
+
+impl Writer {
+    /// Claims a series, and deletes what an interrupted writer has left.
+    pub(super) fn resume(
+        task: &BackupTask,
+        name: Series,
+        series: StoredSeries,
+        Prefix { listing, end }: &Prefix,
+    ) -> Result<Self, BackupError> {
+        // The log would bring back values that are erased in the series.
+        if series.erased()? > end.last.max(task.source.erasures().done) {
+            return Err(BackupError::Erasing);
+        }
+
+        let earlier = task.shared.facts().claim.clone();
+        let claim = match earlier {
+            Some(claim) if claim.series == name && series.check_claim(&claim.token).is_ok() => {
+                claim
+            }
+            _ => {
+                series.clear_up()?;
+                let token = series.claim()?;
+                // The previous writer may have added a part since the comparison.
+                if series.list()?.parts.last() != listing.parts.last() {
+                    return Err(BackupError::Replaced(series.location));
+                }
+                Claim { series: name, token }
+            }
+        };
+
+        let intact = listing.parts.partition_point(|part| part.last <= end.last);
+        let (intact, damaged) = listing.parts.split_at(intact);
+        if !damaged.is_empty() {
+            series.remove_leftovers(listing)?;
+        }
+        for part in damaged.iter().rev() {
+            let location = series.location_of(&part.file.name);
+            tracing::warn!("backup file {location} is damaged: writing it again");
+            series.remove(&part.file.name)?;
+        }
+
+        let tail = Tail::resume(task, &series, intact, *end)?;
+        let writer = Self::new(task, claim, series, *end, tail);
+        writer.discard(listing.leftovers.iter().map(|file| file.name.as_str()));
+        Ok(writer)
+    }
+}

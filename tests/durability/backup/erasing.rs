@@ -1,0 +1,135 @@
+//! An erasure rewrites only what it must, reaches ended series, and no repair brings its values back.
+
+use std::fs;
+
+use super::home::{BASES, Home, SECRET, SHORT_HISTORY, get, set, with_secret};
+use crate::support::{Server, eventually};
+
+#[test]
+fn files_before_the_value_stay_as_they_are() {
+    for home in Home::plain_and_encrypted() {
+        let server = home.start(SHORT_HISTORY);
+        home.outgrow(&server, home.back_up(&server, "first", "x"));
+        let oldest = home.stored("archive").remove(0);
+        let bytes = fs::read(&oldest).unwrap();
+
+        home.back_up(&server, "password", SECRET);
+        set(&server, "password", "rotated");
+        home.erase("/password");
+        assert!(fs::read(&oldest).unwrap() == bytes);
+        assert!(with_secret(&home.path("place")).is_empty());
+        home.run("backup verify place -i key");
+        assert_eq!(get(&home.restored("restored", ""), "password"), "rotated");
+    }
+}
+
+#[test]
+fn series_from_before_a_rollback_is_cleaned_and_keeps_the_rest() {
+    for home in Home::plain_and_encrypted() {
+        let server = home.start(BASES);
+        set(&server, "db/user", "alice");
+        home.back_up(&server, "db/password", SECRET);
+        server.stop("-TERM");
+        home.rolled_back(|server| {
+            // Its own erasure has a higher index than the next one will.
+            home.write_bases(server, 2);
+            home.erase("/filler");
+            home.back_up(server, "lost", "x");
+        });
+        let earlier = home.series();
+        let oldest = home.stored("archive").remove(0);
+        let original = fs::read(&oldest).unwrap();
+
+        let server = home.start("");
+        set(&server, "db/password", "rotated");
+        home.erase("/db/ --prefix");
+        assert!(with_secret(&home.path("place")).is_empty());
+
+        // As if that had been interrupted before the oldest file.
+        server.kill();
+        fs::write(oldest, original).unwrap();
+        fs::remove_file(earlier.join("erased")).unwrap();
+        home.run("backup erase place -i key");
+        home.run("backup verify place -i key");
+        home.run(&format!("restore {} -i key -d earlier", earlier.display()));
+        assert!(with_secret(&home.path("earlier")).is_empty());
+        let earlier = Server::start(&home.path("earlier"));
+        assert_eq!([get(&earlier, "db/user"), get(&earlier, "lost")], ["alice", "x"]);
+        assert_eq!(earlier.get("/v1/keys/db/password").status, 404);
+    }
+}
+
+#[test]
+fn erasure_from_before_a_rollback_costs_the_kept_series_nothing() {
+    let home = Home::new(false);
+    let rotate = |server: &Server, value| {
+        set(server, "token", SECRET);
+        set(server, "token", value);
+        home.erase("/token");
+    };
+    rotate(&home.start(""), "shared");
+    home.rolled_back(|server| rotate(server, "lost"));
+    let _server = home.start("");
+    home.until("status -d data", "done, backup clean");
+    home.run(&format!("restore {} -d earlier", home.series().display()));
+    assert_eq!(get(&Server::start(&home.path("earlier")), "token"), "lost");
+}
+
+#[test]
+fn series_before_a_gap_is_cleaned() {
+    let home = Home::new(false);
+    home.back_up(&home.start(""), "password", SECRET);
+    let server = home.start_with(SHORT_HISTORY);
+    let rotated = set(&server, "password", "rotated");
+    eventually("the history is deleted", || {
+        set(&server, "filler", &"x".repeat(8000));
+        server.get(&format!("/v1/keys/password?at={}", rotated + 1)).status == 410
+    });
+    home.run("erase /password -d data");
+    home.until("status -d data", ": done");
+    server.kill();
+
+    let _server = home.start("");
+    home.until("status -d data", "done, backup clean");
+    assert_eq!(home.run("backup list place").lines().count(), 3);
+    assert!(with_secret(&home.path("place")).is_empty());
+    home.restored("then", "--at 3");
+}
+
+#[test]
+fn backup_of_the_cluster_before_a_restore_is_not_called_clean() {
+    let home = Home::new(false);
+    home.back_up(&home.start(""), "password", SECRET);
+    let earlier = home.series();
+    fs::remove_dir_all(home.path("data")).unwrap();
+    home.run("restore place -d data");
+    let server = home.start("");
+    set(&server, "password", "rotated");
+    home.run("erase /password -d data");
+    home.until("status -d data", "has the backups of the cluster that this one replaces");
+    fs::remove_dir_all(earlier.parent().unwrap()).unwrap();
+    home.until("status -d data", "done, backup clean");
+    assert!(with_secret(&home.path("place")).is_empty());
+}
+
+#[test]
+fn neither_a_repair_nor_an_old_copy_brings_a_value_back() {
+    let home = Home::new(false);
+    home.back_up(&home.start(""), "password", SECRET);
+    home.copy("place", "old");
+    let server = home.start("--backup-check 200ms");
+    set(&server, "password", "rotated");
+    home.erase("/password");
+    home.back_up(&server, "later", "x");
+    fs::remove_file(home.stored("archive").remove(0)).unwrap();
+    home.until("backup verify place", "good: ");
+    assert!(with_secret(&home.path("place")).is_empty());
+
+    server.kill();
+    fs::remove_dir_all(home.path("place")).unwrap();
+    home.copy("old", "place");
+    let _server = home.start("");
+    home.until("status -d data", "done, backup clean");
+    assert!(with_secret(&home.path("place")).is_empty());
+    home.run("backup verify place");
+}

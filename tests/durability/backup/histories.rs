@@ -1,0 +1,117 @@
+//! A series is one history: after a rollback, the machine begins another one, and a restore asks which.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::fs;
+use std::time::{Duration, SystemTime};
+
+use super::home::{Home, set};
+use crate::support::{Server, eventually};
+
+fn keys_below(server: &Server, directory: &str) -> usize {
+    (0..20).filter(|key| server.get(&format!("/v1/keys/{directory}/{key}")).status == 200).count()
+}
+
+/// Writes five keys below `lost`, and puts the directory back. Returns the last index that is lost.
+fn lose_five_keys(home: &Home) -> u64 {
+    home.start("").stop("-TERM");
+    home.rolled_back(|server| {
+        (0..5).map(|key| home.back_up(server, &format!("lost/{key}"), "x")).last().unwrap()
+    })
+}
+
+/// Writes keys below `new`, and only then lets the machine see a place.
+fn write_other_keys(home: &Home, count: usize, place: &str) {
+    let server = home.start_with("");
+    for key in 0..count {
+        set(&server, &format!("new/{key}"), "x");
+    }
+    server.kill();
+    let server = home.start_with(&format!("--backup-to {place} --backup-interval 50ms"));
+    let last = format!(" to {} ", set(&server, "last", "x"));
+    eventually("it is backed up, and verified", || {
+        server.get("/metrics").body.contains("etcd_backup_verified_age_seconds")
+            && home.run(&format!("backup list {place}")).lines().last().unwrap().contains(&last)
+    });
+}
+
+/// Restores each choice that a restore names, and returns its lost and its new keys.
+fn choices(home: &Home, places: &str) -> Vec<[usize; 2]> {
+    let refused = home.try_run(&format!("restore {places} -i key -d restored")).unwrap_err();
+    assert!(refused.contains("have diverged") && !home.path("restored").exists(), "{refused}");
+    let restore = |(at, choice)| {
+        home.run(&format!("restore {choice} -i key -d choice-{at}"));
+        let server = Server::start(&home.path(&format!("choice-{at}")));
+        [keys_below(&server, "lost"), keys_below(&server, "new")]
+    };
+    refused.split(' ').filter(|word| word.contains('/')).enumerate().map(restore).collect()
+}
+
+#[test]
+fn rollback_begins_another_series_however_much_is_written_after_it() {
+    for (is_encrypted, count) in [(true, 20), (true, 1), (false, 20), (false, 3)] {
+        let home = Home::new(is_encrypted);
+        lose_five_keys(&home);
+        write_other_keys(&home, count, "place");
+        home.run("backup verify place -i key");
+        assert_eq!(choices(&home, "place"), [[0, count], [5, 0]]);
+    }
+}
+
+#[test]
+fn series_at_several_places_are_compared() {
+    let home = Home::new(false);
+    home.start_with("").stop("-TERM");
+    home.run("backup make early -d data");
+    let last = lose_five_keys(&home);
+    let restored = home.run("restore early place -d longest");
+    assert!(restored.contains(&format!("up to index #{last},")), "{restored}");
+    write_other_keys(&home, 2, "elsewhere");
+    assert_eq!(choices(&home, "early place elsewhere"), [[0, 2], [5, 0]]);
+}
+
+/// Releases before 0.8.0 have written no records.
+#[test]
+fn rollback_is_told_by_the_time_of_a_file_without_a_record() {
+    let home = Home::new(true);
+    lose_five_keys(&home);
+    fs::remove_dir_all(home.series().join("records")).unwrap();
+    let newest = fs::File::open(home.stored("archive").pop().unwrap()).unwrap();
+    newest.set_modified(SystemTime::now() - Duration::from_secs(10)).unwrap();
+    write_other_keys(&home, 20, "place");
+    assert_eq!(choices(&home, "place"), [[0, 20], [5, 0]]);
+}
+
+/// As after `cp -r`, the times of the files tell nothing either.
+#[test]
+fn files_without_records_are_not_trusted_with_the_newest_state() {
+    let home = Home::new(true);
+    lose_five_keys(&home);
+    fs::remove_dir_all(home.series().join("records")).unwrap();
+    for part in home.stored("archive") {
+        let later = SystemTime::now() + Duration::from_hours(1);
+        fs::File::open(part).unwrap().set_modified(later).unwrap();
+    }
+    write_other_keys(&home, 20, "place");
+    let restored = home.restored("restored", "");
+    assert_eq!([keys_below(&restored, "lost"), keys_below(&restored, "new")], [0, 20]);
+}
+
+#[test]
+fn two_running_copies_of_a_directory_do_not_mix_their_histories() {
+    let home = Home::new(false);
+    home.start("").stop("-TERM");
+    home.copy("data", "copy");
+    let one = home.start("");
+    let flags = "-c 0 -s 0 -d copy --backup-to place --backup-interval 50ms";
+    let other = Server::start_command(&mut home.command(flags));
+    let mut last = 0;
+    for key in 0..20 {
+        last = set(&one, &format!("lost/{key}"), "x");
+        set(&other, &format!("new/{key}"), "x");
+    }
+    eventually("both are backed up", || {
+        home.run("backup list place").matches(&format!(" to {last} ")).count() >= 2
+    });
+    drop((one, other));
+    assert_eq!(choices(&home, "place"), [[0, 20], [20, 0]]);
+}

@@ -1,0 +1,13 @@
+//! Backups of real processes, and machines restored from them.
+
+#[cfg(feature = "s3")]
+mod bucket;
+mod checks;
+mod copying;
+mod erasing;
+mod histories;
+mod home;
+mod mixtures;
+mod restoring;
+mod space;
+mod upkeep;

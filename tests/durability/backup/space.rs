@@ -1,0 +1,121 @@
+//! Backups that are larger than a volume, and destinations that fill up.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::fs;
+use std::os::unix::fs::symlink;
+use std::process::Command;
+
+use super::home::{Home, SECRET, files, get, random_value, set, with_secret};
+use crate::support::small_disk::SmallDisk;
+use crate::support::{Server, eventually};
+
+/// The settings of a machine on a tiny volume.
+const SMALL: &str =
+    "--segment-bytes 256KiB --checkpoint-bytes 1MiB --disk-reserve 1MiB --ballast-bytes 1MiB -m 2";
+
+const VALUE_BYTES: usize = 200_000;
+
+/// Lets a directory of the home be on a volume with so much free space.
+fn mount(home: &Home, name: &str, free_bytes: u64) -> SmallDisk {
+    let disk = SmallDisk::mount();
+    fs::create_dir(disk.data()).unwrap();
+    disk.take(disk.free_bytes() - free_bytes);
+    let _existing = fs::remove_dir(home.path(name));
+    symlink(disk.data(), home.path(name)).unwrap();
+    disk
+}
+
+fn stored_bytes(home: &Home) -> u64 {
+    files(&home.path("place")).iter().flat_map(fs::metadata).map(|file| file.len()).sum()
+}
+
+/// Overwrites one key with so many bytes, and waits for the backup after each write.
+fn overwrite(home: &Home, server: &Server, bytes: usize) {
+    for _ in 0..bytes / VALUE_BYTES {
+        home.write_random(server, VALUE_BYTES);
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn backup_larger_than_the_volume_is_erased_verified_and_restored() {
+    const VOLUME: u64 = 20 << 20;
+    let home = Home::new(false);
+    let _disks = ["data", "tmp", "restored", "of-release"].map(|name| mount(&home, name, VOLUME));
+    let server = home.start(SMALL);
+    set(&server, "password", SECRET);
+    overwrite(&home, &server, 24 << 20);
+    set(&server, "password", "rotated");
+    home.erase("/password");
+    server.kill();
+    assert!(stored_bytes(&home) > VOLUME && with_secret(&home.path("place")).is_empty());
+    home.run("backup verify place");
+
+    for name in ["restored", "of-release"] {
+        let printed = home.run(&format!("restore place -d {name}"));
+        assert!(printed.contains("the machine needs the rest of this volume"), "{printed}");
+        let server =
+            Server::start_command(&mut home.command(&format!("-c 0 -s 0 -d {name} {SMALL}")));
+        assert_eq!(get(&server, "password"), "rotated");
+        assert_eq!(server.put("/v1/keys/new", &[("value", "x")]).status, 200);
+        // Without a retention, releases before 0.8.0 have stored no bases.
+        let _removed = fs::remove_dir_all(home.series().join("checkpoints"));
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn backup_stays_near_its_size() {
+    let home = Home::new(false);
+    let server = home.start(&format!("{SMALL} --backup-retain 4MiB"));
+    set(&server, "first", "x");
+    overwrite(&home, &server, 10 << 20);
+    eventually("it is shortened", || stored_bytes(&home) <= 4 << 20);
+    server.kill();
+    assert!(stored_bytes(&home) > 1 << 20);
+    home.run("backup verify place");
+    assert_eq!(get(&home.restored("restored", ""), "first"), "x");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn full_destination_gives_up_history_only_with_a_retention() {
+    let home = Home::new(false);
+    let _disk = mount(&home, "place", 8 << 20);
+    let server = home.start(SMALL);
+    home.back_up(&server, "first", "x");
+    overwrite(&home, &server, 3 << 20);
+    for _ in 0..35 {
+        set(&server, "filler", &random_value(VALUE_BYTES));
+    }
+    home.until("status -d data", "the destination is full, and nothing may be deleted");
+    server.kill();
+    assert_eq!(get(&home.restored("oldest", "--at 3"), "first"), "x");
+
+    let server = home.start(&format!("{SMALL} --backup-retain 90d"));
+    overwrite(&home, &server, 10 << 20);
+    home.back_up(&server, "last", "y");
+    server.kill();
+    let restored = home.restored("newest", "");
+    assert_eq!([get(&restored, "first"), get(&restored, "last")], ["x", "y"]);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn refused_deletion_is_reported() {
+    let home = Home::new(false);
+    let _disk = mount(&home, "place", 20 << 20);
+    let server = home.start("");
+    home.back_up(&server, "a", "x");
+    let piece = home.stored("archive").remove(0);
+    let chattr =
+        |flag| assert!(Command::new("chattr").arg(flag).arg(&piece).status().unwrap().success());
+    chattr("+i");
+    overwrite(&home, &server, 2 << 20);
+    home.until("status -d data", "cannot check, repair or shorten the backup: cannot remove ");
+    home.run(&format!("log verify -d {}", home.series().display()));
+    chattr("-i");
+    eventually("it is deleted", || {
+        !piece.exists() && !home.run("status -d data").contains("cannot")
+    });
+}
