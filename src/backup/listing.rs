@@ -99,8 +99,9 @@ impl Listing {
     }
 
     /// Returns whether the newest parts are missing. Only the first base is stored before a later command.
-    pub(crate) fn lacks_end(&self) -> bool {
-        self.parts.last().map_or(self.bases.len() > 1, |part| part.last < self.last())
+    pub(crate) fn lacks_end(&self, expected_reach: Option<Index>) -> bool {
+        let first_base = expected_reach.or(self.reach());
+        self.parts.last().map(|part| part.last).or(first_base).is_some_and(|it| it < self.last())
     }
 
     /// Returns the command after which it has its oldest state.

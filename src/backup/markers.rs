@@ -26,12 +26,19 @@ const REACH: &str = "reach";
 /// The newest erasure whose values have left the series.
 const ERASED: &str = "erased";
 
-/// The erasures up to that one, which a later one of the same keys need not repeat. They name keys, so the list
-/// of an encrypted series is empty.
+/// The same as [`Done`]. If one of the two is damaged, the lower number counts.
 const ERASURES: &str = "erasures";
 
 /// In a versioned bucket, up to two [`OldVersion`]s, oldest first.
 const OLD_VERSIONS: &str = "old-versions";
+
+/// The erasures that are done.
+#[derive(Serialize, Deserialize)]
+struct Done {
+    newest: Index,
+    /// A later erasure of the same keys need not repeat these. They name keys, so an encrypted series lists none.
+    all: Vec<Erasure>,
+}
 
 /// The last version that some erasures have replaced. Versions cannot be listed, but they expire in order.
 #[derive(Serialize, Deserialize)]
@@ -123,7 +130,12 @@ impl StoredSeries {
     }
 
     pub(crate) fn erased(&self) -> Result<Index, BackupError> {
-        Ok(self.read_index(ERASED)?.unwrap_or_default())
+        let Some(erased) = self.read_index(ERASED)? else { return Ok(Index(0)) };
+        Ok(self.done()?.map_or(erased, |done| erased.min(done.newest)))
+    }
+
+    fn done(&self) -> Result<Option<Done>, BackupError> {
+        Ok(serde_json::from_str(&self.read_text(ERASURES)?).ok())
     }
 
     /// Takes back that the erasures after one are done.
@@ -137,25 +149,18 @@ impl StoredSeries {
     /// Returns the erasures that are known to be done.
     pub(super) fn done_erasures(&self) -> Result<Vec<Erasure>, BackupError> {
         let erased = self.erased()?;
-        let mut done: Vec<Erasure> =
-            serde_json::from_str(&self.read_text(ERASURES)?).unwrap_or_default();
+        let mut done = self.done()?.map(|done| done.all).unwrap_or_default();
         done.retain(|erasure| erasure.command.index <= erased);
         Ok(done)
     }
 
-    /// Records that no current file has the values of some erasures. If it `has_replaced` files, old versions may.
-    pub(super) fn set_erased(
-        &self,
-        done: &[Erasure],
-        has_replaced: bool,
-    ) -> Result<(), BackupError> {
+    /// Records that no current file has the values of some erasures. Old versions may, also of another series.
+    pub(super) fn set_erased(&self, done: &[Erasure]) -> Result<(), BackupError> {
         let Some(newest) = done.iter().map(|it| it.command.index).max() else { return Ok(()) };
-        let listed = if self.recipient.is_none() { done } else { &[] };
-        let line = serde_json::to_string(listed).expect("erasures are plain data");
+        let all = if self.recipient.is_none() { done.to_vec() } else { Vec::new() };
+        let line = serde_json::to_string(&Done { newest, all }).expect("erasures are plain data");
         self.write_text(ERASURES, &line)?;
-        if let Some(version) =
-            self.destination.version_of(&self.below(ERASURES))?.filter(|_| has_replaced)
-        {
+        if let Some(version) = self.destination.version_of(&self.below(ERASURES))? {
             let mut old = self.old_versions()?;
             // The first one stays, so that it expires however frequent erasures are.
             match old.get_mut(1) {

@@ -3,6 +3,8 @@
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::thread;
+use std::time::{Duration, Instant};
 
 use etcd_log::{Index, IoError, LogTime};
 use tempfile::{NamedTempFile, TempPath};
@@ -40,6 +42,8 @@ pub(crate) struct StoredSeries {
     pub(crate) drafts: PathBuf,
     /// The disk with that directory.
     pub(super) disk: DiskSpace,
+    /// The time that each MiB of a file takes at least to read.
+    pub(super) time_per_mib: Duration,
     pub(crate) on_progress: OnProgress,
 }
 
@@ -66,6 +70,7 @@ impl StoredSeries {
             identities: Identities::default(),
             drafts: drafts.to_owned(),
             disk: DiskSpace::default(),
+            time_per_mib: Duration::ZERO,
             on_progress: Arc::new(|_, _, _| {}),
         };
         Ok(Self { recipient: series.stored_recipient()?, ..series })
@@ -90,7 +95,15 @@ impl StoredSeries {
 
     /// Passes the stored bytes of a part or a base to a sink. One that is missing, or on a bad sector, is damaged.
     pub(super) fn read(&self, name: &str, sink: Sink<'_>) -> Result<(), BackupError> {
-        match self.destination.read(&self.below(&path_of(name)), sink) {
+        let begun = Instant::now();
+        let mut bytes = 0;
+        let mut paced = |piece: &[u8]| {
+            bytes += piece.len() as u64;
+            let due = self.time_per_mib * u32::try_from(bytes >> 20).unwrap_or(u32::MAX);
+            thread::sleep(due.saturating_sub(begun.elapsed()));
+            sink(piece)
+        };
+        match self.destination.read(&self.below(&path_of(name)), &mut paced) {
             Err(error) if error.is_missing() => {
                 Err(BackupError::Damaged(format!("{} is missing", self.location_of(name))))
             }

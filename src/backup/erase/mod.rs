@@ -133,7 +133,7 @@ impl Cleaning<'_> {
             return Ok(());
         }
 
-        series.set_erased(&self.erasures.iter().cloned().collect::<Vec<_>>(), true)?;
+        series.set_erased(&self.erasures.iter().cloned().collect::<Vec<_>>())?;
         // Only from here on does the machine see that the erasure is done, and add no file from before it.
         if let Err(error) = self.list_unchanged(listing, replaced) {
             return series.limit_erased(erased).and(Err(error));

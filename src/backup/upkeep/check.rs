@@ -22,6 +22,9 @@ use crate::backup::store::StoredFile;
 /// The number of intervals within which older files are read.
 const INTERVALS_FOR_HISTORY: u32 = 7;
 
+/// The pace within a file: 50 MiB/s.
+const TIME_PER_MIB: Duration = Duration::from_millis(20);
+
 /// The bytes after which a call begins no further file.
 const MAX_BYTES: u64 = 128 << 20;
 
@@ -192,7 +195,8 @@ impl Checker {
             series.require_space(file.bytes, "reading the backup back")?;
         }
         let at = Instant::now();
-        let finding = series.read_back(file)?;
+        let paced = StoredSeries { time_per_mib: TIME_PER_MIB, ..series.clone() };
+        let finding = paced.read_back(file)?;
         // The writer or an erasure may have replaced it since it was listed.
         if finding != Finding::Damaged || series.list()?.files().any(|listed| listed == file) {
             self.readings.insert(file.clone(), Reading { at, finding });

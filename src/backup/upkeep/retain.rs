@@ -205,7 +205,7 @@ pub(super) fn remove_oldest_history(
 
 pub(super) fn remove_series(series: &StoredSeries) -> Result<(), BackupError> {
     series.remove_all()?;
-    tracing::info!("deleted the earlier backup {}", series.location);
+    tracing::warn!("deleted the earlier backup {}", series.location);
     Ok(())
 }
 

@@ -23,7 +23,6 @@ impl Writer {
         name: Series,
         mut series: StoredSeries,
         course: Course,
-        was_emptied: bool,
     ) -> Result<Self, BackupError> {
         let source = &task.source;
         let erasures = source.erasures();
@@ -34,7 +33,7 @@ impl Writer {
         let token = series.claim()?;
         series.set_recipient(task.recipient.as_ref())?;
         series.limit_erased(Index(0))?;
-        series.set_erased(&erasures.erasures, was_emptied)?;
+        series.set_erased(&erasures.erasures)?;
         if series.start()? > Index(0) {
             series.set_start(Index(0))?;
         }

@@ -16,12 +16,12 @@ use super::series::{Existing, StoredSeries};
 use super::shared::{Checked, Claim, Course};
 use super::source::bytes_of;
 use super::store::BackupUrl;
-use super::task::{BackupStatus, BackupTask};
+use super::task::{BackupStatus, BackupTask, Place};
 use crate::redaction::LogFiles;
 use crate::util::error_chain::ErrorChain;
 
 use begin::room_for;
-use resume::Found;
+use resume::{Found, OTHER_HISTORY};
 use tail::Tail;
 
 /// A point between two entries.
@@ -54,18 +54,16 @@ impl Writer {
             return Err(BackupError::Missing);
         }
         let place = task.place(url, &task.drafts)?;
-        let own = place.own()?;
-        let newest = own.last().copied().unwrap_or(Series::first_of(task.source.node));
+        let newest = place.own()?.pop().unwrap_or(Series::first_of(task.source.node));
         let series = place.open(newest)?;
         let why = match (resume::examine(task, &series)?, course) {
             (Found::Nothing, _) => {
-                let was_emptied = forget_series(task);
-                return Self::begin(task, newest, series, course, was_emptied);
+                forget_series(task);
+                return Self::begin(task, newest, series, course);
             }
             (Found::Ended(why), _) => {
                 forget_series(task);
-                // From here on, the numbers of erasures may be those of another history.
-                own.iter().try_for_each(|earlier| place.open(*earlier)?.limit_erased(Index(0)))?;
+                doubt_erasures(&place, newest, why == OTHER_HISTORY)?;
                 why
             }
             (Found::Prefix(_), Course::NewSeries) => "its damage cannot be repaired",
@@ -79,7 +77,7 @@ impl Writer {
 
         let name = newest.next(task.source.before().next());
         let next = place.open(name)?;
-        let writer = Self::begin(task, name, next.clone(), course, false).inspect_err(|_| {
+        let writer = Self::begin(task, name, next.clone(), course).inspect_err(|_| {
             if course == Course::SkipAhead {
                 // The previous series goes on once there is room.
                 let _removed = next.remove_all();
@@ -103,6 +101,10 @@ impl Writer {
     ) -> Self {
         let token = claim.token.clone();
         let mut facts = task.shared.facts();
+        if facts.claim.as_ref() != Some(&claim) {
+            // It was meant for the previous series.
+            facts.course = Course::Continue;
+        }
         facts.claim = Some(claim);
         facts.copied = end.last;
         Self { task: task.clone(), series, token, end, tail }
@@ -200,8 +202,22 @@ impl Writer {
     }
 }
 
-/// Notes that no series is known to have the history of the machine. Returns whether one was.
-fn forget_series(task: &BackupTask) -> bool {
+/// Lets the series of a machine be cleaned again, since the numbers of their erasures may be of another history.
+/// After a certain rollback, so may those of all machines.
+fn doubt_erasures(place: &Place, own: Series, is_rollback: bool) -> Result<(), BackupError> {
+    for name in place.all()? {
+        let doubt = || place.open(name)?.limit_erased(Index(0));
+        if name.node == own.node {
+            doubt()?;
+        } else if is_rollback && let Err(error) = doubt() {
+            tracing::warn!("cannot mark the backup {name} as not clean: {}", ErrorChain(&error));
+        }
+    }
+    Ok(())
+}
+
+/// Notes that no series is known to have the history of the machine.
+fn forget_series(task: &BackupTask) {
     let mut facts = task.shared.facts();
     let had_one = facts.claim.take().is_some() && facts.copied > Index(0);
     if had_one {
@@ -209,5 +225,4 @@ fn forget_series(task: &BackupTask) -> bool {
         facts.checked = Checked { unusable, ..Checked::default() };
     }
     facts.copied = Index(0);
-    had_one
 }

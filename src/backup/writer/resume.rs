@@ -23,7 +23,8 @@ use crate::storage::checkpoint::read_position;
 /// By how much a destination may round the time of a file down.
 const TIME_RESOLUTION: Duration = Duration::from_secs(2);
 
-const OTHER_HISTORY: &str = "it has commands that this machine lacks, as after a rollback";
+pub(super) const OTHER_HISTORY: &str =
+    "it has commands that this machine lacks, as after a rollback";
 const GAP: &str = "the log no longer has its last command";
 const LOST_END: &str = "its newest files are missing or damaged";
 

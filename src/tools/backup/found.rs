@@ -28,6 +28,8 @@ pub(in crate::tools) struct Found {
     pub(in crate::tools) machine: String,
     pub(in crate::tools) series: StoredSeries,
     pub(in crate::tools) listing: Listing,
+    /// The command after which it should have every state, if that is recorded.
+    pub(in crate::tools) expected_reach: Option<Index>,
 }
 
 /// The directory of a series.
@@ -55,7 +57,8 @@ impl Found {
             series.on_progress = Arc::clone(&on_progress) as _;
             let listing = series.list()?;
             if !listing.is_empty() {
-                all.push(Self { cluster, machine, series, listing });
+                let expected_reach = series.expected_reach()?;
+                all.push(Self { cluster, machine, series, listing, expected_reach });
             }
         }
         if all.is_empty() { Err(BackupCommandError::Nothing(url.clone())) } else { Ok(all) }
@@ -63,12 +66,16 @@ impl Found {
 
     /// Returns the last command that it is known to have had.
     pub(in crate::tools) fn known_last(&self) -> Index {
-        Index(self.listing.last().0 + u64::from(self.listing.lacks_end()))
+        Index(self.listing.last().0 + u64::from(self.listing.lacks_end(self.expected_reach)))
     }
 
     /// Fails if its newest parts are known to be missing.
     pub(in crate::tools) fn check_end(&self) -> Result<(), ToolError> {
-        if self.listing.lacks_end() { Err(self.missing_after(self.listing.last())) } else { Ok(()) }
+        if self.listing.lacks_end(self.expected_reach) {
+            Err(self.missing_after(self.listing.last()))
+        } else {
+            Ok(())
+        }
     }
 
     pub(super) fn missing_after(&self, last: Index) -> ToolError {

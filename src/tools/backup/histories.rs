@@ -8,7 +8,7 @@ use std::cmp::Reverse;
 use etcd_log::Index;
 
 use super::found::Found;
-use crate::backup::{BackupError, Mark};
+use crate::backup::{BackupError, Mark, Series};
 
 /// Series of which each is a prefix of the first, as far as that can be told.
 pub(in crate::tools) struct History {
@@ -26,7 +26,7 @@ pub(in crate::tools) struct End {
 }
 
 impl History {
-    /// Returns the histories, the one with the latest command first.
+    /// Returns the histories, the one that was written last first.
     pub(in crate::tools) fn all(mut all: Vec<Found>) -> Result<Vec<Self>, BackupError> {
         if all.len() == 1 {
             return Ok(vec![Self { series: all, end: None }]);
@@ -46,8 +46,22 @@ impl History {
             }
             histories.push(Self { series: vec![found], end });
         }
-        histories.sort_by_key(|history| Reverse(history.end.map(|end| end.mark.time)));
+        // The clock of an abandoned history may have been ahead.
+        let all_names: Vec<_> = histories.iter().flat_map(Self::names).collect();
+        histories.sort_by_cached_key(|history| {
+            (history.is_abandoned(&all_names), Reverse(history.end.map(|end| end.mark.time)))
+        });
         Ok(histories)
+    }
+
+    fn names(&self) -> impl Iterator<Item = Series> {
+        self.series.iter().filter_map(|found| Series::parse(&found.machine))
+    }
+
+    /// Returns whether the newest series of one of its machines has another history.
+    fn is_abandoned(&self, all: &[Series]) -> bool {
+        let newest_of = |own: Series| all.iter().filter(|it| it.node == own.node).max().copied();
+        self.names().filter_map(newest_of).any(|newest| !self.names().any(|own| own == newest))
     }
 
     /// Returns whether a series with some end may have this history.

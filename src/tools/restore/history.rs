@@ -77,7 +77,7 @@ impl<'f> Fetch<'f> {
             cut = replay.applied.map(|id| Cut { entry: id.index, payload: replay.payload });
         }
         let mut runs = found.listing.runs();
-        let oldest = found.series.expected_reach()?.or_else(|| found.listing.reach());
+        let oldest = found.expected_reach.or_else(|| found.listing.reach());
         // A part that was joined meanwhile may reach beyond the listing.
         runs.retain(|run| run.before <= last);
         let run = runs.pop().expect("a run has led to that command");

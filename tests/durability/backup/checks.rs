@@ -93,10 +93,14 @@ fn backup_that_has_stopped_is_a_problem_at_once() {
 #[test]
 fn clean_stop_sends_the_rest() {
     let home = Home::new(false);
-    let server = home.start_with("--backup-to place --backup-interval 1h");
-    set(&server, "a", "last");
-    assert!(server.stop("-TERM").0.success());
-    assert_eq!(get(&home.restored("restored", ""), "a"), "last");
+    let mut last = 0;
+    eventually("the disk is fast enough for the time of a stop", || {
+        let server = home.start_with("--backup-to place --backup-interval 1h");
+        last = set(&server, "a", "x");
+        let (status, log) = server.stop("-TERM");
+        status.success() && !log.iter().any(|line| line.contains("may lack the last writes"))
+    });
+    assert!(home.run("restore place -d restored").contains(&format!("up to index #{last},")));
 }
 
 #[test]

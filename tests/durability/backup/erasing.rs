@@ -76,6 +76,35 @@ fn erasure_from_before_a_rollback_costs_the_kept_series_nothing() {
 }
 
 #[test]
+fn abandoned_history_is_cleaned_although_its_clock_was_ahead() {
+    let home = Home::new(true);
+    home.back_up(&home.start(""), "password", SECRET);
+    home.copy("data", "copy");
+    home.set_clock_ahead();
+    home.back_up(&home.start(""), "lost", "x");
+    fs::remove_dir_all(home.path("data")).unwrap();
+    home.copy("copy", "data");
+    let server = home.start("");
+    set(&server, "password", "rotated");
+    home.erase("/password");
+    home.run(&format!("restore {} -i key -d earlier", home.series().display()));
+    assert!(with_secret(&home.path("earlier")).is_empty());
+}
+
+#[test]
+fn damaged_number_of_the_last_erasure_hides_no_later_one() {
+    let home = Home::new(false);
+    for _ in 0..2 {
+        let server = home.start("");
+        home.back_up(&server, "password", SECRET);
+        set(&server, "password", "rotated");
+        home.erase("/password");
+        assert!(with_secret(&home.path("place")).is_empty());
+        fs::write(home.series().join("erased"), "9000").unwrap();
+    }
+}
+
+#[test]
 fn series_before_a_gap_is_cleaned() {
     let home = Home::new(false);
     home.back_up(&home.start(""), "password", SECRET);

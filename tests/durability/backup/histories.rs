@@ -113,5 +113,7 @@ fn two_running_copies_of_a_directory_do_not_mix_their_histories() {
         home.run("backup list place").matches(&format!(" to {last} ")).count() >= 2
     });
     drop((one, other));
-    assert_eq!(choices(&home, "place"), [[0, 20], [20, 0]]);
+    let mut restored = choices(&home, "place");
+    restored.sort_unstable();
+    assert_eq!(restored, [[0, 20], [20, 0]]);
 }

@@ -5,8 +5,12 @@ use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
+use etcd::storage::clock_file::{ClockFile, ClockReading};
+use etcd::util::clock::Clock;
+use etcd_log::LogTime;
 use memchr::memmem;
 use tempfile::TempDir;
 
@@ -135,6 +139,14 @@ impl Home {
             self.write_random(server, 400_000);
             pieces.iter().all(|piece| !piece.exists())
         });
+    }
+
+    /// Lets the next start log times that are 400 days ahead.
+    pub(super) fn set_clock_ahead(&self) {
+        let wall = Clock::default().now();
+        let ahead = u64::try_from(Duration::from_hours(400 * 24).as_nanos()).unwrap();
+        let reading = ClockReading { wall, log: LogTime(wall.0 + ahead) };
+        ClockFile::of(&self.path("data")).write(Some(reading)).unwrap();
     }
 
     pub(super) fn copy(&self, from: &str, to: &str) {

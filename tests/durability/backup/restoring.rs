@@ -2,11 +2,6 @@
 
 use std::fs::{self, File};
 use std::process::Command;
-use std::time::Duration;
-
-use etcd::storage::clock_file::{ClockFile, ClockReading};
-use etcd::util::clock::Clock;
-use etcd_log::LogTime;
 
 use super::home::{BASES, Home, flip_bit, get, index_of, set};
 use crate::support::Server;
@@ -62,9 +57,13 @@ fn older_state_needs_a_flag() {
 fn base_shows_that_the_newest_files_are_missing() {
     let home = Home::new(false);
     with_bases(&home);
-    home.stored("archive")[1..].iter().for_each(|part| fs::remove_file(part).unwrap());
-    for line in ["restore place -d restored", "backup verify place"] {
-        assert!(home.try_run(line).unwrap_err().contains("files are missing after command"));
+    let bases = home.stored("checkpoints");
+    bases[1..].iter().for_each(|base| fs::remove_file(base).unwrap());
+    for kept in [1, 0] {
+        home.stored("archive")[kept..].iter().for_each(|part| fs::remove_file(part).unwrap());
+        for line in ["restore place -d restored", "backup verify place"] {
+            assert!(home.try_run(line).unwrap_err().contains("files are missing"));
+        }
     }
     assert_eq!(get(&home.restored("restored", "--intact-part"), "a"), "first");
 }
@@ -112,10 +111,7 @@ fn every_point_gives_the_state_of_the_log_with_any_amount_of_history() {
 fn time_after_a_clock_was_ahead_is_refused() {
     let home = Home::new(false);
     home.back_up(&home.start(""), "a", "before");
-    let wall = Clock::default().now();
-    let ahead = u64::try_from(Duration::from_hours(400 * 24).as_nanos()).unwrap();
-    let reading = ClockReading { wall, log: LogTime(wall.0 + ahead) };
-    ClockFile::of(&home.path("data")).write(Some(reading)).unwrap();
+    home.set_clock_ahead();
     let last = home.back_up(&home.start(""), "a", "after");
 
     let now = chrono::Utc::now().to_rfc3339();
