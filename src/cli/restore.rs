@@ -50,8 +50,8 @@ pub(super) struct RestoreArgs {
     /// intact one, and lose all later writes
     #[arg(long, conflicts_with = "at", verbatim_doc_comment)]
     intact_part: bool,
-    /// Bring at most this much history; 0 for the state alone
-    /// [default: what fits on the volume]
+    /// Bring at most this much history; 0 for the state
+    /// alone [default: what fits on the volume]
     #[arg(long, value_name = "SIZE", value_parser = parse_size, verbatim_doc_comment)]
     history: Option<u64>,
     /// Data directory of the new machine (new or empty)

@@ -203,13 +203,15 @@ pub(super) struct ServeArgs {
     backup_interval: Duration,
 
     /// Keep this much history in that backup: an
-    /// age (90d), a size (50GiB), or forever
+    /// age (90d), a size (50GiB),
+    /// or forever
     #[arg(long, value_name = "LIMIT", default_value = "forever", value_parser = parse_backup_retain, requires = "backup_to")]
     #[arg(help_heading = "Storage", verbatim_doc_comment)]
     backup_retain: Retain,
 
     /// Interval at which that backup is read
-    /// back; 7 times as long for its history
+    /// back; 7 times as long for
+    /// its history
     #[arg(long, value_name = "TIME", default_value = "1d", value_parser = parse_check_interval, requires = "backup_to")]
     #[arg(help_heading = "Storage", verbatim_doc_comment)]
     backup_check: Duration,
