@@ -21,7 +21,7 @@ use crate::redaction::LogFiles;
 use crate::util::error_chain::ErrorChain;
 
 use begin::room_for;
-use resume::{Found, OTHER_HISTORY};
+use resume::{Ending, Found};
 use tail::Tail;
 
 /// A point between two entries.
@@ -63,13 +63,11 @@ impl Writer {
             }
             (Found::Ended(why), _) => {
                 forget_series(task);
-                doubt_erasures(&place, newest, why == OTHER_HISTORY)?;
+                doubt_erasures(&place, newest, why == Ending::OtherHistory)?;
                 why
             }
-            (Found::Prefix(_), Course::NewSeries) => "its damage cannot be repaired",
-            (Found::Prefix(_), Course::SkipAhead) => {
-                "the log up to the next checkpoint does not fit"
-            }
+            (Found::Prefix(_), Course::NewSeries) => Ending::Damaged,
+            (Found::Prefix(_), Course::SkipAhead) => Ending::NoRoom,
             (Found::Prefix(prefix), Course::Continue | Course::Resume) => {
                 return Self::resume(task, newest, series, &prefix);
             }

@@ -23,10 +23,24 @@ use crate::storage::checkpoint::read_position;
 /// By how much a destination may round the time of a file down.
 const TIME_RESOLUTION: Duration = Duration::from_secs(2);
 
-pub(super) const OTHER_HISTORY: &str =
-    "it has commands that this machine lacks, as after a rollback";
-const GAP: &str = "the log no longer has its last command";
-const LOST_END: &str = "its newest files are missing or damaged";
+/// Why a series is not continued.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Ending {
+    #[error("it has commands that this machine lacks, as after a rollback")]
+    OtherHistory,
+    #[error("the log no longer has its last command")]
+    Gap,
+    #[error("its newest files are missing or damaged")]
+    LostEnd,
+    #[error("it no longer names its public key")]
+    LostKey,
+    #[error("values were erased in it that later commands may need")]
+    Closed,
+    #[error("its damage cannot be repaired")]
+    Damaged,
+    #[error("the log up to the next checkpoint does not fit")]
+    NoRoom,
+}
 
 /// How a series relates to the log of a machine.
 pub(super) enum Found {
@@ -34,7 +48,7 @@ pub(super) enum Found {
     Nothing,
     Prefix(Prefix),
     /// It cannot be continued, for this reason.
-    Ended(&'static str),
+    Ended(Ending),
 }
 
 /// A series whose history the log continues.
@@ -54,22 +68,22 @@ pub(super) fn examine(task: &BackupTask, series: &StoredSeries) -> Result<Found,
         (Some(its), Some(own)) if its != own => return other("encrypted for another key"),
         _ if listing.is_empty() => return Ok(Found::Nothing),
         (None, Some(_)) if is_plain(series, &listing)? => return other("not encrypted"),
-        (None, Some(_)) => return Ok(Found::Ended("it no longer names its public key")),
+        (None, Some(_)) => return Ok(Found::Ended(Ending::LostKey)),
         _ => {}
     }
     if series.is_closed()? {
-        return Ok(Found::Ended("values were erased in it that later commands may need"));
+        return Ok(Found::Ended(Ending::Closed));
     }
     if listing.last() > source.log.last_command() {
-        return Ok(Found::Ended(OTHER_HISTORY));
+        return Ok(Found::Ended(Ending::OtherHistory));
     }
 
     let end = match (newest_intact(source, series, &listing)?, &listing.bases[..]) {
-        (Some(part), [.., base]) if base.index > part.last => Err(LOST_END),
+        (Some(part), [.., base]) if base.index > part.last => Err(Ending::LostEnd),
         (Some(part), _) => end_of(source, series, part)?,
         (None, []) if source.log.first() == RaftIndex(0) => Ok(Boundary::default()),
         (None, [base]) => end_of_base(source, series, base)?,
-        (None, _) => Err(LOST_END),
+        (None, _) => Err(Ending::LostEnd),
     };
     Ok(end.map_or_else(Found::Ended, |end| Found::Prefix(Prefix { listing, end })))
 }
@@ -102,17 +116,17 @@ fn end_of(
     source: &BackupSource,
     series: &StoredSeries,
     part: &Part,
-) -> Result<Result<Boundary, &'static str>, BackupError> {
+) -> Result<Result<Boundary, Ending>, BackupError> {
     let last = part.last;
     let Some(own) = source.mark_of(last)? else {
-        return Ok(Err(if last <= source.before() { GAP } else { OTHER_HISTORY }));
+        return Ok(Err(if last <= source.before() { Ending::Gap } else { Ending::OtherHistory }));
     };
     let after_command = own.id.index.next();
     let Some(extent) = series.extent(part)? else {
         // A release before 0.8.0 has encrypted it. At least, it cannot have a command that was logged later.
         let is_later = SystemTime::from(own.time.to_utc()) > part.file.written + TIME_RESOLUTION;
         return Ok(if is_later {
-            Err(OTHER_HISTORY)
+            Err(Ending::OtherHistory)
         } else {
             Ok(Boundary { last, next: after_command })
         });
@@ -121,7 +135,7 @@ fn end_of(
     // A plain part of such a release may end with entries without commands.
     let (next_command, _) = source.log.find(last.next())?;
     if extent.last != own || extent.entries.end > next_command {
-        return Ok(Err(OTHER_HISTORY));
+        return Ok(Err(Ending::OtherHistory));
     }
     Ok(Ok(Boundary { last, next: extent.entries.end }))
 }
@@ -131,14 +145,14 @@ fn end_of_base(
     source: &BackupSource,
     series: &StoredSeries,
     base: &Base,
-) -> Result<Result<Boundary, &'static str>, BackupError> {
+) -> Result<Result<Boundary, Ending>, BackupError> {
     let checkpoints = source.usable_checkpoints()?;
     let Some(own) = checkpoints.iter().find(|own| name_of(own) == base.file.name) else {
-        return Ok(Err(LOST_END));
+        return Ok(Err(Ending::LostEnd));
     };
     let (_, position) = read_position(&own.path)?;
     if series.time_of(base)? != Some(position.time) {
-        return Ok(Err(LOST_END));
+        return Ok(Err(Ending::LostEnd));
     }
     before_base(source, own).map(Ok)
 }

@@ -111,6 +111,7 @@ fn two_running_copies_of_a_directory_do_not_mix_their_histories() {
     }
     eventually("both are backed up", || {
         home.run("backup list place").matches(&format!(" to {last} ")).count() >= 2
+            && home.try_run("backup verify place").is_ok()
     });
     drop((one, other));
     let mut restored = choices(&home, "place");

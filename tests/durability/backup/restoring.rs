@@ -1,7 +1,10 @@
 //! A restore needs a base and the log after it, and never settles for an older state by itself.
 
 use std::fs::{self, File};
+use std::io::Write as _;
 use std::process::Command;
+use std::thread;
+use std::time::Duration;
 
 use super::home::{BASES, Home, flip_bit, get, index_of, set};
 use crate::support::Server;
@@ -124,6 +127,25 @@ fn time_after_a_clock_was_ahead_is_refused() {
     }
     assert!(home.try_run("restore place -d restored --at -1h").unwrap_err().contains("was ahead"));
     assert_eq!(get(&home.restored("restored", &format!("--at {last}")), "a"), "after");
+}
+
+#[test]
+#[ignore = "slow"]
+fn slow_restore_shows_its_progress() {
+    let home = Home::new(false);
+    with_bases(&home);
+    let oldest = home.stored("archive").remove(0);
+    let bytes = fs::read(&oldest).unwrap();
+    fs::remove_file(&oldest).unwrap();
+    assert!(Command::new("mkfifo").arg(&oldest).status().unwrap().success());
+    let slow_disk = thread::spawn(move || {
+        let mut pipe = File::create(&oldest).unwrap();
+        thread::sleep(Duration::from_secs(2));
+        pipe.write_all(&bytes).unwrap();
+    });
+    let printed = home.run("restore place -d restored");
+    assert!(printed.contains("INFO reading "), "{printed}");
+    slow_disk.join().unwrap();
 }
 
 #[test]
