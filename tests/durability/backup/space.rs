@@ -85,7 +85,8 @@ fn full_destination_gives_up_history_only_with_a_retention() {
     let server = home.start(SMALL);
     home.back_up(&server, "first", "x");
     overwrite(&home, &server, 3 << 20);
-    for _ in 0..35 {
+    // The log alone exceeds the volume, even with the blocks that are reserved for root.
+    for _ in 0..55 {
         set(&server, "filler", &random_value(VALUE_BYTES));
     }
     home.until("status -d data", "the destination is full, and nothing may be deleted");
