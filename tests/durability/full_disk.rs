@@ -321,6 +321,13 @@ fn hidden_quota_refuses_writes_also_after_a_restart_until_it_is_raised() {
         server.post("/v1/keys/k", &[("value", &value(acknowledged))]).status == 507
     });
     disk.set_quota("400M");
+    // Sealing may have made a little room under the old quota, and the machine looks again only once that is used.
+    eventually("the machine knows that the quota is raised", || {
+        server.post("/v1/keys/k", &[("value", &value(acknowledged))]);
+        let status = etcd(&["status", "--json", "-u", &server.url]).output().unwrap();
+        let status: serde_json::Value = serde_json::from_slice(&status.stdout).unwrap();
+        status["machines"][0]["status"]["diskFreeBytes"].as_u64().is_some_and(|it| it > 80 << 20)
+    });
     eventually("writes are accepted again", || !is_refused(&server));
     overwrite(&server, 100);
 }
