@@ -24,7 +24,7 @@ use crate::util::error_chain::ErrorChain;
 /// The number of refused deletions after which no more are tried.
 const MAX_REFUSALS: usize = 8;
 
-/// Is told what is being read, how many of its bytes are, and how many it has.
+/// Receives what is being read, the bytes so far, and the total.
 pub(crate) type OnProgress = Arc<dyn Fn(&'static str, u64, u64) + Send + Sync>;
 
 /// A series, and all that it takes to work on it. Its methods block.
