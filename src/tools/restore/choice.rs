@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use etcd_log::{ClusterId, Index, LogTime};
-use etcd_projections::{Machines, Position, State};
+use etcd_projections::{Erasures, Machines, Position, State};
 use itertools::Itertools as _;
 
 use super::RestoreError;
@@ -34,9 +34,11 @@ pub(super) struct Earlier {
     pub(super) later: MirrorGaps,
     /// Whether that is the end of the backups.
     pub(super) knows_end: bool,
-    /// The members and the last erasure of that state.
+    /// The members and the erasures of that state.
     pub(super) machines: Machines,
-    pub(super) last_erasure: Index,
+    pub(super) erasures: Erasures,
+    /// The series that reaches furthest.
+    pub(super) longest: Found,
     newest: Index,
 }
 
@@ -116,7 +118,8 @@ impl Backups {
             point: asked.fixed(intact.state.position().time),
             knows_end: intact.damage.is_none(),
             machines: intact.state.machines().clone(),
-            last_erasure: intact.state.tree().erasures().last(),
+            erasures: intact.state.tree().erasures(),
+            longest: self.all[0].clone(),
             later: MirrorGaps::at_end(intact.state),
             newest: self.newest,
         }

@@ -15,6 +15,7 @@ use etcd_log::{Entry, Index, IoError, Payload, RaftIndex, sync_dir};
 use etcd_projections::State;
 
 use super::choice::Earlier;
+use super::later_erasures::LaterErasures;
 use super::room::Room;
 use crate::backup::{BackupError, Base, LocalPart, PartWriter, Parts, Run};
 use crate::storage::checkpoint::{Checkpoint, CheckpointStore};
@@ -55,6 +56,9 @@ pub(super) struct Fetch<'f> {
     last: Index,
     /// `None` for all of the run.
     cut: Option<Cut>,
+    later_erasures: Option<LaterErasures<'f>>,
+    /// The directory with the following two.
+    dir: &'f Path,
     archive: PathBuf,
     checkpoints: PathBuf,
     /// The last command that the current attempt has copied.
@@ -67,13 +71,15 @@ impl<'f> Fetch<'f> {
         found: &'f Found,
         earlier: Option<&'f Earlier>,
         room: Room,
-        into: &Path,
+        dir: &'f Path,
     ) -> Result<(Contents, Option<LeftOut>), ToolError> {
         let mut last = found.listing.last();
         let mut cut = None;
+        let mut later_erasures = None;
         if let Some(earlier) = earlier {
             let replay = earlier.reach(found)?;
             last = replay.walk.position().index;
+            later_erasures = LaterErasures::of(found, earlier, last)?;
             cut = replay.applied.map(|id| Cut { entry: id.index, payload: replay.payload });
         }
         let mut runs = found.listing.runs();
@@ -81,25 +87,40 @@ impl<'f> Fetch<'f> {
         // A part that was joined meanwhile may reach beyond the listing.
         runs.retain(|run| run.before <= last);
         let run = runs.pop().expect("a run has led to that command");
-        let archive = into.join("archive");
-        let checkpoints = into.join("checkpoints");
-        let mut fetch =
-            Self { found, earlier, run, last, cut, archive, checkpoints, copied: Index(0) };
-
-        if fetch.awaits_later_erasure()? {
-            tracing::warn!(
-                "this state may have values that were erased later; to leave them out, run etcd backup erase first"
-            );
-        }
+        let mut fetch = Self {
+            found,
+            earlier,
+            run,
+            last,
+            cut,
+            later_erasures,
+            dir,
+            archive: dir.join("archive"),
+            checkpoints: dir.join("checkpoints"),
+            copied: Index(0),
+        };
 
         let left_out = fetch.copy_what_is_usable(room)?;
-        let contents = if left_out.upto < last {
-            Contents::Log(newest_state(&LogPath::new(into))?)
-        } else {
-            fetch.clear()?;
-            Contents::State(fetch.replay()?.into_checkpoint())
-        };
+        let contents =
+            if left_out.upto < last { fetch.copied_log()? } else { fetch.state_alone()? };
         Ok((contents, Some(left_out).filter(|it| it.upto > oldest.unwrap_or_default())))
+    }
+
+    fn copied_log(&self) -> Result<Contents, ToolError> {
+        if let Some(erasures) = &self.later_erasures {
+            erasures.clean(self.dir, self.last)?;
+        }
+        Ok(Contents::Log(newest_state(&LogPath::new(self.dir))?))
+    }
+
+    fn state_alone(&self) -> Result<Contents, ToolError> {
+        self.clear()?;
+        let mut state = self.replay()?.into_checkpoint();
+        if let Some(erasures) = &self.later_erasures {
+            state = erasures.clean_state(state, self.dir)?;
+            self.clear()?;
+        }
+        Ok(Contents::State(state))
     }
 
     /// Replays the series up to the state that is needed.
@@ -173,7 +194,7 @@ impl<'f> Fetch<'f> {
     /// Copies the log after a state with the command `first`, which the entry `next` follows, and the bases in it.
     fn copy_after(&mut self, first: Index, next: RaftIndex) -> Result<(), BackupError> {
         let series = &self.found.series;
-        let mut bases = self.bases_after(first)?.into_iter().peekable();
+        let mut bases = self.bases_after(first).into_iter().peekable();
         let mut parts = Parts::after(series, &self.run, first, next);
         // The part that is being written, if only some entries of those that were fetched are needed.
         let mut open: Option<PartWriter> = None;
@@ -239,25 +260,15 @@ impl<'f> Fetch<'f> {
     }
 
     /// Returns the bases that the new machine gets besides its first one.
-    fn bases_after(&self, first: Index) -> Result<Vec<Base>, BackupError> {
-        // They may have values that their log lacks already. Other machines would replay that log.
-        if self.awaits_later_erasure()? {
-            return Ok(Vec::new());
-        }
+    fn bases_after(&self, first: Index) -> Vec<Base> {
         let is_within = |base: &&Base| first < base.index && base.index < self.last;
-        Ok(self.run.bases.iter().filter(is_within).cloned().collect())
-    }
-
-    /// Returns whether the series is not cleaned yet for an erasure that the new machine will not know.
-    fn awaits_later_erasure(&self) -> Result<bool, BackupError> {
-        let Some(earlier) = self.earlier else { return Ok(false) };
-        Ok(earlier.last_erasure > self.last.max(self.found.series.erased()?))
+        self.run.bases.iter().filter(is_within).cloned().collect()
     }
 
     /// Removes what an earlier attempt has copied.
     fn clear(&self) -> Result<(), IoError> {
+        if_found(fs::remove_dir_all(self.dir)).map_err(IoError::at("remove", self.dir))?;
         for dir in [&self.archive, &self.checkpoints] {
-            if_found(fs::remove_dir_all(dir)).map_err(IoError::at("remove", dir))?;
             fs::create_dir_all(dir).map_err(IoError::at("create", dir))?;
         }
         Ok(())

@@ -9,6 +9,7 @@
 mod choice;
 mod error;
 mod history;
+mod later_erasures;
 mod room;
 
 use std::cell::Cell;
@@ -34,7 +35,11 @@ use crate::util::printable::Printable;
 use choice::{Backups, Earlier};
 pub use error::RestoreError;
 use history::{Contents, Fetch, LeftOut};
+use later_erasures::LaterErasures;
 pub use room::Room;
+
+/// The directory among the drafts for what was fetched.
+const FETCHED: &str = "fetched";
 
 /// The arguments of a restore.
 #[derive(Clone, Debug)]
@@ -94,8 +99,8 @@ pub fn restore(restore: &Restore, out: &mut impl Write) -> Result<(), RestoreErr
         Target::At(point) => Some(backups.earlier(point)?),
     };
     let earlier = earlier.map(Earlier::without_keys);
-    let (found, (contents, left_out)) = match fetch(&backups, earlier.as_ref(), room, &drafts, out)
-    {
+    let fetched = fetch(&backups, earlier.as_ref(), room, &drafts.join(FETCHED), out);
+    let (found, (contents, left_out)) = match fetched {
         Err(RestoreError::Tool(error)) if restore.target == Target::Newest && is_damage(&error) => {
             return Err(RestoreError::PartlyIntact(ErrorChain(&error).to_string()));
         }
@@ -157,7 +162,8 @@ fn begin_log(machine: &NewMachine, contents: Contents) -> Result<(LogWriter, Sta
         }
         Contents::Log(state) => {
             for (from, to) in [("archive", dir.archive()), ("checkpoints", dir.checkpoints())] {
-                fs::rename(dir.drafts().join(from), &to).map_err(IoError::at("create", &to))?;
+                fs::rename(dir.drafts().join(FETCHED).join(from), &to)
+                    .map_err(IoError::at("create", &to))?;
             }
             let mut log = LogWriter::open(dir, machine.identity.node)?;
             log.begin(None)?;
@@ -183,9 +189,13 @@ pub(super) fn state_in_backups(
         return Ok(StateAt::new(state, None, &later, true)?);
     };
     let earlier = backups.earlier(at)?;
-    let (_, replay) = backups.read_best(Some(&earlier), out, |found| earlier.reach(found))?;
+    let (found, replay) = backups.read_best(Some(&earlier), out, |found| earlier.reach(found))?;
+    let mut then = replay.into_checkpoint();
+    if let Some(erasures) = LaterErasures::of(found, &earlier, then.state.position().index)? {
+        then = erasures.clean_state(then, &drafts.path().join(FETCHED))?;
+    }
     let time = if let Fixed::Time(time) = earlier.point { Some(time) } else { None };
-    Ok(StateAt::new(replay.walk.into_state(), time, &earlier.later, earlier.knows_end)?)
+    Ok(StateAt::new(then.state, time, &earlier.later, earlier.knows_end)?)
 }
 
 /// Returns the name of the machine that the backup was made of.

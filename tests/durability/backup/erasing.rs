@@ -24,6 +24,31 @@ fn files_before_the_value_stay_as_they_are() {
 }
 
 #[test]
+fn restore_before_an_erasure_has_its_effect_although_the_backup_is_not_clean() {
+    let home = Home::new(true);
+    let server = home.start(BASES);
+    set(&server, "db/password", SECRET);
+    home.write_bases(&server, 2);
+    let before = set(&server, "db/user", "alice");
+    set(&server, "db/password", "rotated");
+    home.run("erase /db/ --prefix -d data");
+    home.until("status -d data", "it is encrypted");
+    set(&server, "db/user", "bob");
+    server.stop("-TERM");
+
+    for (name, flags) in [("log", ""), ("state", "--history 0")] {
+        let then = home.restored(name, &format!("--at {before} {flags}"));
+        assert_eq!(then.get("/v1/keys/db/password").status, 404, "{name}");
+        assert_eq!(get(&then, "db/user"), "alice");
+        assert!(with_secret(&home.path(name)).is_empty());
+    }
+    home.run(&format!("snapshot then.db --backup place -i key --at {before}"));
+    let snapshot = fs::read(home.path("then.db")).unwrap();
+    let snapshot = String::from_utf8_lossy(&snapshot);
+    assert!(snapshot.contains("alice") && !snapshot.contains(SECRET));
+}
+
+#[test]
 fn series_from_before_a_rollback_is_cleaned_and_keeps_the_rest() {
     for home in Home::plain_and_encrypted() {
         let server = home.start(BASES);
