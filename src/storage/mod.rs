@@ -2,6 +2,7 @@
 
 pub(crate) mod adoption;
 mod aside;
+mod ballast;
 pub mod checkpoint;
 pub mod clock_file;
 pub mod data_dir;
