@@ -48,6 +48,13 @@ struct Span {
     survey: Survey,
 }
 
+/// The result of replaying a span.
+enum Surveyed {
+    Span(Span),
+    /// Its start is at fault, so an earlier one may succeed.
+    BadStart(BackupError),
+}
+
 impl Pass<'_> {
     /// Redacts the run. Nothing before the command `floor` has a covered value that is replaced before it.
     pub(super) fn redact(mut self, goal: Goal, floor: Index) -> Result<(), BackupError> {
@@ -60,8 +67,8 @@ impl Pass<'_> {
         let mut failure = None;
         for start in run.starts().rev().filter(|start| start.is_none_or(|it| it.index < newest)) {
             let span = match self.survey(&redaction, start, end)? {
-                Ok(span) => span,
-                Err(error) => {
+                Surveyed::Span(span) => span,
+                Surveyed::BadStart(error) => {
                     unusable.extend(start);
                     // Such a start precedes the entries that an earlier erasure has left.
                     if !matches!(error, BackupError::Lacks(..)) {
@@ -99,15 +106,15 @@ impl Pass<'_> {
         }
     }
 
-    /// Replays a span. The inner error is the fault of its start, so an earlier start may succeed.
+    /// Replays a span.
     fn survey(
         &mut self,
         redaction: &Redaction,
         start: Option<&Base>,
         end: SpanEnd<'_>,
-    ) -> Result<Result<Span, BackupError>, BackupError> {
+    ) -> Result<Surveyed, BackupError> {
         let mut state = match state_at(self.series, self.run, start, |_| {}) {
-            Err(error) if error.is_damage() => return Ok(Err(error)),
+            Err(error) if error.is_damage() => return Ok(Surveyed::BadStart(error)),
             state => state?,
         };
         let first = start.map_or(RaftIndex(0), |base| base.next);
@@ -122,13 +129,13 @@ impl Pass<'_> {
             self.pace.pause()?;
             let entry = match entry {
                 Err(error @ BackupError::Lacks(..)) if span.entries.is_empty() => {
-                    return Ok(Err(error));
+                    return Ok(Surveyed::BadStart(error));
                 }
                 entry => entry?,
             };
             let commits = match state.replay_entry(&entry)? {
                 Ok(commits) => commits,
-                Err(error) => return Ok(Err(EraseError::Replay(error).into())),
+                Err(error) => return Ok(Surveyed::BadStart(EraseError::Replay(error).into())),
             };
             if let Some(batch) = entry.batch() {
                 redaction.survey(&mut span.survey, batch, &commits);
@@ -139,14 +146,14 @@ impl Pass<'_> {
                 SpanEnd::Erasure(newest) if span.last >= newest => break,
                 SpanEnd::Base(base, expected) if span.entries.end >= base.next => {
                     if !expected.agrees_with(state.state().bookmark()) {
-                        return Ok(Err(EraseError::Diverged(base.next).into()));
+                        return Ok(Surveyed::BadStart(EraseError::Diverged(base.next).into()));
                     }
                     break;
                 }
                 SpanEnd::Erasure(_) | SpanEnd::Base(..) => {}
             }
         }
-        Ok(Ok(span))
+        Ok(Surveyed::Span(span))
     }
 
     /// Redacts those entries of a part that are in a span.

@@ -58,6 +58,9 @@ pub(super) struct Prefix {
     end: Boundary,
 }
 
+/// Where the log continues a series, or else why it does not.
+type Continuation = Result<Boundary, Ending>;
+
 /// Compares a series with the log.
 pub(super) fn examine(task: &BackupTask, series: &StoredSeries) -> Result<Found, BackupError> {
     let source = &task.source;
@@ -116,7 +119,7 @@ fn end_of(
     source: &BackupSource,
     series: &StoredSeries,
     part: &Part,
-) -> Result<Result<Boundary, Ending>, BackupError> {
+) -> Result<Continuation, BackupError> {
     let last = part.last;
     let Some(own) = source.mark_of(last)? else {
         return Ok(Err(if last <= source.before() { Ending::Gap } else { Ending::OtherHistory }));
@@ -145,7 +148,7 @@ fn end_of_base(
     source: &BackupSource,
     series: &StoredSeries,
     base: &Base,
-) -> Result<Result<Boundary, Ending>, BackupError> {
+) -> Result<Continuation, BackupError> {
     let checkpoints = source.usable_checkpoints()?;
     let Some(own) = checkpoints.iter().find(|own| name_of(own) == base.file.name) else {
         return Ok(Err(Ending::LostEnd));

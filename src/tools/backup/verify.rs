@@ -53,6 +53,8 @@ fn verify(found: &Found) -> Result<Verification, ToolError> {
         found.check_end()?;
     }
     let first = match run.parts.first() {
+        Some(_) if run.bases.is_empty() => RaftIndex(0),
+        // Its name does not tell whether an erasure has cut off what precedes a base.
         Some(part) => series.fetch_part_or_successor(part)?.file.entries().start,
         None => run.bases[0].next,
     };
