@@ -8,15 +8,16 @@ use std::time::Duration;
 use etcd::health::Code;
 use etcd_log::{Command, Retain};
 
-use super::Year;
 use super::destination::{CAPACITY, NO_DELETIONS};
 use super::host::{DISTANCE, SEGMENT};
 use super::model::key;
 use super::volume::{bytes_in, files_in};
+use super::writes::VALUE_BYTES;
+use super::{DAY, Year};
 
 type Fault = (&'static str, fn(&mut Year, &str));
 
-pub(super) const FAULTS: [Fault; 9] = [
+pub(super) const FAULTS: [Fault; 10] = [
     ("is emptied", Year::empty_backup),
     ("is put back to an earlier copy", Year::set_backup_back),
     ("has a flipped bit", Year::flip_bit),
@@ -26,6 +27,7 @@ pub(super) const FAULTS: [Fault; 9] = [
     ("is full", Year::fill_backup),
     ("refuses deletions", Year::refuse_deletions),
     ("is ahead of a cluster that is rolled back", Year::roll_back),
+    ("lacks a write at a clean stop", Year::stop_after_write),
 ];
 
 fn copy_aside(dir: &Path) {
@@ -145,6 +147,35 @@ impl Year {
         self.with_all_stopped(put_back);
         self.model.is_rolled_back = true;
         self.write(SEGMENT);
+    }
+
+    fn stop_after_write(&mut self, name: &str) {
+        self.cluster.next_crash = None;
+        self.write(VALUE_BYTES);
+        let last = self.last_command(name);
+        self.cluster.finish_backup(name);
+        assert!(self.cluster.serving(name).backup.backed_up() >= Some(last));
+        self.cluster.crash(name);
+        self.cluster.start(name);
+    }
+
+    /// Starts the cluster once with clocks that are 400 days ahead. That must cost the backup no recent state.
+    /// It comes last, because the model knows only one time.
+    pub(super) fn jump_ahead(&mut self) {
+        let name = self.any_machine();
+        eprintln!("the backup of {name} sees a clock that is ahead");
+        self.cluster.next_crash = None;
+        self.write(VALUE_BYTES);
+        let before = self.last_command(&name);
+        self.wait_for_backup(&name);
+        for ahead in [400 * DAY, Duration::ZERO] {
+            self.cluster.clock_ahead = ahead;
+            self.with_all_stopped(|_| {});
+            self.write(SEGMENT);
+            self.wait_for_backup(&name);
+        }
+        assert!(self.cluster.serving(&name).backup.checked().oldest <= Some(before));
+        self.check_restore(&name);
     }
 
     fn with_all_stopped(&mut self, change: fn(&Path)) {

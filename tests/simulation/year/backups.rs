@@ -14,6 +14,7 @@ use etcd::node::{Freshness, PointInTime};
 use etcd::tools::backup::erase_all;
 use etcd::tools::log::{LogPath, replay};
 use etcd::tools::restore::{Restore, RestoreError, Room, Target, restore};
+use etcd_log::Index;
 
 use super::Year;
 use super::backup_faults::FAULTS;
@@ -74,12 +75,17 @@ impl Year {
         self.check_restore(&name);
     }
 
-    /// Waits until a machine says that its backup has all writes, and is verified.
-    pub(super) fn wait_for_backup(&mut self, name: &str) {
-        let last = self.cluster.request(name, |client| async move {
+    /// Returns the last command, once a machine has applied it.
+    pub(super) fn last_command(&mut self, name: &str) -> Index {
+        self.cluster.request(name, |client| async move {
             let now = client.read(&key(GUARD), Freshness::Linearizable, TIMEOUT).await;
             now.map(|now| now.state.position().index)
-        });
+        })
+    }
+
+    /// Waits until a machine says that its backup has all writes, and is verified.
+    pub(super) fn wait_for_backup(&mut self, name: &str) {
+        let last = self.last_command(name);
         self.cluster.until(|cluster| {
             let conditions = cluster.conditions(name);
             let backup = &cluster.serving(name).backup;
@@ -94,7 +100,7 @@ impl Year {
         });
     }
 
-    fn check_restore(&mut self, name: &str) {
+    pub(super) fn check_restore(&mut self, name: &str) {
         let backup = self.cluster.volumes[name].backup();
         let task = self.cluster.serving(name).backup.clone();
         let home = memory_dir();

@@ -10,6 +10,7 @@ use etcd::node::Client;
 use etcd::security::Principal;
 use etcd_log::{Retain, Wal};
 use futures_util::FutureExt as _;
+use tokio::time::Instant;
 
 use super::LARGE_VOLUME;
 use super::host::{Host, Serving};
@@ -65,6 +66,8 @@ pub(super) struct Cluster {
     pub(super) volumes: BTreeMap<String, Volume>,
     /// When a machine crashes and starts again, whatever it does then.
     pub(super) next_crash: Option<Duration>,
+    /// How far the clock of a machine that starts is ahead.
+    pub(super) clock_ahead: Duration,
     /// The largest share of its volume that a directory has had.
     pub(super) peak_percent: u64,
     links: Links,
@@ -82,6 +85,7 @@ impl Cluster {
             hosts: BTreeMap::new(),
             volumes: BTreeMap::new(),
             next_crash: None,
+            clock_ahead: Duration::ZERO,
             peak_percent: 0,
             links: Links::new(Arc::new(Config::default()), Dice::new(seed)),
             threads: Threads::default(),
@@ -120,13 +124,22 @@ impl Cluster {
             others: self.volumes.keys().filter(|it| *it != name).cloned().collect(),
             links: self.links.clone(),
             seed: self.dice.number(),
-            now: self.now(),
+            now: self.now() + self.clock_ahead,
             wal: OnceLock::new(),
             serving: OnceLock::new(),
         });
         let program = Arc::downgrade(&host);
         self.processes.host(name, move || program.upgrade().unwrap().run());
         self.hosts.insert(name.to_owned(), host);
+    }
+
+    /// Takes the step of a clean stop that concerns the backup.
+    pub(super) fn finish_backup(&mut self, name: &str) {
+        let node = self.serving(name).node.clone();
+        self.request(name, |_| {
+            let node = node.clone();
+            async move { node.finish_backup(Instant::now() + TIMEOUT).await }.never_error()
+        });
     }
 
     pub(super) fn crash(&mut self, name: &str) {

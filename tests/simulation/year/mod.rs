@@ -103,6 +103,9 @@ impl Year {
             });
         }));
         self.period(*self.dice.pick(&INCIDENTS[2..]));
+        if self.cluster.setup.has_backup && self.dice.one_in(3) {
+            self.jump_ahead();
+        }
         eprintln!("a directory took at most {} % of its volume", self.cluster.peak_percent);
     }
 
