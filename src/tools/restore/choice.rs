@@ -37,7 +37,7 @@ pub(super) struct Earlier {
     /// The members and the erasures of that state.
     pub(super) machines: Machines,
     pub(super) erasures: Erasures,
-    /// The series that reaches furthest.
+    /// The series that has that state.
     pub(super) longest: Found,
     newest: Index,
 }
@@ -87,25 +87,25 @@ impl Backups {
 
     /// Prepares the restore of a point in time.
     pub(super) fn earlier(&self, asked: PointInTime) -> Result<Earlier, RestoreError> {
-        let mut intact = self.intact_part()?;
+        let (longest, mut intact) = self.intact_part()?;
         // A duration would count from another end.
         if let Some(damage) = intact.damage.take_if(|_| matches!(asked, PointInTime::Ago(_))) {
             return Err(damage.into());
         }
-        Ok(self.before(intact, asked))
+        Ok(self.before(longest, intact, asked))
     }
 
     /// Prepares the restore of the last intact state; `None` if that is the newest one.
     pub(super) fn last_intact(&self) -> Result<Option<Earlier>, RestoreError> {
-        let mut intact = self.intact_part()?;
+        let (longest, mut intact) = self.intact_part()?;
         let last = intact.last;
         if let Some(damage) = intact.damage.take_if(|_| last == Index(0)) {
             return Err(damage.into());
         }
-        Ok((last < self.newest).then(|| self.before(intact, PointInTime::Index(last))))
+        Ok((last < self.newest).then(|| self.before(longest, intact, PointInTime::Index(last))))
     }
 
-    fn before(&self, intact: IntactPart, asked: PointInTime) -> Earlier {
+    fn before(&self, longest: &Found, intact: IntactPart, asked: PointInTime) -> Earlier {
         if let Some(damage) = &intact.damage {
             tracing::warn!(
                 "cannot read the log after command {}: {}",
@@ -119,28 +119,30 @@ impl Backups {
             knows_end: intact.damage.is_none(),
             machines: intact.state.machines().clone(),
             erasures: intact.state.tree().erasures(),
-            longest: self.all[0].clone(),
+            longest: longest.clone(),
             later: MirrorGaps::at_end(intact.state),
             newest: self.newest,
         }
     }
 
-    /// Returns the last state that any series gives.
-    fn intact_part(&self) -> Result<IntactPart, ToolError> {
-        let mut best = IntactPart::of(&self.all[0])?;
+    /// Returns the last state that any series gives, and that series.
+    fn intact_part(&self) -> Result<(&Found, IntactPart), ToolError> {
+        let mut longest = &self.all[0];
+        let mut best = IntactPart::of(longest)?;
         for found in &self.all[1..] {
             if found.listing.last() <= best.last {
                 break;
             }
             let other = IntactPart::of(found)?;
             if other.last > best.last {
+                longest = found;
                 best = IntactPart {
                     damage: best.damage.filter(|_| other.last < self.newest),
                     ..other
                 };
             }
         }
-        Ok(best)
+        Ok((longest, best))
     }
 
     /// Reads the best series that has a state intact: an earlier one, or else the newest. Reports those that it

@@ -20,7 +20,7 @@ use crate::util::point_in_time::{Fixed, PointInTime};
 
 pub(super) struct LaterErasures<'e> {
     erasures: Erasures,
-    /// The longest series, which has them.
+    /// The series that is intact furthest, and has them.
     longest: &'e Found,
 }
 
