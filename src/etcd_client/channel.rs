@@ -2,13 +2,16 @@
 //!
 //! The JSON gateway would not do: etcd may have it disabled, and does not take a certificate for a user there.
 
+use std::convert::Infallible;
 use std::error::Error;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
 use etcd_follow::dial;
-use http_body_util::{BodyExt as _, Full, Limited};
+use futures_util::{FutureExt as _, StreamExt as _, stream};
+use http_body_util::combinators::BoxBody;
+use http_body_util::{BodyExt as _, BodyStream, Full, Limited, StreamBody};
 use hyper::body::Incoming;
 use hyper::client::conn::http2::{self, SendRequest};
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue, TE};
@@ -18,6 +21,7 @@ use percent_encoding::percent_decode;
 use prost::Message;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixStream;
+use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
 use crate::tls::ClientTls;
@@ -82,13 +86,21 @@ pub(super) fn transport(error: impl Error) -> CallError {
 /// An HTTP/2 connection to a client port.
 #[derive(Debug)]
 pub(super) struct Channel {
-    sender: SendRequest<Full<Bytes>>,
+    sender: SendRequest<BoxBody<Bytes, Infallible>>,
     /// The scheme and the authority of requests.
     origin: String,
     /// What authenticates the calls.
     token: Mutex<Option<HeaderValue>>,
     /// When a piece of any response has arrived last.
     pub(super) last_piece: LastPiece,
+}
+
+/// A call whose response is a stream.
+#[derive(Debug)]
+pub(super) struct Streaming {
+    pub(super) response: Incoming,
+    /// The request stays open until this is dropped. The gRPC proxy of etcd ends a watch with its request.
+    _request: oneshot::Sender<Infallible>,
 }
 
 /// The time at which a piece of a response has arrived last. Clones share it.
@@ -189,14 +201,18 @@ impl Channel {
         &self,
         method: &str,
         message: &impl Message,
-    ) -> Result<Incoming, CallError> {
-        let mut request = self.request(method, message)?;
+    ) -> Result<Streaming, CallError> {
+        let (open, closed) = oneshot::channel();
+        let until_closed = closed.map(|_| stream::empty()).flatten_stream();
+        let kept_open =
+            |body| BoxBody::new(StreamBody::new(BodyStream::new(body).chain(until_closed)));
+        let mut request = self.request(method, message)?.map(kept_open);
         request.headers_mut().insert("hasleader", HeaderValue::from_static("true"));
         let response = self.sender.clone().send_request(request).await.map_err(transport)?;
         if response.headers().contains_key("grpc-status") || !response.status().is_success() {
             check_status(response.headers())?;
         }
-        Ok(response.into_body())
+        Ok(Streaming { response: response.into_body(), _request: open })
     }
 
     fn request(
@@ -224,6 +240,7 @@ impl Channel {
 
     /// Returns the response to a request, with its trailers among the headers.
     async fn send(&self, request: Request<Full<Bytes>>) -> Result<Response<Bytes>, CallError> {
+        let request = request.map(BoxBody::new);
         let sent = timeout(CALL_TIMEOUT, self.sender.clone().send_request(request)).await;
         let (mut parts, body) = sent.map_err(transport)?.map_err(transport)?.into_parts();
 

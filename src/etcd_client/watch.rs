@@ -5,10 +5,11 @@
 
 use bytes::{Buf as _, BytesMut};
 use http_body_util::BodyExt as _;
-use hyper::body::Incoming;
 use prost::{Message as _, decode_length_delimiter};
 
-use super::channel::{CallError, LastPiece, PREFIX_BYTES, check_status, code, transport};
+use super::channel::{
+    CallError, LastPiece, PREFIX_BYTES, Streaming, check_status, code, transport,
+};
 use super::endpoint::{Endpoint, ZERO};
 use crate::storage::etcd_snapshot::KeyRecord;
 use crate::v3_messages::{self, EventType, WatchCreateRequest, WatchRequest, WatchResponse};
@@ -32,7 +33,7 @@ pub(crate) enum WatchItem {
 /// A stream of the changes of all keys, without previous values.
 #[derive(Debug)]
 pub(crate) struct Watch {
-    body: Incoming,
+    call: Streaming,
     decoder: Decoder,
     /// That of its connection.
     last_piece: LastPiece,
@@ -47,8 +48,8 @@ impl Endpoint {
             start_revision: revision.cast_signed(),
             ..WatchCreateRequest::default()
         };
-        let body = self.channel.stream("Watch/Watch", &WatchRequest::from(create)).await?;
-        Ok(Watch { body, decoder: Decoder::default(), last_piece: self.channel.last_piece.clone() })
+        let call = self.channel.stream("Watch/Watch", &WatchRequest::from(create)).await?;
+        Ok(Watch { call, decoder: Decoder::default(), last_piece: self.channel.last_piece.clone() })
     }
 }
 
@@ -65,7 +66,15 @@ impl Watch {
                 return Ok(item);
             }
             let ended = || CallError::Transport("the watch has ended".to_owned());
-            match self.body.frame().await.ok_or_else(ended)?.map_err(transport)?.into_data() {
+            match self
+                .call
+                .response
+                .frame()
+                .await
+                .ok_or_else(ended)?
+                .map_err(transport)?
+                .into_data()
+            {
                 Ok(data) => {
                     self.last_piece.note();
                     self.decoder.received.extend_from_slice(&data);
