@@ -27,7 +27,7 @@ use crate::util::printable::Printable;
 use crate::util::rate_limit::RateLimit;
 
 /// The routes that are counted separately; the last one stands for all others.
-pub(super) const ROUTES: [&str; 39] = [
+pub(super) const ROUTES: [&str; 40] = [
     "/v1/keys",
     "/v1/testAndSet",
     "/v1/list",
@@ -37,6 +37,7 @@ pub(super) const ROUTES: [&str; 39] = [
     "/v1/commits",
     "/v1/state",
     "/v1/restore",
+    "/v1/undo",
     "/v1/decode",
     "/v1/auth",
     "/v1/backup",

@@ -33,7 +33,7 @@ macro_rules! files {
 }
 
 /// The files of the page: path, content type and content.
-static FILES: [(&str, &str, &str); 35] = files! {
+static FILES: [(&str, &str, &str); 36] = files! {
     "index.html": HTML,
     "style.css": STYLE,
     "icon.svg": "image/svg+xml",
@@ -55,6 +55,7 @@ static FILES: [(&str, &str, &str); 35] = files! {
     "unsaved.js": SCRIPT,
     "edit.js": SCRIPT,
     "writes.js": SCRIPT,
+    "plan.js": SCRIPT,
     "revert.js": SCRIPT,
     "first.js": SCRIPT,
     "cluster.js": SCRIPT,

@@ -12,19 +12,26 @@ use super::secrets_arg::SecretsArg;
 use super::stale_arg::StaleArg;
 use super::values::parse_limit;
 use super::when::revision;
+use crate::node::KeySelection;
 use crate::tools::keys::{self, Reading};
 use crate::tools::log::{DiffQuery, HistoryQuery, remote};
 use crate::tools::warn_of_unknown_key;
+use crate::util::key_pattern::KeyPattern;
 use crate::util::point_in_time::PointInTime;
 use crate::util::scope::Scope;
 
 #[derive(Debug, Args)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub(super) struct HistoryArgs {
     /// Key to show [default: all keys]
     #[arg(value_name = "KEY")]
     key: Option<String>,
     #[command(flatten)]
     how: PrefixArg,
+    /// Show the keys that match: * is any text in
+    /// one part, ** any parts. Can be repeated
+    #[arg(long = "match", value_name = "PATTERN", conflicts_with = "prefix", verbatim_doc_comment)]
+    patterns: Vec<KeyPattern>,
     /// Include changes below the key, which is the default
     #[arg(short = 'r', long, hide = true)]
     recursive: bool,
@@ -48,6 +55,10 @@ pub(super) struct HistoryArgs {
     /// Print at most this many changes
     #[arg(long, value_name = "N", value_parser = parse_limit)]
     limit: Option<usize>,
+    /// Add the revision, and the field manager of
+    /// Kubernetes as a hint of who has written
+    #[arg(long, verbatim_doc_comment)]
+    detail: bool,
     /// Print lines of JSON, as the API does
     #[arg(long)]
     json: bool,
@@ -91,7 +102,9 @@ impl HistoryArgs {
         let Self {
             key,
             how,
+            mut patterns,
             recursive: _,
+            detail,
             from,
             rev,
             to,
@@ -104,12 +117,31 @@ impl HistoryArgs {
             cluster,
         } = self;
         let name = how.name(key.as_deref())?;
+        if !patterns.is_empty() && !name.key().is_top() {
+            patterns.extend(KeyPattern::of_subtree(name.key())?);
+        }
+        let matching = KeySelection { subtrees: Vec::new(), patterns, skipped: Vec::new() };
         let (recursive, from, style) = (true, from.or(revision(rev)), secrets.apply(style()));
         stale.run(cluster.machines()?, |client| {
             run(async |out| {
-                let scope = keys::scope_to_read(client, &name, Reading::Changes(from)).await?;
-                let query =
-                    HistoryQuery { scope, recursive, from, to, by, reverse, limit, json, style };
+                let scope = if matching.patterns.is_empty() {
+                    keys::scope_to_read(client, &name, Reading::Changes(from)).await?
+                } else {
+                    Scope::Subtree(matching.scope())
+                };
+                let query = HistoryQuery {
+                    scope,
+                    recursive,
+                    patterns: matching.patterns.clone(),
+                    detail: detail || json,
+                    from,
+                    to,
+                    by,
+                    reverse,
+                    limit,
+                    json,
+                    style,
+                };
                 keys::history(client, &query, out).await
             })
         })

@@ -21,6 +21,7 @@ use super::register::RegisterArgs;
 use super::revert::RevertArgs;
 use super::secrets_arg::SecretsArg;
 use super::stale_arg::StaleArg;
+use super::undo::UndoArgs;
 use super::values::parse_ttl;
 use super::watch::WatchArgs;
 use super::when::revision;
@@ -95,7 +96,10 @@ Exit status: 4 if the key has no history, 6 if no machine responds.")]
 Print what has changed below /app in the last hour:
   etcd diff /app --from -1h")]
     Diff(DiffArgs),
-    /// Undo changes: all since a point in time, or only some
+    /// Undo changes safely: show a plan, ask, and apply it
+    #[command(after_help = super::undo::HELP)]
+    Undo(Box<UndoArgs>),
+    /// Put keys back at once, whatever program owns them
     #[command(after_help = super::revert::HELP)]
     Revert(RevertArgs),
     /// Run a command while holding a lock
@@ -231,6 +235,7 @@ impl KeyCommand {
             Self::Watch(args) => args.run(),
             Self::History(args) => args.run(),
             Self::Diff(args) => args.run(),
+            Self::Undo(args) => args.run(),
             Self::Revert(args) => args.run(),
             Self::Lock(args) => args.run(),
             Self::Register(args) => args.run(),

@@ -241,7 +241,19 @@ impl HistoryArgs {
         let (name, SpanArgs { from, to }) = (exact.name(key.as_deref())?, span);
         let (scope, recursive) = (name.scope().clone(), recursive || key.is_none());
         let style = secrets.apply(style);
-        let query = HistoryQuery { scope, recursive, from, to, by, reverse, limit, json, style };
+        let query = HistoryQuery {
+            scope,
+            recursive,
+            patterns: Vec::new(),
+            detail: false,
+            from,
+            to,
+            by,
+            reverse,
+            limit,
+            json,
+            style,
+        };
         let ask = async |mut client: Client, out: &mut dyn io::Write| {
             let key = key_to_read(&mut client, &name, from).await?;
             let query = HistoryQuery { scope: Scope::Subtree(key), ..query.clone() };

@@ -76,7 +76,12 @@ impl MirrorArgs {
             login: login.map(|(user, password)| Login::Password(user, password)),
         };
         source.read_tls().map_err(TrustError::Tls)?;
-        Ok(Some(MirrorOptions { source, max_backlog: self.mirror_backlog }))
+        Ok(Some(MirrorOptions {
+            is_protected: source.has_credentials(),
+            has_private_socket: source.has_private_socket(),
+            source,
+            max_backlog: self.mirror_backlog,
+        }))
     }
 }
 

@@ -48,6 +48,7 @@ mod tests;
 mod tls_args;
 mod top;
 mod trust_args;
+mod undo;
 mod values;
 mod version;
 mod watch;

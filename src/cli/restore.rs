@@ -34,7 +34,7 @@ Replace etcd, on each of its members:
 Go back to an older snapshot, so that watching clients notice it:
   etcd restore old.db -d node1 --bump-revision 1000000000 --mark-compacted
 
-To bring back earlier values of keys while the cluster runs, use etcd revert.")]
+To bring back earlier values of keys while the cluster runs, use etcd undo.")]
 pub(super) struct RestoreArgs {
     /// Backups, or a snapshot or data directory of etcd
     #[arg(value_name = "PATH|URL")]

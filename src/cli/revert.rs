@@ -1,9 +1,10 @@
-//! The arguments of `etcd revert`.
+//! The arguments of `etcd revert`, which `etcd undo` has too.
 
 use std::error::Error;
 
 use clap::error::ErrorKind;
 use clap::{ArgGroup, Args};
+use etcd_follow::Client;
 use etcd_log::{Index, UserName};
 
 use super::cluster_arg::ClusterArg;
@@ -13,7 +14,7 @@ use super::secrets_arg::SecretsArg;
 use super::write_args::WriteArgs;
 use crate::node::{KeySelection, RevertQuery, TtlPolicy, Undone};
 use crate::tools::KeyName;
-use crate::tools::keys;
+use crate::tools::keys::{self, KeyError, WriteTo};
 use crate::tools::log::DiffQuery;
 use crate::util::key_pattern::KeyPattern;
 use crate::util::point_in_time::PointInTime;
@@ -32,8 +33,8 @@ Undo only some changes. Keys that have changed again are listed and left alone:
 On a mirror, write to its etcd. Keys that change meanwhile are not overwritten:
   etcd revert /app --at -10m --write-to http://10.0.0.1:2379
 
-This is a single change, which another revert can undo. To create a new cluster
-from a backup, use etcd restore.
+This does not ask, and also writes keys that a running program owns: etcd undo
+is safer. To create a new cluster from a backup, use etcd restore.
 
 Exit status: 4 if a key never existed, 5 if keys were left alone, 6 if no
 machine responds.";
@@ -44,7 +45,7 @@ machine responds.";
 pub(super) struct RevertArgs {
     /// Only print what would change
     #[arg(long)]
-    dry_run: bool,
+    pub(super) dry_run: bool,
     #[command(flatten)]
     selection: SelectionArgs,
     /// Undo everything after this point in time: an
@@ -118,21 +119,52 @@ impl SelectionArgs {
     }
 }
 
+/// What the arguments mean.
+pub(super) struct Prepared {
+    pub(super) names: Vec<KeyName>,
+    pub(super) query: RevertQuery,
+    pub(super) shown: DiffQuery,
+    pub(super) client: Client,
+    pub(super) write_to: Option<WriteTo>,
+}
+
 impl RevertArgs {
     pub(super) fn run(self) -> Result<(), Box<dyn Error>> {
+        let dry_run = self.dry_run;
+        let report = report(self.json);
+        let Prepared { names, query, shown, mut client, write_to } = self.prepare(None)?;
+        run(async |out| {
+            let client = &mut client;
+            check_names(client, &names, &query).await?;
+            match (&write_to, dry_run) {
+                (None, true) => keys::preview_revert(client, &query, &shown, out).await,
+                (None, false) => keys::revert(client, &query, (report, out)).await,
+                (Some(to), true) => Box::pin(to.preview(client, &query, &shown, out)).await,
+                (Some(to), false) => Box::pin(to.revert(client, &query, (report, out))).await,
+            }
+        })
+    }
+
+    /// Reads passwords, or asks for them. `lost` takes the place of a point in time.
+    pub(super) fn prepare(self, lost: Option<Undone>) -> Result<Prepared, Box<dyn Error>> {
         let Self { selection, at, command, by, leases, json, .. } = self;
-        let names = selection.names(command.is_some() || by.is_some())?;
-        let (first, last) = command.unzip();
-        let from = at.or(self.from).or(first.map(PointInTime::Index)).expect("clap requires one");
-        let to = self.to.or(last.map(PointInTime::Index));
+        let names = selection.names(command.is_some() || by.is_some() || lost.is_some())?;
+        let (first_command, last_command) = command.unzip();
+        let from = at
+            .or(self.from)
+            .or(first_command.map(PointInTime::Index))
+            .unwrap_or(PointInTime::Ago(0));
+        let to = self.to.or(last_command.map(PointInTime::Index));
+        let undone = lost.or(at.map(Undone::After)).unwrap_or(Undone::Commands { from, to, by });
         let subtrees = names.iter().map(|name| name.key().clone()).collect();
         let query = RevertQuery {
-            keys: KeySelection { subtrees, patterns: selection.patterns },
-            undone: at.map_or(Undone::Commands { from, to, by }, Undone::After),
+            keys: KeySelection { subtrees, patterns: selection.patterns, skipped: Vec::new() },
+            undone,
             only_deleted: selection.deleted,
             if_index: self.if_index.map(Index),
             ttl: TtlPolicy::default(),
             leases,
+            undo: None,
         };
         let shown = DiffQuery {
             from,
@@ -141,21 +173,22 @@ impl RevertArgs {
             json,
             style: self.secrets.apply(style()),
         };
-        let mut client = self.cluster.machines()?;
-        let destination = self.write.destination()?;
-        run(async |out| {
-            for name in &names {
-                keys::check_write(&mut client, name, Some(from)).await?;
-            }
-            let (client, query) = (&mut client, &query);
-            match (&destination, self.dry_run) {
-                (None, true) => keys::preview_revert(client, query, &shown, out).await,
-                (None, false) => keys::revert(client, query, (report(json), out)).await,
-                (Some(to), true) => Box::pin(to.preview(client, query, &shown, out)).await,
-                (Some(to), false) => Box::pin(to.revert(client, query, (report(json), out))).await,
-            }
-        })
+        let client = self.cluster.machines()?;
+        Ok(Prepared { names, query, shown, client, write_to: self.write.destination()? })
     }
+}
+
+/// Warns of names that may not mean what the user thinks.
+pub(super) async fn check_names(
+    client: &mut Client,
+    names: &[KeyName],
+    query: &RevertQuery,
+) -> Result<(), KeyError> {
+    let [from, _] = query.undone.points();
+    for name in names {
+        keys::check_write(client, name, from).await?;
+    }
+    Ok(())
 }
 
 /// Parses an index, or the first and the last of several.

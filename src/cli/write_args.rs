@@ -1,4 +1,4 @@
-//! The flags with which `etcd revert` writes to the etcd of a mirror.
+//! The flags with which `etcd undo` and `etcd revert` write to the etcd of a mirror.
 //!
 //! Their defaults are the variables of etcdctl, which name that etcd. So they exclude `--etcdctl-env`, which uses the
 //! variables for the mirror.
@@ -8,6 +8,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use clap::error::ErrorKind;
+use etcd_log::ClusterId;
 
 use super::mirror_args::{UrlFlags, parse_urls};
 use super::trust_args::{ask, first_line};
@@ -15,7 +16,8 @@ use crate::etcd_client::{Connection, Login};
 use crate::tools::TrustError;
 use crate::tools::keys::WriteTo;
 
-const HEADING: &str = "Mirror";
+/// The heading of these flags.
+pub(super) const MIRROR: &str = "Mirror";
 
 const FLAGS: UrlFlags =
     UrlFlags { urls: "--write-to", authority: "--write-ca-file", login: "--write-user" };
@@ -27,31 +29,36 @@ pub(super) struct WriteArgs {
     /// Plan on a mirror, and write to its etcd at
     /// these client URLs
     #[arg(long, value_name = "URL,...", value_delimiter = ',', verbatim_doc_comment)]
-    #[arg(conflicts_with = "etcdctl_env", help_heading = HEADING)]
+    #[arg(conflicts_with = "etcdctl_env", help_heading = MIRROR)]
     write_to: Vec<String>,
     /// Use several transactions if one would
     /// exceed the limits of etcd
-    #[arg(long, requires = "write_to", help_heading = HEADING, verbatim_doc_comment)]
+    #[arg(long, requires = "write_to", help_heading = MIRROR, verbatim_doc_comment)]
     in_parts: bool,
+    /// After a restore of etcd, accept the
+    /// cluster with this id as its successor
+    #[arg(long, value_name = "ID", requires = "write_to", help_heading = MIRROR)]
+    #[arg(verbatim_doc_comment)]
+    write_to_cluster: Option<ClusterId>,
     /// Trust this CA [default: ETCDCTL_CACERT]
-    #[arg(long, value_name = "FILE", requires = "write_to", help_heading = HEADING)]
+    #[arg(long, value_name = "FILE", requires = "write_to", help_heading = MIRROR)]
     write_ca_file: Option<PathBuf>,
     /// Show this certificate
     /// [default: ETCDCTL_CERT]
     #[arg(long, value_name = "FILE", requires_all = ["write_to", "write_key_file"])]
-    #[arg(help_heading = HEADING, verbatim_doc_comment)]
+    #[arg(help_heading = MIRROR, verbatim_doc_comment)]
     write_cert_file: Option<PathBuf>,
     /// Its private key [default: ETCDCTL_KEY]
-    #[arg(long, value_name = "FILE", requires = "write_cert_file", help_heading = HEADING)]
+    #[arg(long, value_name = "FILE", requires = "write_cert_file", help_heading = MIRROR)]
     write_key_file: Option<PathBuf>,
     /// Log in as this user, and ask for the
     /// password [default: ETCDCTL_USER, with
     /// ETCDCTL_PASSWORD]
     #[arg(long, value_name = "USER", requires = "write_to")]
-    #[arg(help_heading = HEADING, verbatim_doc_comment)]
+    #[arg(help_heading = MIRROR, verbatim_doc_comment)]
     write_user: Option<String>,
     /// Read the password from this file
-    #[arg(long, value_name = "FILE", requires = "write_user", help_heading = HEADING)]
+    #[arg(long, value_name = "FILE", requires = "write_user", help_heading = MIRROR)]
     write_password_file: Option<PathBuf>,
 }
 
@@ -77,7 +84,7 @@ impl WriteArgs {
         let urls = parse_urls(&self.write_to, authority.is_some(), &FLAGS)
             .map_err(|why| invalid(&why.0))?;
         let connection = Connection { urls, authority, identity, login: self.login()? };
-        Ok(Some(WriteTo { connection, in_parts: self.in_parts }))
+        Ok(Some(WriteTo { connection, in_parts: self.in_parts, cluster: self.write_to_cluster }))
     }
 
     fn login(&self) -> Result<Option<Login>, TrustError> {

@@ -67,6 +67,20 @@ impl<'a> Decoded<'a> {
         self.tree().and_then(kubernetes::title).is_some()
     }
 
+    /// Returns whether both are one object of Kubernetes, apart from what its controllers keep writing.
+    pub(crate) fn is_same_object(&self, other: &Self) -> bool {
+        self.is_object() && self.intent() == other.intent()
+    }
+
+    /// Returns the fields of an object, without its status and most of its metadata.
+    fn intent(&self) -> Vec<Option<&Node>> {
+        let Some(tree @ Node::Map(fields)) = self.tree() else { return Vec::new() };
+        let metadata =
+            ["uid", "labels", "deletionTimestamp"].map(|name| tree.field("metadata")?.field(name));
+        let others = fields.iter().filter(|(name, _)| name != "metadata" && name != "status");
+        others.map(|(_, node)| Some(node)).chain(metadata).collect()
+    }
+
     /// Returns the lines of the value, within `max_bytes`.
     pub fn lines(&self, max_bytes: usize) -> Vec<Line> {
         Output::collect(max_bytes, |out| self.print(out, Sign::Context))

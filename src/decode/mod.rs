@@ -25,5 +25,9 @@ mod tree;
 mod yaml;
 
 pub use decoded::{Decoded, difference};
+pub(crate) use kubernetes::{
+    Claim, Metadata, Owner, claims_of, encryption, field_manager, is_in_bitmap, is_object,
+    is_terminating, service_of_address,
+};
 pub use lines::{Line, MAX_OUTPUT_BYTES, Sign};
 pub use secrets::Secrets;

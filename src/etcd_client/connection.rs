@@ -1,7 +1,8 @@
 //! Where an etcd is, and what authenticates its client.
 
 use std::fmt;
-use std::path::PathBuf;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
 
 use crate::tls::{ClientTls, TlsFileError};
 
@@ -58,11 +59,28 @@ impl Connection {
         self.login.is_some() || self.identity.is_some()
     }
 
+    /// Returns whether it has only Unix sockets that not every user may use. One that is missing counts as such.
+    pub(crate) fn has_private_socket(&self) -> bool {
+        self.urls
+            .iter()
+            .all(|url| socket_of(url).is_some_and(|(_, path)| !is_public(path.as_ref())))
+    }
+
     /// Reads the files for TLS; `None` without a certificate authority.
     pub(crate) fn read_tls(&self) -> Result<Option<ClientTls>, TlsFileError> {
         let read = |path: PathBuf| ClientTls::for_etcd(&[path], self.identity.clone());
         self.authority.clone().map(read).transpose()
     }
+}
+
+fn is_public(socket: &Path) -> bool {
+    const OTHERS_WRITE: u32 = 0o002;
+    const OTHERS_SEARCH: u32 = 0o001;
+    let permits = |path: &Path, right| path.metadata().is_ok_and(|it| it.mode() & right != 0);
+    socket.canonicalize().is_ok_and(|path| {
+        permits(&path, OTHERS_WRITE)
+            && path.ancestors().skip(1).all(|it| permits(it, OTHERS_SEARCH))
+    })
 }
 
 /// Returns the scheme and the path of a Unix socket. As for etcdctl, `//` is optional.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use etcd_log::Value;
 use prost::Message;
 
 use super::channel::{CallError, Channel, code};
@@ -98,6 +99,12 @@ impl Endpoint {
     pub(crate) async fn modified(&self, key: &[u8]) -> Result<Option<u64>, CallError> {
         let request = RangeRequest { key: key.into(), keys_only: true, ..RangeRequest::default() };
         Ok(self.range(&request).await?.kvs.first().map(|found| found.mod_revision.cast_unsigned()))
+    }
+
+    pub(crate) async fn value(&self, key: &[u8]) -> Result<Option<Value>, CallError> {
+        let found =
+            self.range(&RangeRequest { key: key.into(), ..RangeRequest::default() }).await?;
+        Ok(found.kvs.first().map(|found| Value::compact_from_bytes(&found.value)))
     }
 
     pub(super) async fn range(&self, request: &RangeRequest) -> Result<RangeResponse, CallError> {

@@ -123,6 +123,10 @@ codes! {
     MirrorLagging = "mirror-lagging", Warning;
     /// The history of a mirror has a new gap.
     MirrorGap = "mirror-gap", Warning;
+    /// The source of a mirror was restored, and the mirror has followed.
+    MirrorSourceRestored = "mirror-source-restored", Warning;
+    /// Any local user can read a mirror, but not its source.
+    MirrorOpen = "mirror-open", Warning;
     /// A mirror was not compared with its source for long.
     MirrorNotCompared = "mirror-not-compared", Warning;
     /// Authentication is disabled, as after a restore that has lost the password of `root`.

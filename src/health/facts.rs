@@ -103,9 +103,14 @@ pub(crate) enum MemberFault {
 
 /// The facts of a mirror. Only its leader knows how it records.
 #[derive(Clone, Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "the facts are independent")]
 pub(crate) struct MirrorFacts {
     pub(crate) is_diverged: bool,
     pub(crate) is_copying: bool,
+    /// Whether any client may read it, although its source has a private socket.
+    pub(crate) is_exposed: bool,
+    /// The time since the last gap in which the source was restored.
+    pub(crate) since_restore: Option<Duration>,
     /// What keeps it from recording.
     pub(crate) interruption: Option<String>,
     /// Whether an attempt to follow the source has failed, and none has succeeded since.

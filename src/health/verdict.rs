@@ -35,6 +35,9 @@ const MAX_MIRROR_LAG: Duration = Duration::from_mins(1);
 /// For how long a gap of a mirror is new.
 const NEW_GAP: Duration = Duration::from_hours(1);
 
+/// How long a restore of the source of a mirror is reported.
+const NEW_RESTORE: Duration = Duration::from_hours(24);
+
 /// The age of a mirror's last comparison from which it has missed its daily one.
 const MAX_COMPARISON_AGE: Duration = Duration::from_hours(2 * 24);
 
@@ -353,6 +356,13 @@ impl Verdict<'_> {
             }
             return;
         };
+        if mirror.is_exposed {
+            self.add(
+                Code::MirrorOpen,
+                "the mirror needs no credentials, but its source has a private socket",
+                "run etcd user add root and etcd auth enable, and use TLS between machines",
+            );
+        }
         if mirror.is_diverged {
             let facts = "the mirror has stopped, because its source has another history";
             return self.add(Code::MirrorDiverged, facts, SEE_STATUS);
@@ -378,6 +388,13 @@ impl Verdict<'_> {
     }
 
     fn history_of_mirror(&mut self, mirror: &MirrorFacts) {
+        if mirror.since_restore.is_some_and(|since| since < NEW_RESTORE) {
+            self.add(
+                Code::MirrorSourceRestored,
+                "the source of the mirror was restored from a snapshot",
+                "to see the writes that it has lost, run etcd undo --lost --dry-run",
+            );
+        }
         if mirror.since_gap.is_some_and(|since| since < NEW_GAP) {
             self.add(
                 Code::MirrorGap,

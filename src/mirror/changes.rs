@@ -1,7 +1,8 @@
 //! The keys and events of etcd, as changes of the log.
 
-use etcd_log::{KeyPath, LeaseId, MirroredChange, Revision, Value};
-use etcd_projections::{KeyRevisions, KeyState, KeyTree, is_reserved};
+use etcd_log::{KeyPath, KeyRange, LeaseId, MirroredChange, Revision, Value};
+use etcd_projections::{KeyRef, KeyRevisions, KeyState, KeyTree, is_reserved};
+use itertools::{EitherOrBoth, Itertools as _};
 
 use super::halt::Unsupported;
 use crate::etcd_client::Event;
@@ -81,6 +82,27 @@ pub(super) fn is_equal(key: &KeyState, record: &KeyRecord) -> bool {
     key.revisions == KeyRevisions::from((record.created, record.modified, record.version))
         && key.lease == lease_of(record)
         && key.value.as_bytes() == record.value
+}
+
+/// Returns the keys of a range in which the mirror, on the left, differs from a page of the source.
+pub(super) fn differing<'a>(
+    tree: &'a KeyTree,
+    range: &KeyRange,
+    page: &'a [KeyRecord],
+) -> impl Iterator<Item = EitherOrBoth<KeyRef<'a>, &'a KeyRecord>> {
+    let pairs = tree.keys_in(range).merge_join_by(page, |own, it| own.key.as_bytes().cmp(&it.key));
+    pairs.filter(|pair| !matches!(pair, EitherOrBoth::Both(own, it) if is_equal(&own.into(), it)))
+}
+
+/// Returns a record as this store would have it; `None` if it cannot.
+pub(super) fn state_of(record: &KeyRecord) -> Option<KeyState> {
+    Some(KeyState::from(&KeyRef {
+        key: &key_of(record).ok()?,
+        value: &Value::compact_from_bytes(&record.value),
+        deadline: None,
+        lease: lease_of(record),
+        revisions: (record.created, record.modified, record.version).into(),
+    }))
 }
 
 /// Returns the key with these bytes, if it has a value.

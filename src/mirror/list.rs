@@ -48,8 +48,6 @@ struct Listing<'s> {
     next: Option<Vec<u8>>,
     waiting: Vec<MirroredChange>,
     amount: Amount,
-    /// The number of keys that have returned to a value from before the gap.
-    returned: u64,
 }
 
 impl Session<'_> {
@@ -63,9 +61,9 @@ impl Session<'_> {
             .recorder
             .read(|tree| Some(tree.mirror().and_then(Mirror::open_gap)?.start.revision));
         let (start, next) = (start.ok_or(Halt::Overtaken)?, pages.next_key().map(Vec::from));
-        let (waiting, amount, returned) = Default::default();
+        let (waiting, amount) = Default::default();
         let mut listing =
-            Listing { session: self, gap, start, watch, revision, next, waiting, amount, returned };
+            Listing { session: self, gap, start, watch, revision, next, waiting, amount };
         while listing.next.is_some() {
             listing.read_arrived().await?;
             match pages.at(listing.revision.0).next().await {
@@ -180,7 +178,6 @@ impl Listing<'_> {
                 Printable(key)
             )));
         }
-        self.returned += 1;
         Ok(())
     }
 
@@ -214,16 +211,11 @@ impl Listing<'_> {
 
     async fn finish(mut self) -> Result<Watch, Halt> {
         self.propose_waiting().await?;
-        let Self { session, gap, revision, returned, .. } = self;
+        let Self { session, gap, revision, .. } = self;
         session.recorder.propose(MirrorStep::CloseGap { id: gap, revision }).await?;
         lock(&session.recorder.0.tracker).comparisons.listed();
         let keys = session.recorder.read(|tree| tree.count(&KeyRange::all()));
         tracing::info!("the copy is complete at {revision}; keys: {keys}");
-        if returned > 0 {
-            tracing::warn!(
-                "etcd seems to have been restored; keys that have an earlier value again: {returned}"
-            );
-        }
         Ok(self.watch)
     }
 }

@@ -19,6 +19,7 @@
 //! | `session` | one connection: decides how to continue, and polls the revision of the source |
 //! | `follow`, `list` | turn the watch, or pages of keys, into commands |
 //! | `verify`, `schedule` | compare all keys at one revision, whenever that is due |
+//! | `restore` | notices a restore of the source, and reads what it has since |
 //! | `lifetimes` | asks for those of leases |
 //! | `progress`, `lateness` | how far behind the mirror is, and the gaps that mark it |
 
@@ -29,6 +30,7 @@ mod lateness;
 mod lifetimes;
 mod list;
 mod progress;
+mod restore;
 mod schedule;
 mod session;
 mod source;
@@ -79,6 +81,10 @@ pub struct MirrorOptions {
     pub source: Connection,
     /// The most revisions to catch up with. For each thousand of them, etcd reads all the rest under a lock.
     pub max_backlog: u64,
+    /// Whether the mirror refuses clients without credentials, as its source does.
+    pub is_protected: bool,
+    /// Whether other users of this computer could not reach the source at the start.
+    pub has_private_socket: bool,
 }
 
 /// What a mirror needs of its machine.
@@ -127,7 +133,7 @@ impl Recorder {
     pub(crate) fn source_step(&self, cluster: Option<ClusterId>) -> MirrorSource {
         let source = &self.options.source;
         let urls = source.complete_urls().join(",").into();
-        MirrorSource { urls, cluster, is_protected: source.has_credentials() }
+        MirrorSource { urls, cluster, is_protected: self.options.is_protected }
     }
 
     /// Returns how far this machine is with recording.
@@ -151,6 +157,7 @@ impl Recorder {
                 () = until_replaced => {}
                 () = self.record() => {}
                 () = self.verify_when_due() => {}
+                () = self.notice_restores() => {}
             }
             *lock(&self.0.tracker) = Tracker::default();
             self.log_divergence();
@@ -162,7 +169,7 @@ impl Recorder {
     fn log_divergence(&self) {
         if let Some(evidence) = self.read(|tree| tree.mirror()?.diverged.clone()) {
             tracing::error!(
-                "the mirror has stopped, because etcd has another history: {evidence}; keep this directory, which may have the only copy of lost writes, and start a new mirror in another one"
+                "the mirror has stopped, because etcd has another history: {evidence}; keep this directory, return lost writes with etcd undo --lost, and start a new mirror in another one"
             );
         }
     }

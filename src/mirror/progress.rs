@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use etcd_log::{LogTime, Revision};
+use etcd_projections::Gap;
 use tokio::time::Instant;
 
 use super::schedule::Schedule;
@@ -25,6 +26,8 @@ pub struct Progress {
     pub lag: Option<Duration>,
     /// Why it does not follow, for people. It may name a key.
     pub problem: Option<String>,
+    /// The last gap in which the source was restored.
+    pub restore: Option<Gap>,
 }
 
 /// The source of a [`Progress`].
@@ -45,6 +48,10 @@ impl Tracker {
     /// Notes that the mirror had all changes at a time.
     pub(super) fn was_current(&mut self, at: LogTime) {
         self.current_at = self.current_at.max(at);
+    }
+
+    pub(super) fn restored(&mut self, gap: Gap) {
+        self.known.restore = Some(gap);
     }
 
     pub(super) fn connected(&mut self, member: &str) {

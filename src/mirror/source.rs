@@ -59,13 +59,19 @@ pub(super) struct Asker {
 }
 
 impl Recorder {
-    /// Connects to a follower, which spares the leader the watch, or else to the leader.
+    /// Connects to the cluster that is recorded.
     pub(super) async fn connect(&self) -> Result<Member, Halt> {
+        self.connect_to(self.read(|tree| tree.mirror()?.source.cluster)).await
+    }
+
+    /// Connects to a follower, which spares the leader the watch, or else to the leader. `None` is any cluster.
+    pub(super) async fn connect_to(&self, cluster: Option<ClusterId>) -> Result<Member, Halt> {
         let source = &self.options.source;
         // Each time, since certificates are renewed.
         let tls = source.read_tls().map_err(|it| Halt::Source(ErrorChain(&it).to_string()))?;
         let (urls, tls) = (source.complete_urls(), tls.as_ref());
-        let attempts = urls.iter().map(|url| async move { (url, self.try_member(url, tls).await) });
+        let attempts =
+            urls.iter().map(|url| async move { (url, self.try_member(url, tls, cluster).await) });
         let mut attempts: FuturesUnordered<_> = attempts.collect();
         let (mut leader, mut failures) = (None, Vec::new());
         while let Some((url, attempt)) = attempts.next().await {
@@ -80,13 +86,18 @@ impl Recorder {
     }
 
     /// Connects to a member, and returns whether it leads. A learner fails, since it refuses the read.
-    async fn try_member(&self, url: &str, tls: Option<&ClientTls>) -> Result<(Member, bool), Halt> {
+    async fn try_member(
+        &self,
+        url: &str,
+        tls: Option<&ClientTls>,
+        expected: Option<ClusterId>,
+    ) -> Result<(Member, bool), Halt> {
         look_up(url).await;
         let endpoint =
             in_time(Endpoint::connect(url, tls, self.options.source.login.as_ref())).await?;
         let header = in_time(endpoint.header()).await?;
         let cluster = ClusterId(header.cluster);
-        check_cluster(self.read(|tree| tree.mirror()?.source.cluster), cluster)?;
+        check_cluster(expected, cluster)?;
         if self.published.now().state.cluster() == Some(cluster) {
             return Err(Halt::Source("that is the mirror itself".to_owned()));
         }
@@ -128,7 +139,7 @@ fn check_cluster(expected: Option<ClusterId>, found: ClusterId) -> Result<(), Ha
     match expected.filter(|expected| *expected != found) {
         None => Ok(()),
         Some(expected) => Err(Halt::Source(format!(
-            "it is of cluster {found}, and this is a mirror of {expected}; another cluster needs another data directory"
+            "it is of cluster {found}, and this is a mirror of {expected}, so etcd was restored or replaced; etcd undo --lost returns lost writes, and another cluster needs another data directory"
         ))),
     }
 }

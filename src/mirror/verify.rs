@@ -6,12 +6,12 @@
 use std::time::Duration;
 
 use etcd_log::{KeyRange, MirrorStep, Revision};
-use etcd_projections::{KeyState, KeyTree};
-use itertools::{EitherOrBoth, Itertools as _};
+use etcd_projections::KeyTree;
+use itertools::EitherOrBoth;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
-use super::changes::is_equal;
+use super::changes::differing;
 use super::halt::Halt;
 use super::progress::elapsed;
 use super::schedule::Due;
@@ -83,13 +83,8 @@ impl Comparison {
     /// Adds a page of the source, and the keys that the mirror has in its range.
     fn add(&mut self, tree: &KeyTree, range: &KeyRange, page: &[KeyRecord]) {
         self.keys += page.len() as u64;
-        let pairs =
-            tree.keys_in(range).merge_join_by(page, |own, it| own.key.as_bytes().cmp(&it.key));
-        for pair in pairs {
+        for pair in differing(tree, range, page) {
             let (key, difference) = match pair {
-                EitherOrBoth::Both(own, record) if is_equal(&KeyState::from(&own), record) => {
-                    continue;
-                }
                 EitherOrBoth::Both(own, record) if own.value.as_bytes() == record.value => {
                     (own.key.as_bytes(), "has other revisions, or another lease")
                 }

@@ -268,7 +268,10 @@ impl Client {
         let moments = [at.or(Some(PointInTime::Ago(0)))];
         let (_, now, _) =
             self.permit_at(Permission::Everything, &moments, freshness, timeout).await?;
-        let state = self.node.inner.past.state_at(at, now).await?;
+        let mut state = self.node.inner.past.state_at(at, now).await?;
+        let recorder = self.node.inner.recorder.get();
+        state.header.hindsight.has_password |=
+            recorder.is_some_and(|it| it.options.source.login.is_some());
         // The replay may have taken long.
         self.permit(Permission::Everything).map_err(PastError::from)?;
         Ok(state)
@@ -371,13 +374,7 @@ impl Client {
         query: RevertQuery,
         timeout: Duration,
     ) -> Result<Preview, PastError> {
-        // A pattern needs its whole directory. Otherwise a refusal would reveal which keys match.
-        let mut required = query.keys.roots().into_iter().map(Permission::ReadBelow);
-        let first = required.next().unwrap_or(Permission::Everything);
-        let (moments, freshness) = (query.undone.points(), Freshness::Linearizable);
-        let (_, now, left) = self.permit_at(first, &moments, freshness, timeout).await?;
-        required.try_for_each(|other| self.permit(other).map(drop))?;
-        self.node.inner.past.preview_revert(query, now, left).await
+        self.preview_against(None, query, timeout).await
     }
 
     /// Undoes changes of keys, as `Past::revert`.

@@ -1,6 +1,7 @@
 //! A machine of a mirror: how it becomes one, and which reads it serves. `crate::mirror` does the recording.
 //!
-//! A mirror is *closed* while its source needs credentials and its own authentication is disabled. It then serves only
+//! A mirror is *closed* while its source is protected, by credentials or a private socket,
+//! and its own authentication is disabled. It then serves only
 //! trusted clients: the owner of its directory, and those with a verified certificate.
 
 use std::time::Duration;
@@ -73,7 +74,7 @@ impl Node {
     /// Returns whether this machine is of a closed mirror. Its own credentials count before the log has them.
     pub(crate) fn is_closed_mirror(&self) -> bool {
         let recorder = self.inner.recorder.get();
-        if recorder.is_some_and(|it| it.options.source.has_credentials()) {
+        if recorder.is_some_and(|it| it.options.is_protected) {
             return !self.current().state.access().is_enabled();
         }
         self.inner.published.is_closed_mirror()

@@ -10,9 +10,10 @@ use super::handle::Node;
 use super::reads::Freshness;
 use crate::health::MirrorFacts;
 use crate::metrics::Readings;
-use crate::mirror::{Comparison, Progress, VerifyError};
+use crate::mirror::{Comparison, Progress, Recorder, VerifyError};
 use crate::peers::{GapStatus, LastComparison, MirrorState, MirrorStatus, Recording};
 use crate::replica::ReadError;
+use crate::util::blocking::blocking;
 
 const NO_RECORDER: &str = "the mirror does not follow: its leader was started without --mirror";
 
@@ -22,7 +23,7 @@ fn interrupted(problem: &str) -> Recording {
 
 /// Returns what a leader with this progress does.
 fn recording_with(progress: Progress, mirror: &Mirror) -> Recording {
-    let Progress { member, source_revision, lag, problem: reason } = progress;
+    let Progress { member, source_revision, lag, problem: reason, restore } = progress;
     let (state, problem) = match (member, &reason) {
         // The failure that has led to a listing is kept until its end.
         (Some(_), _) if !mirror.is_complete() => (MirrorState::Listing, None),
@@ -35,6 +36,7 @@ fn recording_with(progress: Progress, mirror: &Mirror) -> Recording {
         reason: problem.and(reason),
         problem: problem.map(str::to_owned),
         source_revision,
+        restore: restore.as_ref().map(GapStatus::from),
         lag_millis: lag.and_then(|lag| u64::try_from(lag.as_millis()).ok()),
     }
 }
@@ -88,13 +90,21 @@ impl Node {
     pub(super) fn mirror_facts(&self) -> Option<MirrorFacts> {
         let (mirror, _) = self.mirror()?;
         let is_diverged = mirror.diverged.is_some();
+        // The socket may have been missing at the start, or be missing now.
+        let is_private =
+            |it: &Recorder| it.options.has_private_socket && it.options.source.has_private_socket();
+        let is_exposed = self.inner.recorder.get().is_some_and(is_private)
+            && !self.is_closed_mirror()
+            && !self.current().state.access().is_enabled();
         let Some(own) = self.recording().filter(|_| self.inner.consensus.leads()) else {
-            return Some(MirrorFacts { is_diverged, ..MirrorFacts::default() });
+            return Some(MirrorFacts { is_diverged, is_exposed, ..MirrorFacts::default() });
         };
         let now = self.time(&self.current());
         let since = |time: LogTime| Duration::from_nanos(now.0.saturating_sub(time.0));
         Some(MirrorFacts {
             is_diverged,
+            is_exposed,
+            since_restore: own.restore.and_then(|gap| gap.to).map(|end| since(end.time)),
             is_copying: own.state == MirrorState::Listing,
             interruption: own.problem,
             has_failed: own.reason.is_some(),
@@ -151,8 +161,10 @@ impl Client {
         if self.mirrored_revision().is_none() {
             return Ok(None);
         }
-        let Recording { state, problem, reason, source_revision, lag_millis } =
+        let Recording { state, problem, reason, source_revision, lag_millis, restore } =
             self.node.recording_of_leader().await;
+        let past = self.node.inner.past.clone();
+        let oldest = blocking(move || past.oldest_mirrored()).await;
         let reads_all = self.permit(Permission::ReadBelow(KeyPath::top())).is_ok();
         let problem = match (problem, reason.filter(|_| reads_all)) {
             (Some(problem), Some(reason)) => Some(format!("{problem}: {reason}")),
@@ -174,6 +186,8 @@ impl Client {
                 time: it.time,
             }),
             gaps: mirror.gaps.iter().map(GapStatus::from).collect(),
+            restore,
+            oldest: oldest.map(Into::into),
         }))
     }
 

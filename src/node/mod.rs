@@ -22,9 +22,9 @@ mod leases;
 mod login;
 mod members;
 mod mirror;
-mod mirror_revert;
 mod mirror_status;
 mod operator;
+mod plans;
 mod readings;
 mod reads;
 mod redact;
@@ -54,10 +54,11 @@ pub use crate::members::{
 };
 pub use crate::mirror::VerifyError;
 pub use crate::past::{
-    CommitStream, CommitsError, Conflict, ConflictReason, Diff, Erasable, HistoryQuery, Items,
-    KeySelection, NetChange, PastError, PastEvents, PointInTime, Preview, RangeLookup, RangeView,
-    RangeWatch, RevertQuery, RevertTarget, Reverted, Seen, SourcePlan, SourceState, SourceWrite,
-    Start, Step, TimelinePart, Traversal, TreeView, TtlPolicy, Undone, Watch, WatchError,
+    Basis, CommitStream, CommitsError, Conflict, ConflictReason, Diff, Erasable, Hazard,
+    HazardCounts, HistoryQuery, Items, KeySelection, NetChange, PastError, PastEvent, PastEvents,
+    PlanId, PointInTime, Preview, RangeLookup, RangeView, RangeWatch, RevertQuery, RevertTarget,
+    Reverted, Review, Seen, SourcePlan, SourceState, SourceWrite, Start, Step, TimelinePart,
+    Traversal, TreeView, TtlPolicy, Undo, Undone, Watch, WatchError,
 };
 pub use crate::peers::{
     Details, GapStatus, MemberAction, MemberRefusal, MirrorState, MirrorStatus,

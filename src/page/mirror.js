@@ -1,4 +1,4 @@
-// A mirror of an etcd: its state, its gaps, and the command that writes a revert to that etcd.
+// A mirror of an etcd: its state, its gaps, and the command that writes an undo to that etcd.
 
 import { ask, quoted } from "./api.js";
 import { button, byId, copy, el, facts, faint, fill, list, mark, shown, time } from "./dom.js";
@@ -34,7 +34,7 @@ export async function loadMirror() {
   }
 }
 
-function draw({ source, state, problem, revision, sourceRevision, lagSeconds, verified, gaps }) {
+function draw({ source, state, problem, revision, sourceRevision, lagSeconds, verified, gaps, oldest, restore }) {
   const lag = lagSeconds === null ? "unknown" : `${lagSeconds.toLocaleString(undefined, { maximumFractionDigits: 1 })} s`;
   mark("mirror", true);
   fill(byId("source").firstElementChild, "Read-only mirror of ", el("b", shown(source)), ` · ${state} · lag ${lag}`);
@@ -42,7 +42,9 @@ function draw({ source, state, problem, revision, sourceRevision, lagSeconds, ve
   fill(overview, facts("progress", {
     Mirror: problem ? [`${state}: `, shown(problem, 1000)] : state, Lag: lag, Revision: `${revision} of ${sourceRevision ?? "?"}`,
     "Last comparison": verified ? [`equal at rev:${verified.revision}, `, time(verified.time)] : "none yet",
-  }), list("gaps", ["Gap", "From", "To"], gaps.slice(-LISTED).reverse().map(row)),
+    History: oldest ? [`since rev:${oldest.revision}, `, time(oldest.time)] : "unknown",
+  }), restore ? el("p", `etcd was restored after rev:${restore.from.revision}. etcd undo --lost returns the writes that it has lost.`) : null,
+  list("gaps", ["Gap", "From", "To"], gaps.slice(-LISTED).reverse().map(row)),
   gaps.length > LISTED ? faint("p", `and ${gaps.length - LISTED} older gaps`) : null);
 }
 
@@ -75,16 +77,16 @@ export function beside(index, side) {
 /** Returns the index at which the first copy was complete; undefined on any other cluster. */
 export const firstCopy = () => mirror.gaps.find((gap) => gap.cause === "first")?.to?.index;
 
-/** Renders the command that writes a revert to the source. It takes the fields of /v1/restore, and the `user` of the mirror. */
-export function revertCommand({ key = undefined, exact = undefined, ...fields }) {
+/** Renders the command that writes an undo to the source. It takes the fields of /v1/undo, and the `user` of the mirror. */
+export function undoCommand({ key = undefined, exact = undefined, ...fields }) {
   const name = key ?? exact;
   // A word that begins with a dash would be taken for a flag.
   const flag = (option, value) => (value === true ? option : /^-/.test(value) ? `${option}=${quoted(value)}` : `${option} ${quoted(String(value))}`);
   const flags = Object.entries({ exact: exact !== undefined, ...fields, "write-to": mirror.source })
     .flatMap(([option, values]) => [values].flat().filter((value) => value || value === 0).map((value) => flag(`--${option}`, value)));
-  if ([name, fields.match].join().includes("\0")) return el("p.bad", "A command cannot name a key with a NUL byte. Revert its directory.");
+  if ([name, fields.match, fields.skip].join().includes("\0")) return el("p.bad", "A command cannot name a key with a NUL byte. Revert its directory.");
   const words = [...flags, flag("-u", location.origin)];
-  const text = ["etcd revert", ...(!name ? words : name[0] === "-" ? [...words, "--", quoted(name)] : [quoted(name), ...words])].join(" ");
+  const text = ["etcd undo", ...(!name ? words : name[0] === "-" ? [...words, "--", quoted(name)] : [quoted(name), ...words])].join(" ");
   return el("div", { id: "command" },
     el("p.title", "A mirror only reads. To change etcd, run this with your credentials:", button({ onclick: () => copy(text) }, "Copy")),
     el("pre", { tabIndex: 0 }, text));

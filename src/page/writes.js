@@ -1,14 +1,12 @@
 // Changes of keys: save, create, delete and revert, each with a message that can undo it.
 
-import { login } from "./account.js";
-import { ask, curl, inPath, lines } from "./api.js";
+import { ask, curl, inPath } from "./api.js";
 import { difference } from "./compare.js";
 import { ask as dialog, button, copy, el, head, notify, peek, shown } from "./dom.js";
 import { remaining, supervise } from "./edit.js";
 import { leaseOf, swap } from "./gateway.js";
 import { ALL, below, listedIn } from "./keys.js";
-import { mirror, revertCommand, withoutSending } from "./mirror.js";
-import { comparison, label } from "./revert.js";
+import { Plan } from "./plan.js";
 import { brokenJson, load } from "./text.js";
 import { drafts, mayDiscard } from "./unsaved.js";
 
@@ -161,38 +159,16 @@ export class Writes {
 
   /** Reverts a subtree to a point in time, after a preview of the changes. */
   async revert(key, at) {
-    const [path, named] = [restorePath(key), key || "all keys"];
-    let [changes, seen] = [[], null];
+    const keys = key === ALL ? { all: true } : inPath(key).includes("?") ? { exact: key } : { key };
+    const name = key || "all keys";
+    const plan = new Plan({ ...keys, at });
     try {
-      const answer = await ask("POST", path, { at, leases: true, dry_run: true });
-      seen = answer.headers.get("x-etcd-index");
-      changes = await lines(answer);
+      await plan.load();
+      if (plan.changes.length + plan.conflicts.length === 0) notify("Nothing to revert: the state is the same.");
+      else if (await plan.confirm(`Revert ${name} to the state after #${at}`, name)) await plan.apply(() => this.go({ key, at: null, from: null }));
     } catch (error) {
-      return notify(error.message);
+      notify(error.message);
     }
-    const erased = changes.some((line) => line.conflict) && "Erased values stay lost.";
-    changes = changes.filter((line) => !line.conflict);
-    if (changes.length === 0) return notify(erased || "Nothing to revert: the state is the same.");
-    const typed = el("input", { id: "confirm", autocomplete: "off", spellcheck: false });
-    const isSent = await dialog(`Revert ${named} to the state after #${at}`, (form, send, _, cancel) => {
-      label(send, "Change", changes);
-      form.append(el("div.wide", changes.slice(0, 200).map(comparison), changes.length > 200 && "…", erased));
-      if (mirror.source) {
-        withoutSending(send, cancel);
-        const keys = key === ALL ? { all: true } : inPath(key).includes("?") ? { exact: key } : { key };
-        return form.append(revertCommand({ ...keys, at, leases: true, "if-index": seen, user: login() }));
-      }
-      if (changes.length > 1) {
-        send.disabled = true;
-        typed.addEventListener("input", () => { send.disabled = typed.value !== named; });
-        form.append(el("label", `Type “${named}” to confirm`, typed));
-      }
-      form.append(command("POST", path, { at, leases: true, if_index: seen }));
-    });
-    if (!isSent) return;
-    const answer = await this.write("POST", path, { at, leases: true, if_index: seen }, "Reverted.");
-    if (answer) this.undo(key, (await answer.json()).index, "Reverted.");
-    this.go({ at: null, from: null });
   }
 
   /** Shows a message with a button that reverts a command, unless the keys have changed since. */

@@ -105,6 +105,15 @@ pub enum PastError {
         /// The command that changed it.
         index: Index,
     },
+    /// An undo would not do what its plan has shown.
+    #[error("the plan is outdated")]
+    Outdated,
+    /// Lost writes are requested, but no restore is known.
+    #[error("the kept history shows no restore of the source")]
+    NoRestore,
+    /// The keys of the source of a mirror cannot be read.
+    #[error("cannot read etcd: {0}")]
+    Source(String),
     /// The revert is refused in the current state.
     #[error("{0}")]
     Refused(Refusal),

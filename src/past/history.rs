@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_log::{Index, KeyPath, LogId, LogTime};
-use etcd_projections::{Gap, Position, TreeChange, TreeEvent};
+use etcd_log::{Index, KeyPath, LogId, LogTime, Revision};
+use etcd_projections::{Gap, KeyChange, Position, TreeChange, TreeEvent};
 
 use super::deadline::Deadline;
 use super::error::PastError;
@@ -32,6 +32,17 @@ pub struct HistoryQuery {
     pub to: Option<PointInTime>,
     /// Whether to return the newest events first.
     pub reverse: bool,
+}
+
+/// An event, with what is recorded beside it.
+#[derive(Clone, Debug)]
+pub struct PastEvent {
+    /// The event.
+    pub event: Arc<TreeEvent>,
+    /// What made it.
+    pub origin: Origin,
+    /// Its revision, if clients of etcd v3 see it.
+    pub revision: Option<Revision>,
 }
 
 /// The result of a history query, which is read in pieces.
@@ -194,7 +205,7 @@ impl PastEvents {
     /// If the next events are not stored, or the client has lost its permission.
     pub async fn next(&mut self) -> Result<Option<Vec<Arc<TreeEvent>>>, PastError> {
         let events = self.next_with_origins().await?;
-        Ok(events.map(|events| events.into_iter().map(|(event, _)| event).collect()))
+        Ok(events.map(|events| events.into_iter().map(|past| past.event).collect()))
     }
 
     /// Returns the next events, as [`Self::next`], each with what made it.
@@ -202,9 +213,7 @@ impl PastEvents {
     /// # Errors
     ///
     /// As there.
-    pub async fn next_with_origins(
-        &mut self,
-    ) -> Result<Option<Vec<(Arc<TreeEvent>, Origin)>>, PastError> {
+    pub async fn next_with_origins(&mut self) -> Result<Option<Vec<PastEvent>>, PastError> {
         if let (Some(permit), Some((past, _))) = (&mut self.permit, &self.source) {
             permit.check(&past.published)?;
         }
@@ -232,7 +241,7 @@ impl PastEvents {
         if self.query.reverse { reached <= self.end } else { reached >= self.end }
     }
 
-    fn select(&self, stored: Record) -> Option<(Arc<TreeEvent>, Origin)> {
+    fn select(&self, stored: Record) -> Option<PastEvent> {
         let is_within = if self.query.reverse {
             stored.position > self.end
         } else {
@@ -242,6 +251,11 @@ impl PastEvents {
             Arc::clone(stored.event().filter(|_| self.has_refreshes || stored.change().is_some())?);
         let is_selected = is_within && (self.query.recursive || event.key == self.query.key);
         let is_excluded = self.permit.as_ref().is_some_and(|permit| permit.excludes(&event.key));
-        (is_selected && !is_excluded).then_some((event, stored.origin))
+        let revision = stored.change().filter(|it| !it.is_internal()).map(KeyChange::revision);
+        (is_selected && !is_excluded).then_some(PastEvent {
+            event,
+            origin: stored.origin,
+            revision,
+        })
     }
 }

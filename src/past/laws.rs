@@ -17,10 +17,11 @@ use super::deadline::Deadline;
 use super::diff::{Diff, NetChange};
 use super::history::{HistoryQuery, PastEvents};
 use super::reader::Reader;
-use super::revert::is_untouched;
-use super::revert_plan::Plan;
-use super::revert_query::{RevertQuery, TtlPolicy};
-use super::revert_selection::plan;
+use super::revert::model::present::Present;
+use super::revert::model::scene::Scene;
+use super::revert::plan::Plan;
+use super::revert::selection::plan;
+use super::revert::{RevertQuery, TtlPolicy, is_untouched};
 use super::tree_view::{Traversal, TreeView};
 use super::{Items, PastError, PointInTime, Step};
 use crate::memory::Hold;
@@ -117,7 +118,11 @@ impl World {
         let (then, base) = (self.states[at].0, self.state.position());
         let moment = PointInTime::Index(then.index);
         let query = RevertQuery { ttl, ..RevertQuery::of(key.clone(), moment) };
-        plan(&self.reader(), (&query, (then, base)), (base, self.state.tree()))
+        let present = Present { tree: self.state.tree(), source: None };
+        let reader = &self.reader();
+        let scene =
+            Scene { reader, query: &query, present, base, now: base.time, oldest: Index(1) };
+        plan(scene, (then, base))
     }
 
     /// Returns the events between two positions, as a history query does.

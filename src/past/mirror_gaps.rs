@@ -2,10 +2,10 @@
 //! watch passes one.
 
 use etcd_log::{LogTime, Revision};
-use etcd_projections::{Gap, KeyTree, Mirror, Position};
+use etcd_projections::{Gap, GapBound, KeyTree, Mirror, Position};
 
 use super::error::PastError;
-use super::revert_query::Undone;
+use super::handle::Past;
 use crate::replica::Unavailable;
 use crate::state::cursor::Cursor;
 use crate::util::point_in_time::{Fixed, PointInTime};
@@ -56,6 +56,27 @@ impl KnownGaps {
     }
 }
 
+impl Past {
+    /// Returns the oldest state of its source that a mirror keeps; `None` while that is unknown. Blocks on disk reads.
+    pub(crate) fn oldest_mirrored(&self) -> Option<GapBound> {
+        let gaps = KnownGaps::of(self.published.now().state.tree()).0;
+        let first_copy = gaps.first()?.end?;
+        let oldest = self.oldest();
+        if oldest <= first_copy.position.index {
+            return Some(first_copy);
+        }
+        let events = self.events.as_ref()?;
+        let position = events.position_at_index(oldest)?;
+        if let Some(gap) = gaps.iter().find(|gap| gap.hides_position(position)) {
+            return gap.end;
+        }
+        let newest = self.published.now().state.tree().revision();
+        let revision = self.first_kept_revision().map_or(newest, |first| first.min(newest));
+        let end = self.end_of_revision(events, revision).unwrap_or(position);
+        Some(GapBound { position: end.max(position), revision })
+    }
+}
+
 /// Refuses to read the keys of a mirror while they are being listed: the source has never had that state.
 pub(crate) fn check_complete(tree: &KeyTree) -> Result<(), Unavailable> {
     match tree.mirror().filter(|mirror| !mirror.is_complete()) {
@@ -63,29 +84,6 @@ pub(crate) fn check_complete(tree: &KeyTree) -> Result<(), Unavailable> {
         Some(Mirror { diverged: None, .. }) => Err(Unavailable::Listing),
         Some(_) => Err(Unavailable::StoppedListing),
     }
-}
-
-/// Refuses a revert that selects a user, or begins or ends in a gap. These are the positions before and after what
-/// it undoes.
-pub(super) fn check_undone(
-    tree: &KeyTree,
-    (undone, now): (&Undone, LogTime),
-    (begin, end): (Position, Position),
-) -> Result<(), PastError> {
-    if tree.mirror().is_some() && matches!(undone, Undone::Commands { by: Some(_), .. }) {
-        return Err(PastError::NoUsers);
-    }
-    check_complete(tree)?;
-    let (before, last) = match undone {
-        Undone::After(at) => (*at, None),
-        Undone::Commands { from: PointInTime::Revision(first), to, .. } => {
-            (PointInTime::Revision(Revision(first.0.saturating_sub(1))), *to)
-        }
-        Undone::Commands { from, to, .. } => (*from, *to),
-    };
-    let gaps = KnownGaps::of(tree);
-    gaps.check_outside(before, now, begin)?;
-    last.map_or(Ok(()), |last| gaps.check_outside(last, now, end))
 }
 
 /// Returns the position at which a listing has completed a revision, if one has.

@@ -42,12 +42,6 @@ mod range_watch;
 mod reader;
 mod replayed_watch;
 mod revert;
-mod revert_key;
-mod revert_plan;
-mod revert_query;
-mod revert_selection;
-mod revert_source;
-mod revert_stages;
 mod revision;
 mod room;
 mod serve;
@@ -65,18 +59,19 @@ pub use erasable::Erasable;
 pub use error::PastError;
 pub use handle::Past;
 pub(crate) use handle::{PastOptions, in_turn};
-pub use history::{HistoryQuery, PastEvents};
+pub use history::{HistoryQuery, PastEvent, PastEvents};
 pub(crate) use mirror_gaps::{KnownGaps, check_complete, end_of_listing};
 pub use moment::PointInTime;
 pub use range_view::RangeView;
 pub use range_watch::{RangeLookup, RangeWatch};
 pub use reader::Items;
 pub(crate) use replayed_watch::ReplayedWatch;
-pub use revert::{RevertTarget, Reverted};
-pub use revert_key::{Conflict, ConflictReason};
-pub use revert_plan::Preview;
-pub use revert_query::{KeySelection, RevertQuery, TtlPolicy, Undone};
-pub use revert_source::{SourcePlan, SourceState, SourceWrite};
+pub(crate) use revert::SourceKeys;
+pub use revert::{
+    Basis, Conflict, ConflictReason, FoundSource, Hazard, HazardCounts, KeySelection, OutsideStep,
+    PlanId, Preview, RevertQuery, RevertTarget, Reverted, Review, SourcePlan, SourceState,
+    SourceWrite, TtlPolicy, Undo, Undone, Warning,
+};
 pub(crate) use state_at::{Hindsight, PastState, StateError, StateHeader};
 pub use timeline::TimelinePart;
 pub(crate) use top::{DataReport, Measure, Top, TopQuery, TopReport, WritesReport};

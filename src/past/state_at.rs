@@ -46,6 +46,9 @@ pub(crate) struct Hindsight {
     pub(crate) is_mirror: bool,
     /// Whether their clients now need credentials.
     pub(crate) is_protected: bool,
+    /// Whether a mirror is known to log in to its source.
+    #[serde(default)]
+    pub(crate) has_password: bool,
     /// The last time at which a mirror had all changes, if it has not caught up since.
     pub(crate) behind_since: Option<LogTime>,
     /// The lifetimes of leases that the mirror has learnt since.
@@ -61,6 +64,9 @@ impl Hindsight {
             revision: newest.tree().revision(),
             is_mirror: mirror.is_some(),
             is_protected: mirror.map_or(newest.access().is_enabled(), |it| it.source.is_protected),
+            // Plain HTTP has no other credentials.
+            has_password: mirror
+                .is_some_and(|it| it.source.is_protected && it.source.urls.contains("http://")),
             behind_since: mirror.and_then(|mirror| {
                 let stopped = mirror.diverged.is_some().then_some(newest.position().time);
                 mirror.open_gap().map(|gap| gap.since).or(stopped)

@@ -1,8 +1,10 @@
 //! What a mirror reports about itself: to other machines, and in the API.
 
+use std::fmt;
+
 use chrono::SecondsFormat;
 use etcd_log::{ClusterId, GapCause, Index, LogTime, Revision};
-use etcd_projections::Gap;
+use etcd_projections::{Gap, GapBound};
 use serde::{Deserialize, Serialize};
 
 /// What a mirror does.
@@ -35,6 +37,9 @@ pub struct Recording {
     pub source_revision: Option<Revision>,
     /// The time for which changes may be missing.
     pub lag_millis: Option<u64>,
+    /// The last gap in which the source was restored.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restore: Option<GapStatus>,
 }
 
 /// The response to `GET /v1/mirror`.
@@ -61,6 +66,10 @@ pub struct MirrorStatus {
     pub verified: Option<LastComparison>,
     /// The gaps, the oldest first.
     pub gaps: Vec<GapStatus>,
+    /// The last of them in which the source was restored.
+    pub restore: Option<GapStatus>,
+    /// The oldest state of the source that this machine keeps.
+    pub oldest: Option<KnownState>,
 }
 
 /// A comparison of all keys with the source.
@@ -84,7 +93,7 @@ pub struct GapStatus {
     /// The last state before it.
     pub from: GapStart,
     /// The first state after it; `None` while it is open.
-    pub to: Option<GapEnd>,
+    pub to: Option<KnownState>,
 }
 
 /// The last state before a gap.
@@ -96,9 +105,9 @@ pub struct GapStart {
     pub revision: Revision,
 }
 
-/// The first state after a gap.
+/// A state of the source that the mirror has recorded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct GapEnd {
+pub struct KnownState {
     /// Its last command.
     pub index: Index,
     /// Its revision.
@@ -113,12 +122,21 @@ impl From<&Gap> for GapStatus {
             cause: gap.cause,
             since: (gap.cause != GapCause::First).then_some(gap.since),
             from: GapStart { index: gap.start.position.index, revision: gap.start.revision },
-            to: gap.end.map(|end| GapEnd {
-                index: end.position.index,
-                revision: end.revision,
-                time: end.position.time,
-            }),
+            to: gap.end.map(KnownState::from),
         }
+    }
+}
+
+impl From<GapBound> for KnownState {
+    fn from(GapBound { position, revision }: GapBound) -> Self {
+        Self { index: position.index, revision, time: position.time }
+    }
+}
+
+impl fmt::Display for KnownState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let time = self.time.to_utc().to_rfc3339_opts(SecondsFormat::Secs, true);
+        write!(f, "{} ({}, {time})", self.index, self.revision)
     }
 }
 
@@ -131,11 +149,7 @@ impl GapStatus {
     /// Describes it in one line.
     pub fn text(&self) -> String {
         let (cause, after) = (self.cause, self.from.revision);
-        let end = self.to.map(|GapEnd { index, revision, time }| {
-            let time = time.to_utc().to_rfc3339_opts(SecondsFormat::Secs, true);
-            format!("{index} ({revision}, {time})")
-        });
-        match (cause, end) {
+        match (cause, self.to) {
             (GapCause::First, None) => "gap: the first copy is not complete".to_owned(),
             (GapCause::First, Some(end)) => {
                 format!("gap: the history begins with a copy of all keys, up to {end}")

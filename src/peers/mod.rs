@@ -46,7 +46,7 @@ pub use message::{
     Request, Response, Secret, Status,
 };
 pub use mirror::{
-    GapEnd, GapStart, GapStatus, LastComparison, MirrorState, MirrorStatus, Recording,
+    GapStart, GapStatus, KnownState, LastComparison, MirrorState, MirrorStatus, Recording,
 };
 pub use network::{Connect, Connecting, Sockets, Stream, transfer_time};
 pub use progress::ProgressTimeout;

@@ -25,11 +25,16 @@ pub(super) fn refuse_directory_of_etcd(options: &Options) -> Result<(), PlanErro
     Ok(())
 }
 
-/// Enables `--peer-auto-tls` for a mirror that has or had credentials, and no TLS between machines. Otherwise any
-/// process could join it, and read its log.
+/// Decides whether a mirror is protected. If so, enables `--peer-auto-tls` unless it has TLS between machines.
+/// Otherwise any process could join it, and read its log.
 pub(super) fn protect_peer_port(dir: &DataDir, options: &mut Options) -> Result<(), ServeError> {
-    let has_credentials = options.mirror.as_ref().is_some_and(|it| it.source.has_credentials());
-    let is_protected = has_credentials || (!options.start_empty && dir.is_of_protected_mirror());
+    let was_protected = !options.start_empty && dir.is_of_protected_mirror();
+    let is_new = options.join.is_empty() && (options.start_empty || dir.identity()?.is_none());
+    // An existing mirror keeps its clients, and reports a condition instead.
+    if let Some(mirror) = &mut options.mirror {
+        mirror.is_protected |= mirror.has_private_socket && (is_new || was_protected);
+    }
+    let is_protected = was_protected || options.mirror.as_ref().is_some_and(|it| it.is_protected);
     if !is_protected || authorities_of(dir.path())?.is_some() {
         return Ok(());
     }
@@ -50,7 +55,9 @@ pub(super) fn protect_peer_port(dir: &DataDir, options: &mut Options) -> Result<
             return Err(PlanError::MirrorWithoutTls.into());
         }
     }
-    tracing::info!("using --peer-auto-tls, since the source of this mirror needs credentials");
+    tracing::info!(
+        "using --peer-auto-tls, since the source of this mirror needs credentials or has a private socket"
+    );
     options.tls.own = true;
     Ok(())
 }
@@ -94,7 +101,7 @@ pub(super) fn finish_start(node: &Node, dir: &DataDir) {
     if node.is_closed_mirror() {
         let dir = Printable(dir.path().display());
         tracing::warn!(
-            "refusing clients while authentication is disabled, since the source of this mirror needs credentials; give commands -d {dir}, or run etcd user add root -d {dir} and etcd auth enable -d {dir}"
+            "refusing clients while authentication is disabled, since the source of this mirror needs credentials or has a private socket; give commands -d {dir}, or run etcd user add root -d {dir} and etcd auth enable -d {dir}"
         );
     }
 }
@@ -105,7 +112,7 @@ pub(super) struct MirrorStart {
     is_known: bool,
     /// Whether the machine has created its cluster.
     is_founder: bool,
-    has_credentials: bool,
+    is_protected: bool,
 }
 
 impl MirrorStart {
@@ -117,9 +124,9 @@ impl MirrorStart {
         is_known: bool,
     ) -> Option<Self> {
         let options = options?;
-        let has_credentials = options.source.has_credentials();
+        let is_protected = options.is_protected;
         node.start_recorder(options);
-        Some(Self { is_known, is_founder: !identity.joined, has_credentials })
+        Some(Self { is_known, is_founder: !identity.joined, is_protected })
     }
 
     /// Refuses a directory with other data, before the machine writes any command. Returns whether it has to
@@ -130,7 +137,7 @@ impl MirrorStart {
         }
         let is_mirror = node.current().state.tree().mirror().is_some();
         if self.is_founder || is_mirror {
-            dir.note_mirror(self.has_credentials)?;
+            dir.note_mirror(self.is_protected)?;
         }
         Ok(self.is_founder && !is_mirror)
     }

@@ -12,9 +12,11 @@ use super::keys::KeyError;
 use super::log::write_json_lines;
 use crate::api::v1::VERIFY_TIMEOUT;
 use crate::mirror::{Comparison, Difference};
-use crate::peers::{LastComparison, MirrorState, MirrorStatus};
+use crate::peers::{GapStatus, LastComparison, MirrorState, MirrorStatus};
 use crate::util::error_chain::ErrorChain;
 use crate::util::printable::Printable;
+
+const RETURN_LOST: &str = "etcd undo --lost returns the writes that it has lost";
 
 /// Requests the status.
 pub(super) async fn read(client: &mut Client) -> Result<MirrorStatus, KeyError> {
@@ -42,14 +44,20 @@ pub async fn status(
         return Ok(status.problem.is_none());
     }
     write_summary(&status, "", out)?;
-    if !status.gaps.is_empty() {
-        writeln!(out)?;
+    let oldest = status.oldest.map(|oldest| oldest.index);
+    let is_kept = |gap: &&GapStatus| gap.to.is_none_or(|end| Some(end.index) >= oldest);
+    let kept: Vec<_> = status.gaps.iter().filter(is_kept).map(GapStatus::text).collect();
+    if !kept.is_empty() {
+        writeln!(out, "\n{}", kept.join("\n"))?;
     }
-    status.gaps.iter().try_for_each(|gap| writeln!(out, "{}", gap.text()))?;
+    if let Some(gap) = status.restore {
+        writeln!(out, "\netcd was restored after {}; {RETURN_LOST}", gap.from.revision)?;
+    }
     let Some(problem) = &status.problem else { return Ok(true) };
     writeln!(out, "\nproblem: {}", Printable(problem))?;
     if status.state == MirrorState::Diverged {
         writeln!(out, "keep its data, and start a new mirror in another directory")?;
+        writeln!(out, "etcd was restored or replaced; on this mirror, {RETURN_LOST}")?;
     }
     Ok(false)
 }
@@ -82,6 +90,7 @@ pub(super) fn write_summary(
         ("lag", status.lag_seconds.map_or_else(|| "unknown".to_owned(), |it| format!("{it:.1}s"))),
         ("gaps", format!("{listed} with missing changes, {late} with late ones")),
         ("verified", verified.unwrap_or_else(|| "not yet".to_owned())),
+        ("history", status.oldest.map_or_else(|| "unknown".to_owned(), |it| format!("since {it}"))),
     ];
     rows.iter().try_for_each(|(name, text)| writeln!(out, "{indent}{name:<8}  {text}"))
 }

@@ -114,7 +114,13 @@ impl Snapshot<'_> {
             (knows_end && !hindsight.is_protected) || matches!(accounts, AccountChoice::Without);
         let has_authentication = settings.has_authentication();
         if !may_be_open && !keeps_own && !has_authentication {
-            return Err(SnapshotError::WouldBeOpen { is_certain: knows_end });
+            let may_lack_users = hindsight.is_mirror && !hindsight.has_password;
+            if !(may_lack_users && matches!(accounts, AccountChoice::OfSnapshot(_))) {
+                return Err(SnapshotError::WouldBeOpen { is_certain: knows_end });
+            }
+            tracing::warn!(
+                "authentication is disabled in those accounts, so only client certificates or a private socket protect the restored etcd"
+            );
         }
         if let (None, Some(since)) = (at, hindsight.behind_since) {
             tracing::warn!("the mirror is not current: changes after {since} may be missing");

@@ -10,6 +10,7 @@ pub(crate) mod fuzz;
 pub(crate) mod go_syntax;
 pub mod key_pattern;
 pub(crate) mod lock;
+pub(crate) mod lock_holder;
 pub(crate) mod network;
 pub(crate) mod os;
 pub(crate) mod path_encoding;

@@ -147,7 +147,7 @@ fn previews_end_with_a_command_that_reverts_any_key_in_etcd() {
     assert_eq!(texts(&window, "dialog button"), json!(["Copy", "Close"]));
     assert_accessible(&window, "revert on a mirror");
     let command = run_command(&window);
-    let begin = format!("etcd revert --exact --at {at} --leases --if-index ");
+    let begin = format!("etcd undo --exact --at {at} --plan ");
     let rest = format!(" --write-to {} -u {url} -- '", pair.source.url);
     assert!(command.starts_with(&begin) && command.contains(&rest), "{command}");
     assert!(!command.contains(['\r', '\x1b', '\u{202e}']), "{command:?}");
@@ -160,9 +160,9 @@ fn previews_end_with_a_command_that_reverts_any_key_in_etcd() {
     window.click("#revert");
     window.click("Preview");
     shows(&window, "#found", "2 keys to revert");
-    shows(&window, "#command", "etcd revert --all --from");
+    shows(&window, "#command", "etcd undo --all --from");
     window.click("#found [value='/kept']");
-    shows(&window, "#command", "etcd revert --match=");
+    shows(&window, "#command", "--skip /kept --plan");
     assert_eq!(texts(&window, "dialog button"), json!(["Preview", "Copy", "Close"]));
     assert_accessible(&window, "selection on a mirror");
     run_command(&window);

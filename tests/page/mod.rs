@@ -105,7 +105,7 @@ fn states_can_be_compared_and_a_directory_restored() {
     window.until("document.querySelector('dialog .main')?.disabled");
     window.write("#confirm", "/app");
     window.click("dialog .main");
-    window.until("document.querySelector('#message').textContent.includes('Reverted.')");
+    window.until("document.querySelector('#message').textContent.includes('Reverted')");
     assert_eq!(server.get("/v1/keys/app/config").status, 404);
     // Compares two versions of a key by their JSON structure.
     window.go(&format!("{}/?key=/app/config", server.url));

@@ -45,7 +45,7 @@ fn changes_of_a_user_and_deleted_keys_are_previewed_and_reverted() {
     shows("#message", "Reverted 1 key, 1 left alone");
     assert_eq!([value("/app/%3Cb%3E").body, value("/app/port").body], ["first", "fixed"]);
     window.click("#undo");
-    shows("#message", "Reverted 1 key, 0 left alone");
+    shows("#message", "Undone.");
     assert_eq!(value("/app/%3Cb%3E").body, "wrong");
 
     window.click("#revert");
@@ -58,6 +58,48 @@ fn changes_of_a_user_and_deleted_keys_are_previewed_and_reverted() {
     shows("#message", "Reverted 1 key");
     assert_eq!((&*value("/old/*").body, value("/old/b").status), ("first", 404));
     assert_eq!(errors(&window), Vec::<String>::new());
+}
+
+#[test]
+#[ignore = "needs Chromium"]
+fn exactly_the_shown_plan_is_applied_however_long_it_is() {
+    let browser = Browser::take();
+    let dir = TempDir::new().unwrap();
+    let server = Server::start(dir.path());
+    for key in 0..302 {
+        server.anonymous_client().set(&format!("/app/{key:03}"), "first");
+    }
+    server.put("/v1/keys/app/session", &[("value", "1"), ("ttl", "900")]);
+    server.delete("/v1/keys/app?recursive=true");
+    let window = browser.open(&server.url, WIDE);
+    let shows = |what: &str, text: &str| {
+        window.until(&format!("document.querySelector('{what}').textContent.includes('{text}')"));
+    };
+    let preview = || {
+        window.click("#revert");
+        window.click("[name=deleted]");
+        window.click("Preview");
+        shows("#found", "/app/session will be left alone: it has or had a lease or TTL");
+    };
+    let keys = || server.get("/v1/keys/app?recursive=true").body.matches("first").count();
+
+    preview();
+    server.anonymous_client().set("/app/301", "hotfix");
+    window.click("Revert 302 keys");
+    shows("body", "The plan was outdated");
+    shows("dialog", "301 keys to revert");
+    window.click("Cancel");
+    assert_eq!(keys(), 0);
+
+    preview();
+    window.click("#found [value='/app/000']");
+    shows("#found", "300 keys to revert, 1 to leave alone");
+    window.click("#include-lease");
+    window.click("Revert 301 keys");
+    shows("#message", "Reverted 301 keys, 0 left alone");
+    assert_eq!(keys(), 300);
+    assert_eq!(server.get("/v1/keys/app/000").status, 404);
+    assert!(server.get("/v1/keys/app/session").body.contains("expiration"));
 }
 
 /// Starts a machine with the history of an etcd, which has set `/a` and `/b`, and deleted `/gone`.

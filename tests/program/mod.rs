@@ -41,6 +41,7 @@ mod settings;
 mod startup;
 mod status;
 mod timeout;
+pub(crate) mod undo;
 mod unread_log;
 mod unusual_certificates;
 mod values;

@@ -47,7 +47,7 @@ fn keys_patterns_commands_and_leases_are_selected() {
     quiet(run("delete /a"));
     noted(run("revert /a --at 10 --dry-run"), 0, "1 key had a lease, and would never expire");
     noted(run("revert /a --at 10"), 0, "1 key had a lease, and will now never expire");
-    quiet(run("revert /a --at 10 --leases"));
+    noted(run("revert /a --at 10 --leases"), 0, "1 key with the hazard lease");
     call(&server, "lease/revoke", &json!({"ID": 1}));
     noted(run("get /a"), 4, "does not exist");
     for (line, status, message) in [

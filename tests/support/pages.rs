@@ -33,6 +33,7 @@ pub const PAGES: &[&str] = &[
     "docs/runbooks.md",
     "docs/security.md",
     "docs/testing.md",
+    "docs/undo.md",
     "docs/values.md",
 ];
 

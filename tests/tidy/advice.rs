@@ -13,8 +13,21 @@ use crate::pages::{has, has_anywhere, read};
 use crate::tokens::strings;
 
 /// The words that follow "etcd" where it is not a command.
-const PROSE: &[&str] =
-    &["and", "at", "authority", "exported", "for", "has", "is", "itself", "runs", "seems", "v"];
+const PROSE: &[&str] = &[
+    "and",
+    "at",
+    "authority",
+    "exported",
+    "for",
+    "has",
+    "is",
+    "itself",
+    "may",
+    "runs",
+    "seems",
+    "v",
+    "was",
+];
 
 /// Flags of other programs: curl, cargo, etcdctl and nginx.
 const FOREIGN_FLAGS: &[&str] = &[

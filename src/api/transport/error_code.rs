@@ -88,6 +88,8 @@ codes! {
     RequestTimeout = "request-timeout", REQUEST_TIMEOUT;
     /// The state of the cluster does not allow the change.
     Conflict = "conflict", CONFLICT;
+    /// An undo would not make the changes of its plan.
+    PlanOutdated = "plan-outdated", CONFLICT;
     /// Not every machine can read the command yet.
     UpgradeNotFinished = "upgrade-not-finished", CONFLICT;
     /// The requested history is no longer kept.

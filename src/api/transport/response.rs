@@ -48,7 +48,7 @@ const FOR_REQUESTS: HeaderValue = HeaderValue::from_static(
 
 /// The headers that they may read.
 const FOR_PAGES: HeaderValue = HeaderValue::from_static(
-    "x-etcd-index, x-etcd-event, x-etcd-time, x-etcd-next, x-etcd-prefix, x-etcd-replayed, x-etcd-ignored, x-etcd-permanent, x-etcd-error, x-etcd-gap, x-etcd-condition, x-etcd-cluster-id, x-raft-index, x-raft-term, retry-after",
+    "x-etcd-index, x-etcd-event, x-etcd-time, x-etcd-next, x-etcd-prefix, x-etcd-replayed, x-etcd-ignored, x-etcd-permanent, x-etcd-hazards, x-etcd-steps, x-etcd-error, x-etcd-gap, x-etcd-condition, x-etcd-cluster-id, x-raft-index, x-raft-term, retry-after",
 );
 
 const X_ETCD_IGNORED: HeaderName = HeaderName::from_static("x-etcd-ignored");

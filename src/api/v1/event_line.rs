@@ -3,13 +3,23 @@
 use std::borrow::Cow;
 use std::net::IpAddr;
 
-use etcd_log::{Index, KeyPath, Value};
+use etcd_log::{Index, KeyPath, Revision, Value};
+use serde::Deserialize;
 
 use super::json_object::JsonObject;
 
 /// The size of a line without its key and values: more than the names of the fields, the numbers
 /// and a newline take in the responses to most requests.
 const FRAME_BYTES: usize = 128;
+
+/// What a history adds to an event on request.
+#[derive(Debug, Default, Deserialize)]
+pub struct EventDetail {
+    /// Its revision of etcd v3.
+    pub revision: Option<Revision>,
+    /// The field manager of Kubernetes, which is a hint of who has written the value.
+    pub manager: Option<String>,
+}
 
 /// An event, or the value of a key. The fields have the order in which they are written; those that
 /// are `None`, false or zero are omitted.
@@ -30,6 +40,7 @@ pub(super) struct EventLine<'a> {
     pub(super) client: Option<IpAddr>,
     pub(super) restored: Option<u64>,
     pub(super) machine: Option<&'a str>,
+    pub(super) detail: Option<&'a EventDetail>,
 }
 
 impl<'a> EventLine<'a> {
@@ -58,6 +69,10 @@ impl<'a> EventLine<'a> {
         line.text(b"machine", self.machine);
         line.object(b"prevErased", self.prev_value.and_then(Value::erased));
         line.object(b"erased", self.value.and_then(Value::erased));
+        if let Some(EventDetail { revision, manager }) = self.detail {
+            line.number(b"revision", revision.map(|revision| revision.0));
+            line.text(b"manager", manager.as_deref());
+        }
         line.end()
     }
 }

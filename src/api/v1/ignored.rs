@@ -85,6 +85,8 @@ fn fields_of(route: &str) -> &'static [&'static str] {
             "to",
             "by",
             "reverse",
+            "pattern",
+            "detail",
             "limit",
             "stale",
             "min_index",

@@ -16,6 +16,7 @@ use crate::node::{Client, Details, Member, MemberStatus, Seen, is_removed};
 use crate::storage::events::Origin;
 use crate::util::blocking::{LONG_BYTES, busy};
 
+pub use super::event_line::EventDetail;
 use super::event_line::EventLine;
 use super::pulse::Summary;
 
@@ -89,10 +90,10 @@ pub fn streamed_event(event: &TreeEvent) -> Vec<u8> {
 }
 
 /// Serializes an event for histories: as for streams, and with what made the change.
-pub fn past_event(event: &TreeEvent, origin: &Origin) -> Vec<u8> {
+pub fn past_event(event: &TreeEvent, origin: &Origin, detail: Option<&EventDetail>) -> Vec<u8> {
     let Origin { client, restored, machine } = origin;
     let (restored, machine) = (restored.map(|index| index.0), machine.as_deref());
-    EventLine { client: *client, restored, machine, ..streamed_line(event) }.to_vec()
+    EventLine { client: *client, restored, machine, detail, ..streamed_line(event) }.to_vec()
 }
 
 fn streamed_line(event: &TreeEvent) -> EventLine<'_> {
@@ -433,7 +434,7 @@ mod tests {
             restored: Some(Index(5)),
             machine: Some("node1".into()),
         };
-        let line = text(past_event(&deleted, &origin));
+        let line = text(past_event(&deleted, &origin, None));
         let end = r#","client":"10.0.0.7","restored":5,"machine":"node1"}"#;
         assert_eq!(line.strip_suffix(end), text(streamed_event(&deleted)).strip_suffix('}'));
     }

@@ -35,6 +35,7 @@ mod state;
 mod stream;
 mod subtree;
 mod top;
+mod undo;
 mod watch;
 mod write;
 
@@ -53,6 +54,7 @@ use problem::Problem;
 pub(super) use admin::version;
 pub(super) use health::{NEW_CLUSTER, Probe, live, probe};
 pub use mirror::VERIFY_TIMEOUT;
+pub(crate) use undo::PlanHead;
 
 /// The result of a route.
 pub(super) enum Reply {
@@ -143,9 +145,10 @@ async fn respond(client: &Client, request: &mut ApiRequest) -> Result<Response, 
             Err(problem)
         }
         ("/v1/restore", &Method::POST) => Box::pin(revert::revert(client, key?, request)).await,
+        ("/v1/undo", &Method::POST) => Box::pin(undo::undo(client, key?, request)).await,
         ("/v1/quotas", _) => Box::pin(quotas::route(client, key?, request)).await,
         ("/v1/erase", &Method::POST) => Box::pin(erase::erase(client, key?, request)).await,
-        ("/v1/restore" | "/v1/erase", _) => key.and(Err(Problem::method("POST"))),
+        ("/v1/restore" | "/v1/undo" | "/v1/erase", _) => key.and(Err(Problem::method("POST"))),
         ("/v1/retention", _) if rest.len() <= 1 => {
             Box::pin(erase::retention(client, request)).await
         }

@@ -10,22 +10,25 @@
 use std::sync::Arc;
 
 use etcd_log::{KeyPath, UserName, Value};
-use etcd_projections::{TreeEntry, TreeEvent};
+use etcd_projections::TreeEntry;
 use hyper::Request;
 use tokio::time::Instant;
 
 use super::api_request::ApiRequest;
-use super::json;
+use super::json::{self, EventDetail};
 use super::listing::{Listing, ListingKind, Selection};
 use super::mirror::GapLines;
 use super::problem::Problem;
 use super::request::{Fields, REQUEST_TIMEOUT};
 use crate::api::transport::response::{Response, TruncatedBody};
 use crate::api::transport::slow_readers::{self, PIECE_BYTES, PieceSender, RESPONSE_TIMEOUT};
+use crate::decode::field_manager;
 use crate::node::{
-    Client, Diff, HistoryQuery, NetChange, PastError, PastEvents, PointInTime, Unavailable,
+    Client, Diff, HistoryQuery, NetChange, PastError, PastEvent, PastEvents, PointInTime,
+    Unavailable,
 };
 use crate::util::blocking::busy;
+use crate::util::key_pattern::KeyPattern;
 use crate::util::scope::Scope;
 
 /// The default and the maximum number of parts of a timeline.
@@ -70,7 +73,7 @@ pub(super) async fn history(
     let scope = fields.scope(key)?;
     let query = HistoryQuery {
         key: scope.directory(),
-        recursive: fields.flag("recursive")?,
+        recursive: fields.flag("recursive")? || fields.has("pattern"),
         from: fields.point_in_time("from", "From")?,
         to: fields.point_in_time("to", "To")?,
         reverse: fields.flag("reverse")?,
@@ -78,6 +81,8 @@ pub(super) async fn history(
     let (from, reverse) = (query.from, query.reverse);
     let timeout = fields.timeout()?.unwrap_or(REQUEST_TIMEOUT);
     let (by, left) = (fields.by()?, fields.limit()?.unwrap_or(usize::MAX));
+    let patterns = fields.patterns("pattern")?;
+    let has_detail = fields.flag("detail")?;
     let first_by = Instant::now() + timeout;
     let events = client.history_of(&scope, query, fields.freshness()?, timeout).await;
     let mut events = events.map_err(|error| Problem::past(field_of(from, &error), error))?;
@@ -86,8 +91,16 @@ pub(super) async fn history(
     }
     let gaps = GapLines::new(std::mem::take(&mut events.gaps), reverse);
     let (newest, applied) = events.newest();
-    let mut lines =
-        HistoryLines { events, gaps, by, left, pending_error: None, first_by: Some(first_by) };
+    let mut lines = HistoryLines {
+        events,
+        gaps,
+        by,
+        patterns,
+        has_detail,
+        left,
+        pending_error: None,
+        first_by: Some(first_by),
+    };
     // An error before the first event becomes the status, so it must be known before the body
     // begins.
     let response = match lines.next().await.map_err(|error| Problem::past("History", error))? {
@@ -108,6 +121,9 @@ struct HistoryLines {
     gaps: GapLines,
     /// The user whose events are wanted; `None` for all events.
     by: Option<UserName>,
+    /// Patterns of the keys that are wanted; none for all.
+    patterns: Vec<KeyPattern>,
+    has_detail: bool,
     /// The remaining number of events. Gaps do not count.
     left: usize,
     /// An error that is reported after the events before it.
@@ -144,10 +160,17 @@ impl HistoryLines {
                     break;
                 }
             };
-            let is_selected = |event: &TreeEvent| self.by.is_none() || event.by == self.by;
-            for (event, origin) in events.iter().filter(|(it, _)| is_selected(it)).take(self.left) {
+            let is_selected = |PastEvent { event, .. }: &&PastEvent| {
+                (self.by.is_none() || event.by == self.by)
+                    && KeyPattern::admit(&self.patterns, &event.key)
+            };
+            let selected: Vec<_> = busy(!self.patterns.is_empty(), || {
+                events.iter().filter(is_selected).take(self.left).collect()
+            });
+            for past @ PastEvent { event, origin, .. } in selected {
                 self.gaps.write_before(event.index, &mut piece);
-                piece.extend(json::past_event(event, origin));
+                let detail = self.has_detail.then(|| detail_of(past));
+                piece.extend(json::past_event(event, origin, detail.as_ref()));
                 piece.push(b'\n');
                 self.left -= 1;
                 if self.left == 0 {
@@ -183,6 +206,11 @@ impl HistoryLines {
         lines.push(b'\n');
         lines
     }
+}
+
+fn detail_of(PastEvent { event, revision, .. }: &PastEvent) -> EventDetail {
+    let manager = event.change.value().and_then(|value| field_manager(event.change.prev(), value));
+    EventDetail { revision: *revision, manager }
 }
 
 /// Returns the differences between two points in time.

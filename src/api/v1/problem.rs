@@ -3,28 +3,26 @@
 //! The texts for invalid requests are beside the checks. Here are those for the errors of other
 //! folders.
 
+mod past;
+
 use std::borrow::Cow;
 use std::time::Duration;
 
 use bytesize::ByteSize;
 use etcd_log::{Index, Restore};
-use etcd_projections::{Denied, Gap, Permission, Refusal, unknown_variant};
+use etcd_projections::{Denied, Permission, Refusal, unknown_variant};
 use hyper::header::{self, HeaderName, HeaderValue};
 
-use super::gap_text::read_in_gap;
 use crate::api::transport::body::BodyError;
 use crate::api::transport::error_code::ErrorCode;
 use crate::api::transport::response::Response;
 use crate::health::{self, LimitKind};
-use crate::node::{Cursor, Node, PastError, PointInTime, ReadError, Unavailable, WriteError};
+use crate::node::{Cursor, Node, ReadError, Unavailable, WriteError};
 use crate::security::LoginError;
 
 /// The supported authentication schemes (RFC 9110, section 11.6.1).
 const SCHEMES: HeaderValue =
     HeaderValue::from_static("Basic realm=\"etcd\", charset=\"UTF-8\", Bearer");
-
-/// The cause of the gap that hides a point in time.
-const X_ETCD_GAP: HeaderName = HeaderName::from_static("x-etcd-gap");
 
 /// The header with the code of the condition that fails a health check.
 const X_ETCD_CONDITION: HeaderName = HeaderName::from_static("x-etcd-condition");
@@ -135,82 +133,6 @@ impl Problem {
         Self::new(code, text).with(header::RETRY_AFTER, HeaderValue::from(seconds))
     }
 
-    /// A request for the past failed; `subject` names its field or request.
-    pub fn past(subject: &str, error: PastError) -> Self {
-        match error {
-            PastError::NotReached { moment, newest, now } => {
-                let text = match moment {
-                    PointInTime::Index(_) => {
-                        let newest = newest.index.0;
-                        format!("{subject}: {moment} Is Not Reached; The Newest Is {newest}")
-                    }
-                    _ => format!("{subject}: {moment} Is Not Reached; The Time Is {now}"),
-                };
-                Self::new(ErrorCode::NotReached, text)
-            }
-            PastError::FutureRevision { revision, newest } => {
-                let [moment, newest] = [revision, newest].map(PointInTime::Revision);
-                let text = format!("{subject}: {moment} Is Not Reached; The Newest Is {newest}");
-                Self::new(ErrorCode::NotReached, text)
-            }
-            PastError::Gone { moment, oldest: Index(oldest) } => {
-                let text = format!("{subject}: {moment} Is No Longer Kept; The Oldest Is {oldest}");
-                Self::new(ErrorCode::HistoryExpired, text)
-            }
-            PastError::InGap { moment, gap } => Self::in_gap(subject, moment, &gap),
-            PastError::NoUsers => Self::invalid("By: A Mirror Knows No Users"),
-            PastError::Erased(erased) => Self::new(
-                ErrorCode::HistoryExpired,
-                format!("{subject}: The Value Was Erased By Command {}", erased.index.0),
-            ),
-            PastError::BeforeFirst { moment } => {
-                let text = format!("{subject}: {moment} Is Before The First Command");
-                Self::invalid(format!("{text}; To Restore The Empty State, Use at=0"))
-            }
-            PastError::NotStored { .. } => Self::unavailable(
-                ErrorCode::HistoryUnavailable,
-                "History Is Still Being Read From The Log",
-            ),
-            PastError::NoStore => {
-                Self::unavailable(ErrorCode::HistoryUnavailable, "This Machine Stores No Events")
-            }
-            PastError::Backwards { from, to } => {
-                Self::invalid(format!("From {from} Is After To {to}"))
-            }
-            PastError::TooMuch { max } => {
-                let text = format!("{subject}: Needs More Than {} MiB Of Memory", max >> 20);
-                let advice =
-                    if subject == "Restore" { IN_PARTS } else { "Choose A Smaller Directory" };
-                Self::new(ErrorCode::TooMuch, format!("{text}; {advice}"))
-            }
-            PastError::Shortage(_) => Unavailable::NoMemory.into(),
-            PastError::NoRoomToStage => Self::new(
-                ErrorCode::DataLimit,
-                format!(
-                    "Data Limit Reached: The Earlier Values Have No Room Beside The Current Ones; {IN_PARTS}"
-                ),
-            ),
-            PastError::TooLarge { what, found, max } => {
-                let text =
-                    format!("{subject}: {found} {what} Exceed The Limit Of One Batch, {max}");
-                Self::new(ErrorCode::TooMuch, text)
-            }
-            PastError::Changed { key, index: Index(index) } => {
-                Self::new(ErrorCode::Conflict, format!("{subject}: {key} Was Changed By {index}"))
-            }
-            PastError::Refused(refusal) => refusal.into(),
-            PastError::Unavailable(which) | PastError::Write(WriteError::Unavailable(which)) => {
-                Self::unavailable(which.code(), which.text())
-            }
-            PastError::Write(error) => error.into(),
-        }
-    }
-
-    fn in_gap(subject: &str, moment: PointInTime, gap: &Gap) -> Self {
-        let cause = gap.cause.to_string().try_into().expect("a cause is one word");
-        Self::new(ErrorCode::MirrorGap, read_in_gap(subject, moment, gap)).with(X_ETCD_GAP, cause)
-    }
-
     fn with(self, name: HeaderName, value: HeaderValue) -> Self {
         Self { header: Some(Box::new((name, value))), ..self }
     }
@@ -290,10 +212,6 @@ impl Unavailable {
         }
     }
 }
-
-/// What to do about a revert that is too large.
-const IN_PARTS: &str =
-    "Revert In Parts, One Directory Or Pattern After The Other, To The Same Index";
 
 /// Describes that a watch starts before the oldest kept event.
 pub(in crate::api) fn history_expired(cursor: Cursor, oldest: Index) -> String {

@@ -39,7 +39,7 @@ pub(super) const MAX_BODY_BYTES: usize = 1 << 20;
 const MAX_TTL: u64 = 1000 * 365 * 24 * 3600;
 
 /// The names of all fields.
-const NAMES: [&str; 51] = [
+const NAMES: [&str; 57] = [
     "value",
     "raw",
     "prevValue",
@@ -91,6 +91,12 @@ const NAMES: [&str; 51] = [
     "by",
     "sort",
     "depth",
+    "pattern",
+    "skip",
+    "include",
+    "lost",
+    "plan",
+    "within",
 ];
 
 /// The fields of a request. A field in the body takes precedence over one in the query. If a name

@@ -14,9 +14,10 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_log::{KeyPath, UserName, Value};
+use etcd_log::{KeyPath, RequestId, UserName, Value};
 use etcd_projections::{Refusal, is_reserved};
 use hyper::header::{HeaderName, HeaderValue};
+use itertools::Itertools as _;
 use serde::Serialize;
 
 use super::api_request::ApiRequest;
@@ -30,30 +31,17 @@ use crate::api::transport::connection_state::ConnectionState;
 use crate::api::transport::response::Response;
 use crate::api::transport::slow_readers::{RESPONSE_TIMEOUT, spawn_writer};
 use crate::node::{
-    Client, Conflict, ConflictReason, NetChange, PastError, Preview, RevertQuery,
-    RevertTarget as _, Reverted, SourcePlan, SourceWrite, Undone, WriteError,
+    Client, Conflict, ConflictReason, NetChange, PastError, PointInTime, Preview, RevertQuery,
+    RevertTarget as _, Reverted, Review, SourceWrite, Undone, WriteError,
 };
 
 /// The default timeout of a revert, which is enough for a million keys.
 const REVERT_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// The fields of a revert.
-const FIELDS: [&str; 15] = [
-    "exact",
-    "all",
-    "key",
-    "match",
-    "at",
-    "from",
-    "to",
-    "by",
-    "deleted",
-    "ttl",
-    "leases",
-    "if_index",
-    "dry_run",
-    "for_source",
-    "timeout",
+/// The fields that a revert and an undo have.
+pub(super) const FIELDS: [&str; 13] = [
+    "exact", "all", "key", "match", "at", "from", "to", "by", "deleted", "leases", "if_index",
+    "dry_run", "timeout",
 ];
 
 /// The number of conflicts that the result of a revert lists. A preview lists all.
@@ -61,6 +49,12 @@ const MAX_CONFLICTS: usize = 1000;
 
 /// The number of keys of a preview that had a lease, and would never expire.
 const X_ETCD_PERMANENT: HeaderName = HeaderName::from_static("x-etcd-permanent");
+
+/// The number of changed keys with each hazard, as `lease=2,orphan=1`.
+const X_ETCD_HAZARDS: HeaderName = HeaderName::from_static("x-etcd-hazards");
+
+/// What to do first outside the store, for people.
+const X_ETCD_STEPS: HeaderName = HeaderName::from_static("x-etcd-steps");
 
 /// The result of a revert.
 #[derive(Serialize)]
@@ -92,7 +86,7 @@ struct WriteLine<'a> {
 }
 
 /// A key that is left alone.
-#[derive(Serialize)]
+#[derive(Default, Serialize)]
 struct ConflictLine<'a> {
     key: String,
     conflict: &'a str,
@@ -100,16 +94,30 @@ struct ConflictLine<'a> {
     index: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     by: Option<&'a UserName>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    hazard: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reason: Option<&'a str>,
 }
 
 impl<'a> ConflictLine<'a> {
     fn of(Conflict { key, reason }: &'a Conflict) -> Self {
-        let (conflict, index, by) = match reason {
-            ConflictReason::Changed { index, by } => ("changed", Some(index.0), by.as_ref()),
-            ConflictReason::Expired => ("expired", None, None),
-            ConflictReason::Erased => ("erased", None, None),
-        };
-        Self { key: key.to_string(), conflict, index, by }
+        let line = |conflict| Self { key: key.to_string(), conflict, ..Self::default() };
+        match reason {
+            ConflictReason::Changed { index, by } => {
+                Self { index: Some(index.0), by: by.as_ref(), ..line("changed") }
+            }
+            ConflictReason::Expired => line("expired"),
+            ConflictReason::Erased => line("erased"),
+            ConflictReason::Held => {
+                Self { reason: Some("a client holds it for a lock or an election"), ..line("held") }
+            }
+            ConflictReason::Hazard(warning) => Self {
+                hazard: Some(warning.hazard.name()),
+                reason: Some(&warning.reason),
+                ..line("hazard")
+            },
+        }
     }
 }
 
@@ -121,15 +129,10 @@ pub(super) async fn revert(
 ) -> Result<Response, Problem> {
     let (connection, id) = (Arc::clone(&request.connection), idempotency_key(request)?);
     let fields = Fields::of_selection(request).await?;
+    fields.allow_only(&[&FIELDS[..], &["ttl", "for_source"]].concat())?;
     let query = query(path, &fields)?;
-    let timeout = if let Some(timeout) = fields.timeout()? {
-        timeout
-    } else {
-        // Without a majority, it fails as soon as any other request.
-        client.catch_up(REQUEST_TIMEOUT).await?;
-        REVERT_TIMEOUT
-    };
-    let (key, undone) = (query.keys.scope().to_string(), query.undone.clone());
+    let timeout = timeout(client, &fields).await?;
+    let undone = query.undone.clone();
     let problem = |error| Problem::past(subject(&undone, &error), error);
     let (dry_run, for_source) = (fields.flag("dry_run")?, fields.flag("for_source")?);
     let source = client.source_to_revert(&query).map_err(problem)?;
@@ -142,14 +145,35 @@ pub(super) async fn revert(
     }
     if for_source {
         let planned = Box::pin(client.preview_for_source(query, timeout)).await.map_err(problem)?;
-        return Ok(preview(planned, connection));
+        let state = planned.source.as_ref().map(|source| to_vec(&source.state));
+        return Ok(preview(state, planned, connection));
     }
     if dry_run {
         let planned = client.preview_revert(query, timeout).await.map_err(problem)?;
-        return Ok(preview(Preview { source: None, ..planned }, connection));
+        return Ok(preview(None, Preview { source: None, ..planned }, connection));
     }
-    let Reverted { at, changed, index, is_repeated, permanent, conflicts } =
-        client.revert(query, id, timeout).await.map_err(problem)?;
+    apply(client, query, id, timeout).await.map_err(problem)
+}
+
+pub(super) async fn timeout(client: &Client, fields: &Fields) -> Result<Duration, Problem> {
+    if let Some(timeout) = fields.timeout()? {
+        return Ok(timeout);
+    }
+    // Without a majority, it fails as soon as any other request.
+    client.catch_up(REQUEST_TIMEOUT).await?;
+    Ok(REVERT_TIMEOUT)
+}
+
+/// Changes the keys.
+pub(super) async fn apply(
+    client: &Client,
+    query: RevertQuery,
+    id: Option<RequestId>,
+    timeout: Duration,
+) -> Result<Response, PastError> {
+    let key = query.keys.scope().to_string();
+    let Reverted { at, changed, index, is_repeated, permanent, conflicts, review } =
+        client.revert(query, id, timeout).await?;
     let if_any = |count| (count > 0).then_some(count);
     let response = Response::json(to_vec(&ResultLine {
         action: "RESTORE",
@@ -161,17 +185,33 @@ pub(super) async fn revert(
         conflicts: conflicts.iter().take(MAX_CONFLICTS).map(ConflictLine::of).collect(),
         more_conflicts: if_any(conflicts.len().saturating_sub(MAX_CONFLICTS)),
     }));
-    Ok(if is_repeated { response.replayed() } else { response })
+    Ok(if is_repeated { response.replayed() } else { with_review(response, &review) })
 }
 
-fn query(path: KeyPath, fields: &Fields) -> Result<RevertQuery, Problem> {
-    fields.allow_only(&FIELDS)?;
+fn with_review(response: Response, review: &Review) -> Response {
+    let hazards =
+        review.hazards.iter().map(|(hazard, count)| format!("{hazard}={count}")).join(",");
+    let steps = review.steps.iter().map(|step| step.before()).join("; ");
+    let if_any = |text: String| HeaderValue::try_from(text).ok().filter(|it| !it.is_empty());
+    response.with(X_ETCD_HAZARDS, if_any(hazards)).with(X_ETCD_STEPS, if_any(steps))
+}
+
+pub(super) fn query(path: KeyPath, fields: &Fields) -> Result<RevertQuery, Problem> {
     let keys = fields.selection(path)?;
     if let Some(key) = keys.roots().into_iter().find(is_reserved) {
         return Err(Refusal::Reserved(key).into());
     }
     let (at, from) = (fields.point_in_time("at", "At")?, fields.point_in_time("from", "From")?);
+    let is_lost = fields.flag("lost")?;
     let undone = match (at, from, fields.point_in_time("to", "To")?, fields.by()?) {
+        _ if is_lost && fields.has("if_index") => {
+            Err("Undo: Lost Cannot Be Combined With if_index")
+        }
+        (None, None, None, None) if is_lost => Ok(Undone::Lost(None)),
+        (Some(PointInTime::Revision(at)), None, None, None) if is_lost => {
+            Ok(Undone::Lost(Some(at)))
+        }
+        _ if is_lost => Err("Undo: Lost Cannot Be Combined With From, To Or By; At Must Be rev:N"),
         (Some(at), None, None, None) => Ok(Undone::After(at)),
         (None, Some(from), to, by) => Ok(Undone::Commands { from, to, by }),
         (Some(_), ..) => Err("Restore: At Cannot Be Combined With From, To Or By"),
@@ -185,13 +225,14 @@ fn query(path: KeyPath, fields: &Fields) -> Result<RevertQuery, Problem> {
         if_index: fields.if_index()?,
         ttl: fields.ttl_policy()?,
         leases: fields.flag("leases")?,
+        undo: None,
     })
 }
 
 /// Returns the field that an error refers to, or else the request.
-fn subject(undone: &Undone, error: &PastError) -> &'static str {
+pub(super) fn subject(undone: &Undone, error: &PastError) -> &'static str {
     match (error.point_in_time(), undone) {
-        (None, _) => "Restore",
+        (None, _) | (_, Undone::Lost(_)) => "Restore",
         (Some(point), Undone::After(at)) if point == *at => "At",
         (Some(_), Undone::After(_)) => "if_index",
         (Some(point), Undone::Commands { from, .. }) if point == *from => "From",
@@ -204,18 +245,22 @@ fn write_line(NetChange { key, from, to }: &NetChange, write: SourceWrite) -> Ve
     to_vec(&WriteLine { key: key.escaped(), from, to, write })
 }
 
-/// Streams the changes as a diff does, then the conflicts. A plan for a source begins with the state of that.
-fn preview(preview: Preview, connection: Arc<ConnectionState>) -> Response {
-    let Preview { changes, position, applied, permit, permanent, conflicts, source } = preview;
-    let (state, writes) =
-        source.map(|SourcePlan { state, writes }| (to_vec(&state), writes)).unzip();
-    let mut writes = writes.into_iter().flatten();
+/// Streams a first line if there is one, the changes as a diff does, and then the conflicts.
+pub(super) fn preview(
+    head: Option<Vec<u8>>,
+    preview: Preview,
+    connection: Arc<ConnectionState>,
+) -> Response {
+    let Preview {
+        changes, position, applied, permit, permanent, conflicts, source, review, ..
+    } = preview;
+    let mut writes = source.map(|source| source.writes).unwrap_or_default().into_iter();
     let conflicts = conflicts.into_iter().map(|conflict| to_vec(&ConflictLine::of(&conflict)));
     let changes = changes.into_iter().map(move |change| match writes.next() {
         Some(write) => write_line(&change, write),
         None => change_line(&change),
     });
-    let lines = state.into_iter().chain(changes).chain(conflicts);
+    let lines = head.into_iter().chain(changes).chain(conflicts);
     let permanent = (permanent > 0).then(|| HeaderValue::from(permanent));
     let hold = permit.as_ref().map(|permit| permit.hold.clone()).unwrap_or_default();
     let pieces = spawn_writer(connection, Some(RESPONSE_TIMEOUT), hold, |output| async move {
@@ -223,5 +268,5 @@ fn preview(preview: Preview, connection: Arc<ConnectionState>) -> Response {
         send_lines(lines, &output).await
     });
     let response = Response::pieces(pieces).read_at(position, applied);
-    response.with(X_ETCD_PERMANENT, permanent)
+    with_review(response, &review).with(X_ETCD_PERMANENT, permanent)
 }

@@ -30,7 +30,7 @@ pub(in crate::decode) fn parse(value: &[u8]) -> Option<Node> {
 }
 
 /// Returns the provider and the name of the key, if a value is encrypted.
-pub(in crate::decode) fn encryption(value: &[u8]) -> Option<(&str, &str)> {
+pub(crate) fn encryption(value: &[u8]) -> Option<(&str, &str)> {
     let parts: Vec<_> = value.strip_prefix(b"k8s:enc:")?.splitn(4, |byte| *byte == b':').collect();
     let [provider, _version, key, _ciphertext] = parts[..] else { return None };
     let [provider, key] = [provider, key].map(|part| as_name(str::from_utf8(part).ok()?));

@@ -1,7 +1,12 @@
 //! The objects that the API server of Kubernetes stores.
 
+mod claims;
 mod envelope;
 mod fields;
+mod metadata;
 mod schema;
 
-pub(super) use envelope::{MAGIC, encryption, parse, title};
+pub(crate) use claims::{Claim, claims_of, is_in_bitmap, service_of_address};
+pub(crate) use envelope::encryption;
+pub(super) use envelope::{MAGIC, parse, title};
+pub(crate) use metadata::{Metadata, Owner, field_manager, is_object, is_terminating};

@@ -8,7 +8,7 @@ use etcd_log::{Index, KeyPath};
 use etcd_projections::{Change, Event, unknown_variant};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::lock::names_holder;
+use crate::util::lock_holder::names_holder;
 
 /// The number of waiting changes, and the bytes of their values, from which on no further events are
 /// read until the command has ended.

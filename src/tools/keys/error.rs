@@ -6,6 +6,7 @@ use std::io;
 use etcd_follow::{ClientError, Response, StatusCode};
 use etcd_log::KeyPath;
 
+use crate::node::PlanId;
 use crate::tls::TlsFileError;
 use crate::tools::client::{NotReached, RequestError};
 use crate::tools::log::ToolError;
@@ -64,6 +65,23 @@ pub enum KeyError {
         /// The number of reverted keys.
         reverted: usize,
     },
+    /// An undo has not put all keys back for good.
+    #[error("not all keys are undone: {left} left alone, {relapsed} did not stay")]
+    PartlyUndone {
+        /// The number of keys with a conflict or a hazard.
+        left: usize,
+        /// The number of keys that were written again.
+        relapsed: usize,
+    },
+    /// An undo would not make the changes of this plan.
+    #[error("the plan is outdated, or was made with other arguments; nothing was changed")]
+    Outdated(PlanId),
+    /// The output of a plan has failed.
+    #[error("cannot show the plan, so nothing was changed")]
+    PlanNotShown(#[source] io::Error),
+    /// The user has not agreed to a plan.
+    #[error("the plan was not confirmed, so nothing was changed; in a script, add --yes")]
+    NotConfirmed,
     /// Another client holds the lock.
     #[error("{} is locked by {}", Printable(key), Printable(holder))]
     Locked {
@@ -159,7 +177,11 @@ impl KeyError {
             | Self::NoHistory(_)
             | Self::NotErased { .. }
             | Self::NeverExisted(_) => 4,
-            Self::Condition(_) | Self::Conflicts { .. } | Self::Locked { .. } => 5,
+            Self::Condition(_)
+            | Self::Conflicts { .. }
+            | Self::Outdated(_)
+            | Self::PartlyUndone { .. }
+            | Self::Locked { .. } => 5,
             Self::Tls(_) => 2,
             Self::NotReached(_) | Self::Unavailable(_) => 6,
             Self::LockLost { .. } => 7,

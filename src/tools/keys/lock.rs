@@ -39,7 +39,7 @@ use super::error::KeyError;
 use super::guard::Guard;
 use super::process::{Running, Signals, command, status_after, status_of};
 use crate::util::error_chain::ErrorChain;
-use crate::util::os::host_name;
+use crate::util::lock_holder::holder;
 use crate::util::printable::Printable;
 
 /// The maximum TTL that is relied upon, in seconds: a year. A clock cannot count every number.
@@ -279,22 +279,6 @@ async fn delete_key(client: &mut Client, Claim { lock, value, .. }: &Claim<'_>) 
         Err(late) => late.to_string(),
     };
     tracing::warn!("cannot release {}, which expires by itself: {failed}", Printable(&lock.key));
-}
-
-/// Returns a value that identifies this process: host, process id and a random number.
-///
-/// # Panics
-///
-/// If the operating system provides no random numbers.
-fn holder() -> String {
-    let chance = getrandom::u64().expect("the operating system gives random numbers");
-    format!("{} pid {} {chance:016x}", host_name(), std::process::id())
-}
-
-/// Returns whether a value has the form that [`holder`] gives it.
-pub(super) fn names_holder(value: &str) -> bool {
-    let numbers = value.rsplit_once(" pid ").and_then(|(_, rest)| rest.split_once(' '));
-    numbers.is_some_and(|(pid, chance)| pid.parse::<u32>().is_ok() && chance.len() == 16)
 }
 
 #[cfg(test)]

@@ -21,7 +21,6 @@ mod read;
 mod register;
 mod revert;
 mod write;
-mod write_to;
 
 pub use error::{CommandStatus, KeyError};
 pub use exec::exec;
@@ -33,6 +32,5 @@ pub use lookup::{
 };
 pub use read::{Format, ListQuery, get, get_all, history, list};
 pub use register::{Registration, register};
-pub use revert::{preview_revert, revert};
+pub use revert::{Consent, UndoCommand, WriteTo, preview_revert, revert};
 pub use write::{Condition, Report, delete, delete_prefix, refresh, set};
-pub use write_to::WriteTo;

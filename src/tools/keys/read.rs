@@ -226,6 +226,10 @@ pub async fn history(
     if remote::history(client, query, out).await? || query.scope.is_prefix() {
         return Ok(());
     }
+    if !query.patterns.is_empty() {
+        tracing::warn!("no change matches; a pattern must match whole keys, as '/app/**' does");
+        return Ok(());
+    }
     // The key may have changed at other times.
     let any = HistoryQuery { from: None, to: None, by: None, limit: Some(1), ..query.clone() };
     if remote::history(client, &any, &mut io::sink()).await? {

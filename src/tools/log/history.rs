@@ -14,18 +14,24 @@ use super::source::Source;
 use super::span::Span;
 use super::style::OutputStyle;
 use super::text::{write_decoded_event, write_event, write_lines};
-use crate::api::v1::json;
+use crate::api::v1::json::{self, EventDetail};
 use crate::storage::events::{Origin, Record};
+use crate::util::key_pattern::KeyPattern;
 use crate::util::point_in_time::PointInTime;
 use crate::util::scope::Scope;
 
 /// The arguments of `history`.
 #[derive(Clone, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag of the command")]
 pub struct HistoryQuery {
     /// The key or the prefix.
     pub scope: Scope,
     /// Whether to include all keys of the scope, and not only its own.
     pub recursive: bool,
+    /// Patterns of the keys to print; none for all.
+    pub patterns: Vec<KeyPattern>,
+    /// Whether a machine is asked for revisions and field managers.
+    pub detail: bool,
     /// The start of the range.
     pub from: Option<PointInTime>,
     /// The end of the range. An index includes the expiries that follow its command.
@@ -46,7 +52,12 @@ impl HistoryQuery {
     /// Returns whether an event has the key and the user of the query.
     pub(super) fn matches(&self, TreeEvent { key, by, .. }: &TreeEvent) -> bool {
         let has_key = if self.recursive { self.scope.covers(key) } else { self.scope.key() == key };
-        has_key && (self.by.is_none() || self.by == *by)
+        has_key && KeyPattern::admit(&self.patterns, key) && (self.by.is_none() || self.by == *by)
+    }
+
+    /// Returns whether it selects events in a way that a machine of an earlier version ignores.
+    pub(super) fn is_filtered(&self) -> bool {
+        self.by.is_some() || !self.patterns.is_empty()
     }
 
     /// Writes an event in the requested format; as text, with its values decoded.
@@ -54,12 +65,13 @@ impl HistoryQuery {
         &self,
         event: &TreeEvent,
         origin: &Origin,
+        detail: &EventDetail,
         out: &mut dyn Write,
     ) -> Result<(), ToolError> {
         if self.json {
-            return self.write(event, origin, out);
+            return write_lines(out, &json::past_event(event, origin, Some(detail)));
         }
-        write_decoded_event(out, event, origin, self.style, *self.scope.key() == event.key)
+        write_decoded_event(out, event, origin, detail, self.style, *self.scope.key() == event.key)
     }
 
     /// Writes an event in the requested format, on one line.
@@ -70,7 +82,7 @@ impl HistoryQuery {
         out: &mut dyn Write,
     ) -> Result<(), ToolError> {
         if self.json {
-            return write_lines(out, &json::past_event(event, origin));
+            return write_lines(out, &json::past_event(event, origin, None));
         }
         write_event(out, event, origin, self.style)
     }
@@ -108,7 +120,7 @@ pub fn history(
                 newest.keep(event, origin);
             } else if left > 0 {
                 left -= 1;
-                query.write_decoded(event, &origin, out)?;
+                query.write_decoded(event, &origin, &EventDetail::default(), out)?;
             }
         }
         if left == 0 {
@@ -119,7 +131,9 @@ pub fn history(
     walk.check_end()?;
     walk.warn_of_gaps();
     let mut events = newest.events.iter().rev();
-    events.try_for_each(|(event, origin)| query.write_decoded(event, origin, out))?;
+    events.try_for_each(|(event, origin)| {
+        query.write_decoded(event, origin, &EventDetail::default(), out)
+    })?;
     Ok(has_events)
 }
 

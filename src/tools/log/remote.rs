@@ -144,8 +144,8 @@ pub async fn history(
 ) -> Result<bool, ToolError> {
     let mut lines = lines(client, history_request(query)).await?;
     let mut count = 0;
-    // Without `by`, the machine applies the limit, and a gap may follow the last event.
-    while (query.by.is_none() || query.limit != Some(count))
+    // Without a filter, the machine applies the limit, and a gap may follow the last event.
+    while (!query.is_filtered() || query.limit != Some(count))
         && let Some(line) = lines.next().await?
     {
         if GapStatus::is_line(&line) {
@@ -154,7 +154,8 @@ pub async fn history(
         }
         let event = read(&line)?;
         if query.matches(&event) {
-            query.write_decoded(&event, &origin(&line)?, out)?;
+            let detail = serde_json::from_slice(&line).map_err(|_| broken(&line))?;
+            query.write_decoded(&event, &origin(&line)?, &detail, out)?;
             count += 1;
         }
     }
@@ -216,6 +217,8 @@ fn query_of(selection: &Selection) -> HistoryQuery {
     HistoryQuery {
         scope: selection.scope.clone().unwrap_or_else(|| Scope::Subtree(KeyPath::top())),
         recursive: true,
+        patterns: Vec::new(),
+        detail: false,
         from: selection.from,
         to: selection.to,
         by: None,
@@ -259,14 +262,17 @@ struct DiffLine {
 
 fn history_request(query: &HistoryQuery) -> Request {
     let HistoryQuery { scope, recursive, from, to, by, reverse, limit, .. } = query;
-    read_request("/v1/history", scope)
+    let request = read_request("/v1/history", scope);
+    let request = query.patterns.iter().fold(request, |request, it| request.query("pattern", it));
+    request
+        .query_some("detail", query.detail.then_some(true))
         .query("recursive", recursive)
         .query("reverse", reverse)
         .query_some("from", *from)
         .query_some("to", *to)
         .query_some("by", by.as_ref())
-        // A machine of an earlier version ignores `by=`, and would count the events of all users.
-        .query_some("limit", limit.filter(|_| by.is_none()))
+        // A machine of an earlier version ignores the filters, and would count all events.
+        .query_some("limit", limit.filter(|_| !query.is_filtered()))
         .query("timeout", SERVER_TIMEOUT_SECONDS)
 }
 

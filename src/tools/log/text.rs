@@ -18,6 +18,7 @@ use super::ToolError;
 use super::accounts::{RoleText, TokenText, UserText};
 use super::style::OutputStyle;
 use super::value_change::ValueChange;
+use crate::api::v1::json::EventDetail;
 use crate::storage::events::Origin;
 use crate::util::printable::{Printable, is_printable};
 
@@ -344,6 +345,7 @@ pub(super) fn write_decoded_event(
     out: &mut dyn Write,
     event: &TreeEvent,
     origin: &Origin,
+    detail: &EventDetail,
     style: OutputStyle,
     names_key: bool,
 ) -> Result<(), ToolError> {
@@ -354,6 +356,9 @@ pub(super) fn write_decoded_event(
         None => EventText(event).to_string(),
     };
     let previous = if from.is_some() { change.old_text() } else { PreviousText(event).to_string() };
+    let revision = detail.revision.map(|revision| format!("rev:{}", revision.0));
+    let manager = detail.manager.as_ref().map(|name| format!("manager {}", Printable(name)));
+    let previous = itertools::join([previous].into_iter().chain(revision).chain(manager), ", ");
     write_event_line(out, event, origin, style, (&what, &previous))?;
     // The details begin in the column of the time.
     Ok(change.write_details(10, names_key, out)?)

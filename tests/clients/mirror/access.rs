@@ -6,6 +6,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use serde_json::json;
+use ureq::tls::TlsConfig;
 
 use super::Pair;
 use crate::clients::caller::{Caller, bytes};
@@ -123,8 +124,20 @@ fn read_with_credentials(folder: &Path) {
     read_with_tls(pair);
 }
 
-/// Continues with an etcd that takes the common name of a certificate for its user.
-fn read_with_tls(mut pair: Pair) {
+#[test]
+#[ignore = "needs etcd 3.4"]
+fn snapshot_takes_the_accounts_of_an_etcd_with_certificates_and_no_users() {
+    let mut pair = with_files(require(&ETCD_3_4).as_path());
+    pair.etcd().put("/a", "first");
+    pair.save_snapshot();
+    restart_with_certificates(&mut pair);
+    until_value(&pair, "first");
+    assert!(!pair.run(&["snapshot", "new.db", "-d", "mirror"]).status.success());
+    run(&pair, "snapshot new.db -d mirror --accounts-from snapshot.db");
+}
+
+/// Makes both require client certificates. Returns that of alice.
+fn restart_with_certificates(pair: &mut Pair) -> TlsConfig {
     let ca = Ca::new();
     fs::copy(ca.file(), pair.dir.path().join("ca.crt")).unwrap();
     let [_, alice] = ["server", "alice"].map(|name| {
@@ -135,10 +148,16 @@ fn read_with_tls(mut pair: Pair) {
     });
     pair.source.url = pair.source.url.replace("http:", "https:");
     let tls = "--cert-file server.crt --key-file server.key --trusted-ca-file ca.crt";
-    restart_source(&mut pair, &format!("{tls} --client-cert-auth"));
+    restart_source(pair, &format!("{tls} --client-cert-auth"));
     let as_alice =
         "--mirror-ca-file ca.crt --mirror-cert-file alice.crt --mirror-key-file alice.key";
-    restart_mirror(&mut pair, &format!("{as_alice} {tls}"));
+    restart_mirror(pair, &format!("{as_alice} {tls}"));
+    ca.trust(Some(&alice))
+}
+
+/// Continues with an etcd that takes the common name of a certificate for its user.
+fn read_with_tls(mut pair: Pair) {
+    let trust = restart_with_certificates(&mut pair);
     etcdctl(&pair, &["put", "/a", "third"]);
     until_value(&pair, "third");
 
@@ -153,7 +172,7 @@ fn read_with_tls(mut pair: Pair) {
     until_value(&pair, "third");
 
     // The mirror has no authentication, and admits a certificate even if that names no user there.
-    pair.mirror.as_mut().unwrap().trust = Some(ca.trust(Some(&alice)));
+    pair.mirror.as_mut().unwrap().trust = Some(trust);
     assert!(pair.server().get("/v1/keys/a").body.contains("third"));
 }
 

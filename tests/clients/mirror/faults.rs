@@ -2,8 +2,8 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::mem::replace;
+use std::thread;
 use std::time::Duration;
-use std::{fs, thread};
 
 use chrono::{DateTime, SecondsFormat, TimeDelta, Utc};
 use serde_json::{Value, json};
@@ -15,9 +15,9 @@ use super::checks::{
 use super::pair::{Pair, all_keys};
 use super::relay::relay;
 use crate::clients::caller::{Caller, bytes};
+use crate::support::eventually;
 use crate::support::port::kept_address;
 use crate::support::require::{ETCD_3_4, ETCD_3_7, require};
-use crate::support::{eventually, program};
 
 fn timestamp(time: DateTime<Utc>) -> String {
     time.to_rfc3339_opts(SecondsFormat::Nanos, true)
@@ -344,17 +344,7 @@ fn lose_writes(pair: &mut Pair, tool: &str, flags: &[&str]) -> Value {
     let keys = all_keys(&etcd, pair.catch_up());
     pair.kill_mirror();
 
-    let source = &mut pair.source;
-    source.kill();
-    fs::remove_dir_all(&source.dir).unwrap();
-    let peer = format!("http://{}", source.peer);
-    let mut restore = program(&source.folder.join(tool), &["snapshot", "restore"]);
-    restore.arg(&snapshot).args(flags).arg("--data-dir").arg(&source.dir);
-    restore.args(["--initial-advertise-peer-urls", &peer]);
-    restore.args(["--initial-cluster", &format!("default={peer}")]);
-    let output = restore.output().unwrap();
-    assert!(output.status.success(), "{output:?}");
-    source.start();
+    pair.source.restore(tool, &snapshot, flags);
     keys
 }
 

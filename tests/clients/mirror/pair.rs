@@ -40,6 +40,25 @@ impl Source {
         self.process = None;
     }
 
+    /// Replaces its data by a snapshot, with one of its programs, and starts it.
+    pub(crate) fn restore(&mut self, tool: &str, snapshot: &Path, flags: &[&str]) {
+        self.restore_as(&self.peer.clone(), tool, snapshot, flags);
+    }
+
+    /// The same, with the ids of the etcd at a peer address.
+    pub(crate) fn restore_as(&mut self, peer: &str, tool: &str, snapshot: &Path, flags: &[&str]) {
+        self.kill();
+        std::fs::remove_dir_all(&self.dir).unwrap();
+        let peer = format!("http://{peer}");
+        let mut restore = program(&self.folder.join(tool), &["snapshot", "restore"]);
+        restore.arg(snapshot).args(flags).arg("--data-dir").arg(&self.dir);
+        restore.args(["--initial-advertise-peer-urls", &peer]);
+        restore.args(["--initial-cluster", &format!("default={peer}")]);
+        let output = restore.output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        self.start();
+    }
+
     pub(crate) fn caller(&self) -> Caller {
         Caller::of(&self.url)
     }
@@ -143,6 +162,12 @@ impl Pair {
         compact(&self.etcd(), after);
         self.start_mirror(&[]);
         (before, self.catch_up())
+    }
+
+    pub(crate) fn save_snapshot(&self) -> PathBuf {
+        let snapshot = self.dir.path().join("snapshot.db");
+        self.etcd().save_snapshot(&snapshot);
+        snapshot
     }
 
     /// Runs a command of this program against the mirror.

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use hyper::Request;
 
-use super::selection::SELECTING;
+use super::selection::{PATTERNS, SELECTING};
 use super::unused::MAX_REPORTED;
 use super::{Fields, NAMES};
 use crate::api::v1::form::{decode, decode_in_place};
@@ -14,6 +14,10 @@ use crate::node::KeySelection;
 const NOTED_BYTES: usize = 512;
 
 impl Fields {
+    fn may_repeat(&self, name: &str) -> bool {
+        PATTERNS.contains(&name) || (self.selects && SELECTING.contains(&name))
+    }
+
     /// Parses the query, if there is one.
     pub(super) fn add_query<B>(&mut self, request: &Request<B>) {
         if let Some(query) = request.uri().query() {
@@ -51,7 +55,7 @@ impl Fields {
         let name = decode(&text[field.start..name_end]);
         let value = field.end.min(name_end + 1)..field.end;
         match NAMES.iter().position(|known| known.as_bytes() == &*name) {
-            Some(at) if self.selects && SELECTING.contains(&NAMES[at]) => {
+            Some(at) if self.may_repeat(NAMES[at]) => {
                 // So many are enough to refuse the request.
                 let has_room = self.known.len() <= KeySelection::MAX + NAMES.len();
                 if has_room && (seen[at] || self.known.iter().all(|(it, _)| *it != NAMES[at])) {

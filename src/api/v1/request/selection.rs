@@ -1,4 +1,4 @@
-//! The keys of a revert, whose fields may be repeated.
+//! The keys of a revert or a history, whose fields may be repeated.
 
 use etcd_log::KeyPath;
 
@@ -12,7 +12,19 @@ use crate::util::key_pattern::KeyPattern;
 /// The fields that select keys.
 pub(super) const SELECTING: [&str; 3] = ["key", "exact", "match"];
 
+/// The fields that any request may repeat.
+pub(super) const PATTERNS: [&str; 2] = ["pattern", "skip"];
+
 impl Fields {
+    /// Returns each occurrence of one of [`PATTERNS`].
+    pub(in crate::api) fn patterns(&self, name: &str) -> Result<Vec<KeyPattern>, Problem> {
+        let given: Vec<_> = self.known.iter().filter(|(found, _)| *found == name).collect();
+        if given.len() > KeySelection::MAX {
+            return Err(Problem::invalid(format!("More Than {} Patterns", KeySelection::MAX)));
+        }
+        given.into_iter().map(|(_, range)| pattern(&self.text[range.clone()])).collect()
+    }
+
     /// Parses a request as [`Self::of_request`], and keeps each field that selects keys.
     pub(in crate::api) async fn of_selection(request: &mut ApiRequest) -> Result<Self, Problem> {
         Self::of_form(request, true).await
@@ -23,11 +35,12 @@ impl Fields {
         let given: Vec<_> =
             self.known.iter().filter(|(name, _)| SELECTING.contains(name)).collect();
         let (mut subtrees, mut patterns) = (Vec::new(), Vec::new());
+        let skipped = self.patterns("skip")?;
         if matches!(*given, [] | [("exact", _)]) {
             subtrees.push(self.subtree_or_all(path, "Restore")?);
-            return Ok(KeySelection { subtrees, patterns });
+            return Ok(KeySelection { subtrees, patterns, skipped });
         }
-        if given.len() > KeySelection::MAX {
+        if given.len() + skipped.len() > KeySelection::MAX {
             let max = KeySelection::MAX;
             return Err(Problem::invalid(format!("Restore: More Than {max} Keys And Patterns")));
         }
@@ -46,7 +59,7 @@ impl Fields {
                 (_, field) => patterns.push(pattern(field)?),
             }
         }
-        Ok(KeySelection { subtrees, patterns })
+        Ok(KeySelection { subtrees, patterns, skipped })
     }
 }
 

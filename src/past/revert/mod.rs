@@ -17,8 +17,11 @@
 //! That describes the revert of one whole subtree. A *selective* one has a guard
 //! instead: the log refuses it only if one of the keys that it changes has changed meanwhile.
 //!
-//! The changes of a large revert are written first, in several commands (`revert_stages`). The last
+//! The changes of a large revert are written first, in several commands (`stages`). The last
 //! command then takes the place of the single one.
+//!
+//! An *undo* is a selective revert with two more rules. It leaves alone the keys in which the `review` finds a
+//! `hazard`, and it fails unless it has the changes that the user has seen (`plan_id`).
 //!
 //! With a request id, a revert is idempotent. An earlier result is looked up before the
 //! computation, and again if that fails: the current state says nothing about the earlier result.
@@ -30,37 +33,56 @@
 //! the safest choice: a temporary key does not become permanent, like a lock without expiry, and no
 //! key comes back only to expire at once, because its deadline has passed.
 
+mod kubernetes;
+mod lost;
+pub(super) mod model;
+pub(super) mod plan;
+mod review;
+pub(super) mod selection;
+mod source;
+mod stages;
+
+use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_log::{
     Command, IdempotentCommand, Index, KeyPath, LogTime, RequestHash, RequestId, Restore, Revert,
-    StagedRestore, UserName, Value,
+    Revision, StagedRestore, UserName, Value,
 };
-use etcd_projections::{Position, Refusal, RequestRecord, is_reserved};
+use etcd_projections::{KeyTree, Position, Refusal, RequestRecord, is_reserved};
 
-use super::deadline::Deadline;
-use super::error::PastError;
-use super::handle::Past;
-use super::mirror_gaps::{KnownGaps, check_undone};
-use super::moment::{PointInTime, Reached};
-use super::reader::Reader;
-use super::revert_key::Conflict;
-use super::revert_plan::{Plan, Preview};
-use super::revert_query::{RevertQuery, Undone};
-use super::revert_selection::plan;
-use super::revert_source::SourcePlan;
-use super::revert_stages::stage;
 use crate::memory::Hold;
+use crate::past::deadline::Deadline;
+use crate::past::error::PastError;
+use crate::past::handle::Past;
+use crate::past::mirror_gaps::{KnownGaps, check_complete};
+use crate::past::moment::{PointInTime, Reached};
+use crate::past::reader::Reader;
 use crate::replica::{ReadPermit, Unavailable, WriteError, authored, concerns};
 use crate::state::recent_commits::Receipt;
 use crate::storage::events::{EventStore, Interest};
 use crate::util::blocking::busy;
 
+use lost::plan_lost;
+pub use model::hazard::{Hazard, HazardCounts, OutsideStep, Warning};
+pub use model::key::{Conflict, ConflictReason};
+pub use model::plan_id::PlanId;
+pub use model::present::FoundSource;
+use model::present::Present;
+pub(crate) use model::present::SourceKeys;
+pub use model::query::{Basis, KeySelection, RevertQuery, TtlPolicy, Undo, Undone};
+use model::scene::Scene;
+use plan::Plan;
+pub use plan::Preview;
+pub use review::Review;
+pub use source::{SourcePlan, SourceState, SourceWrite};
+use stages::stage;
+
 /// How many times a revert is computed again because of conflicting commands.
 const TRIES: usize = 20;
 
 /// The result of a revert.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Reverted {
     /// The last command before the reverted point in time.
     pub at: Index,
@@ -74,13 +96,15 @@ pub struct Reverted {
     pub permanent: usize,
     /// The keys that were left alone; none in a repeated result.
     pub conflicts: Vec<Conflict>,
+    /// The hazards of the changes; empty in a repeated result.
+    pub review: Review,
 }
 
 impl Reverted {
     fn again(first: &RequestRecord) -> Self {
         let (at, index) = (first.request.at.unwrap_or_default(), Some(first.index));
         let changed = usize::try_from(first.changed).unwrap_or(usize::MAX);
-        Self { at, changed, index, is_repeated: true, permanent: 0, conflicts: Vec::new() }
+        Self { at, changed, index, is_repeated: true, ..Self::default() }
     }
 }
 
@@ -126,18 +150,23 @@ pub trait RevertTarget {
 
 impl Past {
     /// Returns what a revert would change, without changing anything. A relative point in time
-    /// refers to `now`.
+    /// refers to `now`. The caller checks its [`Basis`].
     ///
     /// # Errors
     ///
     /// As [`Self::revert`].
     pub(crate) async fn preview_revert(
         &self,
-        query: RevertQuery,
+        mut query: RevertQuery,
+        source: Option<Arc<SourceKeys>>,
         now: LogTime,
         timeout: Duration,
     ) -> Result<Preview, PastError> {
-        Ok(self.plan(query, now, Deadline::after(timeout)).await?.preview)
+        if query.undone == Undone::Lost(None) && source.is_none() {
+            let gap = self.last_restore(Revision(0), timeout).await?.ok_or(PastError::NoRestore)?;
+            query.undone = Undone::Lost(Some(gap.start.revision));
+        }
+        Ok(self.plan(query, source, now, Deadline::after(timeout)).await?.preview)
     }
 
     /// Reverts keys; with a request id, only once. A relative point in
@@ -225,12 +254,13 @@ impl Past {
         deadline: Deadline,
     ) -> Result<ComputedRevert, PastError> {
         let Plan { command, guard, fits, preview, .. } =
-            self.plan(query.clone(), now, deadline).await?;
-        let Preview { changes, position: base, permit, permanent, conflicts, .. } = preview;
+            self.plan(query.clone(), None, now, deadline).await?;
+        query.basis().check(preview.id)?;
+        let Preview { changes, position: base, permit, permanent, conflicts, review, .. } = preview;
         let hold = permit.map(ReadPermit::into_hold).unwrap_or_default();
         let (at, changed, key) = (command.at, changes.len(), query.keys.scope());
         let result =
-            Reverted { at, changed, index: None, is_repeated: false, permanent, conflicts };
+            Reverted { at, changed, index: None, is_repeated: false, permanent, conflicts, review };
         busy(!fits, || drop(changes));
         hold.keep_only(0);
         let is_empty = command.changes.is_empty();
@@ -263,40 +293,52 @@ impl Past {
     async fn plan(
         &self,
         query: RevertQuery,
+        source: Option<Arc<SourceKeys>>,
         now: LogTime,
         deadline: Deadline,
     ) -> Result<Plan, PastError> {
         self.look(deadline, move |past, reader, view| {
-            let (base, applied) = (view.position, view.applied);
-            let span = past.undone_span(&reader.events, &query, &Reached::of(&view, now));
-            if let Err(PastError::BeforeFirst { moment }) = span {
-                // A mirror knows no empty state, and names its oldest one instead.
-                KnownGaps::of(&view.tree).check_outside(moment, now, Position::default())?;
-            }
-            let span = span?;
-            check_undone(&view.tree, (&query.undone, now), span)?;
-            if let Some((key, index)) = query.whole_subtree().zip(query.if_index) {
-                past.check_unchanged(&reader.events, (index, base), key, deadline)?;
-            }
-            let plan = plan(&reader, (&query, span), (base, &view.tree))?;
-            let (changes, time) =
-                ((&plan.preview.changes[..], &plan.leases[..]), now.max(base.time));
-            let source = SourcePlan::of(&reader, changes, (span.0, base), (&view.tree, time))?;
+            let scene = Scene {
+                reader: &reader,
+                query: &query,
+                present: Present { tree: &view.tree, source: source.as_deref() },
+                base: view.position,
+                now: now.max(view.position.time),
+                oldest: past.oldest(),
+            };
+            let mut plan = past.plan_in(scene, &Reached::of(&view, now))?;
             let current = plan.preview.changes.iter().flat_map(|change| &change.from);
-            let permit = view.into_permit(current.map(Value::len).sum());
-            Ok(Plan { preview: Preview { applied, permit, source, ..plan.preview }, ..plan })
+            plan.preview.applied = view.applied;
+            plan.preview.permit = view.into_permit(current.map(Value::len).sum());
+            Ok(plan)
         })
         .await
     }
 
-    /// Returns the positions before the first change that may be undone, and after the last.
+    fn plan_in(&self, scene: Scene<'_>, reached: &Reached) -> Result<Plan, PastError> {
+        let Scene { reader, query, present, base, now, .. } = scene;
+        let span = self.undone_span(&reader.events, query, reached);
+        if let Err(PastError::BeforeFirst { moment }) = span {
+            // A mirror knows no empty state, and names its oldest one instead.
+            KnownGaps::of(present.tree).check_outside(moment, now, Position::default())?;
+        }
+        let Some(span) = span? else { return plan_lost(self, scene) };
+        check_undone(present.tree, (&query.undone, now), span)?;
+        if let Some((key, index)) = query.whole_subtree().zip(query.if_index) {
+            self.check_unchanged(&reader.events, (index, base), key, reader.deadline)?;
+        }
+        selection::plan(scene, span)
+    }
+
+    /// Returns the positions before the first change that may be undone, and after the last; `None` for lost writes.
     fn undone_span(
         &self,
         events: &EventStore,
         query: &RevertQuery,
         reached: &Reached,
-    ) -> Result<(Position, Position), PastError> {
+    ) -> Result<Option<(Position, Position)>, PastError> {
         let (from, to, by, begin) = match &query.undone {
+            Undone::Lost(_) => return Ok(None),
             Undone::After(at) => (*at, None, &None, self.bound_at(events, *at, reached)?),
             Undone::Commands { from, to, by } => {
                 (*from, *to, by, self.position_before(events, *from, reached)?)
@@ -316,9 +358,9 @@ impl Past {
             // All that was taken over from etcd has the time of the first command, however old it is.
             let first = self.bound_at(events, PointInTime::Index(Index(1)), reached)?;
             let taken_over = self.bound_at(events, PointInTime::Time(first.time), reached)?;
-            return Ok((taken_over, end.max(taken_over)));
+            return Ok(Some((taken_over, end.max(taken_over))));
         }
-        Ok((begin, end))
+        Ok(Some((begin, end)))
     }
 
     /// Fails if a key has changed after a command, or if that is no longer known.
@@ -385,4 +427,28 @@ fn check_unchanged(
             return Ok(());
         }
     }
+}
+
+/// Refuses a revert that selects a user, or begins or ends in a gap. These are the positions before and after what
+/// it undoes.
+fn check_undone(
+    tree: &KeyTree,
+    (undone, now): (&Undone, LogTime),
+    (begin, end): (Position, Position),
+) -> Result<(), PastError> {
+    if tree.mirror().is_some() && matches!(undone, Undone::Commands { by: Some(_), .. }) {
+        return Err(PastError::NoUsers);
+    }
+    check_complete(tree)?;
+    let (before, last) = match undone {
+        Undone::Lost(_) => return Ok(()),
+        Undone::After(at) => (*at, None),
+        Undone::Commands { from: PointInTime::Revision(first), to, .. } => {
+            (PointInTime::Revision(Revision(first.0.saturating_sub(1))), *to)
+        }
+        Undone::Commands { from, to, .. } => (*from, *to),
+    };
+    let gaps = KnownGaps::of(tree);
+    gaps.check_outside(before, now, begin)?;
+    last.map_or(Ok(()), |last| gaps.check_outside(last, now, end))
 }

@@ -3,16 +3,18 @@
 use std::collections::HashMap;
 
 use etcd_log::{ClusterId, KeyPath, LeaseId, LogTime, Revision, Ttl, Value};
-use etcd_projections::{KeyTree, Mirror, Position, lease_key};
+use etcd_projections::{Mirror, Position, lease_key};
 use serde::{Deserialize, Serialize};
 
-use super::diff::NetChange;
-use super::error::PastError;
-use super::reader::Reader;
+use super::model::key::KeyTarget;
+use super::model::present::FoundSource;
+use super::model::scene::Scene;
+use crate::past::error::PastError;
+use crate::past::reader::Reader;
 use crate::storage::events::Interest;
 
 /// The state of the source for which a revert is planned.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SourceState {
     /// Its cluster id.
     pub cluster: ClusterId,
@@ -22,11 +24,17 @@ pub struct SourceState {
     pub diverged: bool,
     /// The time to which relative points in time refer.
     pub time: LogTime,
+    /// After a divergence, the etcd that the mirror reaches now, if it does.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub found: Option<FoundSource>,
+    /// Whether it has tried that in vain.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unreachable: bool,
 }
 
 /// What the source needs to make a change.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
 pub struct SourceWrite {
     /// The last revision that has set the key; 0 if it is absent.
     pub mod_revision: Revision,
@@ -48,28 +56,37 @@ pub struct SourcePlan {
 }
 
 impl SourcePlan {
-    /// Completes changes, each with the lease that its key gets. They undo what lies between two positions.
+    /// Completes changes, which go back to a position.
     pub(super) fn of(
-        reader: &Reader,
-        (changes, leases): (&[NetChange], &[Option<LeaseId>]),
-        between: (Position, Position),
-        (tree, time): (&KeyTree, LogTime),
+        scene: Scene<'_>,
+        targets: &[KeyTarget],
+        at: Position,
     ) -> Result<Option<Self>, PastError> {
+        let tree = scene.present.tree;
         let Some(mirror) = tree.mirror() else { return Ok(None) };
         let Some(cluster) = mirror.source.cluster else { return Ok(None) };
-        let ended = leases.iter().flatten().filter(|id| tree.leases().get(**id).is_none());
-        let ended = last_lifetimes(reader, ended.map(|id| lease_key(*id)), between)?;
+        let leases = targets.iter().filter_map(|target| target.lease);
+        let ended = leases.filter(|id| tree.leases().get(*id).is_none());
+        let ended = last_lifetimes(scene.reader, ended.map(lease_key), (at, scene.base))?;
         let seconds = |id: LeaseId| {
             let ttl = tree.leases().get(id).map(|lease| lease.ttl);
             ttl.or_else(|| *ended.get(&lease_key(id))?).unwrap_or(Mirror::ASSUMED_TTL).get()
         };
-        let writes = changes.iter().zip(leases).map(|(change, &lease)| SourceWrite {
-            mod_revision: tree.key_ref(&change.key).map_or(Revision(0), |it| it.revisions.modified),
-            lease,
-            ttl: lease.map(seconds),
+        let writes = targets.iter().map(|target| SourceWrite {
+            mod_revision: target.from_revision,
+            lease: target.lease,
+            ttl: target.lease.map(seconds),
         });
-        let (revision, diverged) = (tree.revision(), mirror.diverged.is_some());
-        let state = SourceState { cluster, revision, diverged, time };
+        let found = scene.present.source.map(|keys| keys.source.clone());
+        let diverged = mirror.diverged.is_some() || found.is_some();
+        let state = SourceState {
+            cluster,
+            revision: tree.revision(),
+            diverged,
+            time: scene.now,
+            found,
+            unreachable: false,
+        };
         Ok(Some(Self { state, writes: writes.collect() }))
     }
 }

@@ -1,10 +1,15 @@
 //! What a revert is asked to undo: which changes, of which keys.
 
-use etcd_log::{Index, KeyPath, RequestHash, UserName};
+use std::collections::BTreeSet;
+
+use etcd_log::{Index, KeyPath, RequestHash, Revision, UserName};
 use etcd_projections::is_reserved;
 use serde::{Deserialize, Serialize};
 
-use super::moment::PointInTime;
+use super::hazard::Hazard;
+use super::plan_id::PlanId;
+use crate::past::error::PastError;
+use crate::past::moment::PointInTime;
 use crate::util::key_pattern::KeyPattern;
 
 /// What to revert.
@@ -23,6 +28,28 @@ pub struct RevertQuery {
     pub ttl: TtlPolicy,
     /// Whether keys get their lease back, or its deadline if it has ended.
     pub leases: bool,
+    /// What makes it an undo.
+    pub undo: Option<Undo>,
+}
+
+/// An undo is a revert that leaves keys with hazards alone, and does only what a plan has shown.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Undo {
+    /// The hazards that the user accepts.
+    pub included: BTreeSet<Hazard>,
+    /// The plan that the user has seen.
+    pub basis: Basis,
+}
+
+/// How a plan relates to an earlier one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Basis {
+    /// There is none.
+    Fresh,
+    /// It omits the keys that have changed since this one.
+    Within(PlanId),
+    /// It must also have the same changes.
+    Exactly(PlanId),
 }
 
 /// The keys of a revert, without those of the system.
@@ -32,6 +59,8 @@ pub struct KeySelection {
     pub subtrees: Vec<KeyPath>,
     /// Patterns of further keys.
     pub patterns: Vec<KeyPattern>,
+    /// Patterns of keys that are not selected after all, each with everything below it.
+    pub skipped: Vec<KeyPattern>,
 }
 
 /// The changes that a revert undoes.
@@ -48,6 +77,8 @@ pub enum Undone {
         /// Their user; by default any, or none.
         by: Option<UserName>,
     },
+    /// A restore of the source of a mirror, which has lost writes: the last one, or that in the gap after a revision.
+    Lost(Option<Revision>),
 }
 
 /// The time to live of a reverted key that had a deadline.
@@ -66,24 +97,67 @@ pub enum TtlPolicy {
 impl RevertQuery {
     /// Returns the query that reverts a key and everything below it to a point in time.
     pub fn of(key: KeyPath, at: PointInTime) -> Self {
-        let keys = KeySelection { subtrees: vec![key], patterns: Vec::new() };
+        let keys = KeySelection { subtrees: vec![key], patterns: Vec::new(), skipped: Vec::new() };
         let (undone, ttl) = (Undone::After(at), TtlPolicy::default());
-        Self { keys, undone, only_deleted: false, if_index: None, ttl, leases: false }
+        Self { keys, undone, only_deleted: false, if_index: None, ttl, leases: false, undo: None }
+    }
+
+    /// Makes this an undo. With an earlier plan, relative points in time mean what they have meant there.
+    pub fn into_undo(mut self, mut undo: Undo) -> Self {
+        undo.included.extend(self.leases.then_some(Hazard::Lease));
+        self.leases = undo.included.contains(&Hazard::Lease);
+        self.undo = Some(undo);
+        let Some(earlier) = self.earlier_plan() else { return self };
+        let fixed = |point: PointInTime| point.time(earlier.time).map_or(point, PointInTime::Time);
+        self.undone = match self.undone {
+            Undone::After(at) => Undone::After(fixed(at)),
+            Undone::Commands { from, to, by } => {
+                Undone::Commands { from: fixed(from), to: to.map(fixed), by }
+            }
+            lost @ Undone::Lost(_) => lost,
+        };
+        self
+    }
+
+    pub(crate) fn basis(&self) -> Basis {
+        self.undo.as_ref().map_or(Basis::Fresh, |undo| undo.basis)
+    }
+
+    pub(in crate::past) fn earlier_plan(&self) -> Option<PlanId> {
+        match self.basis() {
+            Basis::Fresh => None,
+            Basis::Within(id) | Basis::Exactly(id) => Some(id),
+        }
+    }
+
+    /// Returns whether an object of Kubernetes comes back as it was before its deletion began. Among lost writes,
+    /// that beginning is one to return.
+    pub(in crate::past) fn undoes_deletions(&self) -> bool {
+        self.undo.is_some() && !self.undone.is_lost()
+    }
+
+    /// Returns whether keys with a hazard are changed.
+    pub(in crate::past) fn includes(&self, hazard: Hazard) -> bool {
+        self.undo.as_ref().is_none_or(|undo| undo.included.contains(&hazard))
     }
 
     /// Returns the key, if this reverts one whole subtree without leases. All other reverts are
     /// *selective*, and need log format 9.
     pub(crate) fn whole_subtree(&self) -> Option<&KeyPath> {
+        let is_plain = !self.only_deleted && !self.leases && self.undo.is_none();
         match (&*self.keys.subtrees, &*self.keys.patterns, &self.undone) {
-            ([key], [], Undone::After(_)) if !self.only_deleted && !self.leases => Some(key),
+            ([key], [], Undone::After(_)) if is_plain => Some(key),
             _ => None,
         }
     }
 
     /// Hashes the parameters of the request, not their result. The hash is part of the log's
     /// format.
-    pub(super) fn hash(&self) -> RequestHash {
-        let Self { keys, undone, only_deleted, if_index, ttl, leases } = self;
+    pub(in crate::past) fn hash(&self) -> RequestHash {
+        if let Some(plan) = self.earlier_plan() {
+            return RequestHash::of(["undo", &plan.to_string()]);
+        }
+        let Self { keys, undone, only_deleted, if_index, ttl, leases, undo: _ } = self;
         let [first, last] = undone.points().map(|point| match point {
             Some(PointInTime::Index(index)) => format!("index {}", index.0),
             Some(PointInTime::Time(time)) => format!("time {}", time.0),
@@ -101,7 +175,7 @@ impl RevertQuery {
             return RequestHash::of(["restore", key.as_str(), &first, &if_index, ttl]);
         }
         let (kind, by) = match undone {
-            Undone::After(_) => ("revert after", ""),
+            Undone::After(_) | Undone::Lost(_) => ("revert after", ""),
             Undone::Commands { by, .. } => {
                 ("revert commands", by.as_ref().map_or("", UserName::as_str))
             }
@@ -115,12 +189,27 @@ impl RevertQuery {
     }
 }
 
+impl Basis {
+    /// Fails if a plan is not the one that the user has seen.
+    pub(crate) fn check(self, plan: PlanId) -> Result<(), PastError> {
+        match self {
+            Self::Exactly(seen) if seen != plan => Err(PastError::Outdated),
+            Self::Exactly(_) | Self::Within(_) | Self::Fresh => Ok(()),
+        }
+    }
+}
+
 impl Undone {
+    pub(crate) fn is_lost(&self) -> bool {
+        matches!(self, Self::Lost(_))
+    }
+
     /// Returns the point in time at which it begins, and that at which it ends, if there is one.
     pub(crate) fn points(&self) -> [Option<PointInTime>; 2] {
         match self {
             Self::After(at) => [Some(*at), None],
             Self::Commands { from, to, .. } => [Some(*from), *to],
+            Self::Lost(_) => [None, None],
         }
     }
 }
@@ -130,10 +219,20 @@ impl KeySelection {
     pub const MAX: usize = 1000;
 
     /// Returns whether a key is selected.
-    pub(super) fn contains(&self, key: &KeyPath) -> bool {
+    pub(in crate::past) fn contains(&self, key: &KeyPath) -> bool {
         !is_reserved(key)
+            && !self.skips(key)
             && (self.subtrees.iter().any(|subtree| subtree.covers(key))
                 || self.patterns.iter().any(|pattern| pattern.matches(key)))
+    }
+
+    fn skips(&self, key: &KeyPath) -> bool {
+        self.skipped.iter().filter(|pattern| pattern.root().covers(key)).any(|pattern| {
+            let upwards = std::iter::successors(Some(key.clone()), KeyPath::parent);
+            upwards
+                .take_while(|it| !it.is_top())
+                .any(|it| (it == *key || !it.is_root()) && pattern.matches(&it))
+        })
     }
 
     /// Returns the keys at or below which all selected ones are. None is below another.

@@ -12,18 +12,19 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use etcd_log::{EventNumber, KeyPath, KeyRange, RevertGuard};
+use etcd_log::{EventNumber, KeyPath, KeyRange};
 use etcd_projections::{
     Key, KeyChange, KeyRef, KeyState, KeyTree, LeaseOffset, Position, Refusal, TreeChange,
     lease_key,
 };
 use itertools::Itertools as _;
 
-use super::error::PastError;
-use super::reader::Reader;
-use super::revert_key::{ConflictReason, Earlier};
-use super::revert_plan::{Plan, Planner};
-use super::revert_query::{RevertQuery, Undone};
+use super::model::key::{ConflictReason, Earlier};
+use super::model::query::{RevertQuery, Undone};
+use super::model::scene::Scene;
+use super::plan::{Plan, Planner};
+use crate::past::error::PastError;
+use crate::past::reader::Reader;
 use crate::storage::events::{Effect, EventSpan, Interest, Record, RecordKind, Subject};
 
 /// The approximate memory for a key of a revert, besides its bytes and its value.
@@ -35,9 +36,8 @@ const MAX_PASSES: usize = 16;
 /// A key with a change to undo.
 struct Selected {
     earlier: Earlier,
-    /// The position of the earlier state, as far as its lease is concerned.
-    position: Position,
-    /// Its last change, if it was not only refreshed.
+    /// Its first change that is undone, and its last change, if it was not only refreshed.
+    first: Option<EventNumber>,
     last: Option<EventNumber>,
     /// The number of directories above it that the undone changes have created.
     made: u32,
@@ -45,8 +45,7 @@ struct Selected {
 
 impl Selected {
     fn new(state: Option<KeyState>, position: Position) -> Self {
-        let earlier = Earlier { state, time: position.time, lease_deadline: None, conflict: None };
-        Self { earlier, position, last: None, made: 0 }
+        Self { earlier: Earlier::new(state, position), first: None, last: None, made: 0 }
     }
 
     /// Returns the approximate memory for it, in bytes.
@@ -70,23 +69,23 @@ struct Search<'a> {
     is_mirror: bool,
 }
 
-/// Computes the revert of the changes in a span, for the keys at `base`.
-pub(super) fn plan(
-    reader: &Reader,
-    (query, span): (&RevertQuery, (Position, Position)),
-    (base, now): (Position, &KeyTree),
+/// Computes the revert of the changes in a span.
+pub(in crate::past) fn plan(
+    scene: Scene<'_>,
+    span: (Position, Position),
 ) -> Result<Plan, PastError> {
+    let Scene { reader, query, base, present, .. } = scene;
+    let now = present.tree;
     let (selected, directories, command_end) = Default::default();
     let is_mirror = now.mirror().is_some();
     let mut search = Search { reader, query, span, selected, directories, command_end, is_mirror };
     let roots = Some(query.keys.roots()).filter(|roots| roots.len() <= MAX_PASSES);
     for root in roots.unwrap_or_else(|| vec![query.keys.scope()]) {
-        match &query.undone {
-            Undone::After(_) => search.add_all(&root, (base, now))?,
-            Undone::Commands { .. } => {
-                let add = |record: &Record| search.add(record).map(|()| true);
-                reader.visit((span.0, base), Interest::Below(root), add)?;
-            }
+        if let Undone::Commands { .. } = query.undone {
+            let add = |record: &Record| search.add(record).map(|()| true);
+            reader.visit((span.0, base), Interest::Below(root), add)?;
+        } else {
+            search.add_all(&root, (base, now))?;
         }
     }
     let Search { mut selected, mut directories, .. } = search;
@@ -94,11 +93,18 @@ pub(super) fn plan(
     if query.leases && !is_mirror {
         find_lease_deadlines(reader, selected.values_mut().map(|it| &mut **it), (base, now))?;
     }
-    let (mut planner, whole) =
-        (Planner::new(query, (base, now), selected.len()), query.whole_subtree());
+    let mut planner = Planner::new(scene, selected.len());
     for (key, found) in selected {
         let key = key.path();
-        if planner.add(key, found.earlier)
+        if let Some((seen, last)) = query.earlier_plan().zip(found.last)
+            && last > seen.event
+        {
+            if found.first <= Some(seen.event) {
+                planner.add_changed(key, found.earlier, last)?;
+            }
+            continue;
+        }
+        if planner.add(key, Earlier { is_rewritten: present.differs(key), ..found.earlier })?
             && let Some((seen, last)) = query.if_index.zip(found.last)
             && let index = reader.change(last, false)?.event().index
             && index > seen
@@ -107,13 +113,9 @@ pub(super) fn plan(
         }
         directories.extend(above(key, found.made));
     }
+    let whole = query.whole_subtree();
     directories.retain(|it| now.is_directory(it) && whole.is_none_or(|top| top.covers(it)));
-    let Some(top) = whole else {
-        directories.retain(|_| !query.only_deleted && !planner.targets().is_empty());
-        let existing = planner.targets().iter().filter(|it| it.net.from.is_some()).count() as u64;
-        let guard = Some(RevertGuard { revision: now.revision(), existing });
-        return Ok(Plan { guard, ..planner.finish(span.0.index, directories)? });
-    };
+    let Some(top) = whole else { return planner.finish(span.0, directories) };
     // Clients of etcd v3 put keys below files. Such a key comes back below its file, if that was there.
     let since = EventSpan { after: span.0.event, upto: base.event };
     if let Some(file) = now.file_above(top).filter(|_| top.is_clean())
@@ -122,7 +124,7 @@ pub(super) fn plan(
     {
         return Err(PastError::Refused(Refusal::NotADirectory(file)));
     }
-    planner.finish(span.0.index, directories)
+    planner.finish(span.0, directories)
 }
 
 /// Returns the first directories above a key.
@@ -160,7 +162,11 @@ impl Search<'_> {
             made.extend(above(key, change.undo().made));
             self.selected.insert(
                 change.key(),
-                Box::new(Selected { last: Some(last), ..Selected::new(state, then) }),
+                Box::new(Selected {
+                    first: Some(first),
+                    last: Some(last),
+                    ..Selected::new(state, then)
+                }),
             );
         }
         for (key, (_, deadline)) in refreshes.into_iter().filter(|(key, _)| keys.contains(key)) {
@@ -198,6 +204,7 @@ impl Search<'_> {
             let new = || Box::new(Selected::new(change.before(), record.position));
             let selected = self.selected.entry(change.key()).or_insert_with(new);
             if selected.last.replace(change.event().number).is_none() {
+                selected.first = selected.last;
                 self.reader.hold.add(selected.size(key))?;
             }
             selected.made = selected.made.max(change.undo().made);
@@ -265,13 +272,13 @@ fn find_lease_deadlines<'s>(
     (base, now): (Position, &KeyTree),
 ) -> Result<(), PastError> {
     let (mut waiting, mut first) = (HashMap::<_, Vec<_>>::new(), base);
-    for Selected { earlier, position, .. } in selected {
+    for Selected { earlier, .. } in selected {
         let lease = earlier.state.as_ref().and_then(|state| state.lease);
         if let Some(ended) = lease.filter(|id| now.leases().get(*id).is_none()) {
             // Without a later event, it was just expiring.
-            earlier.lease_deadline = Some(earlier.time);
-            first = first.min(*position);
-            waiting.entry(lease_key(ended)).or_default().push((*position, earlier));
+            earlier.lease_deadline = Some(earlier.position.time);
+            first = first.min(earlier.position);
+            waiting.entry(lease_key(ended)).or_default().push((earlier.position, earlier));
         }
     }
     let Some(leases) = waiting.keys().next().and_then(KeyPath::parent) else { return Ok(()) };

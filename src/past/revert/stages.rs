@@ -2,11 +2,11 @@
 
 use etcd_log::{Command, Index, KeyPath, Restore, RestoreChange, Stage, StagedRestore, UserName};
 
-use super::deadline::Deadline;
-use super::error::PastError;
-use super::revert::RevertTarget;
-use super::revert_selection::KEY_BYTES;
+use super::RevertTarget;
+use super::selection::KEY_BYTES;
 use crate::memory::Hold;
+use crate::past::deadline::Deadline;
+use crate::past::error::PastError;
 use crate::replica::{Unavailable, WriteError, authored};
 
 /// The size at which a part is complete.
