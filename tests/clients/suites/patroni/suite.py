@@ -3,7 +3,8 @@
 import base64
 
 from support.cluster import Cluster
-from support.processes import wait_for
+from support.processes import complete, wait_for
+from support.settings import PROGRAM
 
 from .database import TTL_S, Database, prepare
 
@@ -44,6 +45,7 @@ def scenario(report, cluster, first, second):
 
     with report.step("the replica is promoted, with the Raft leader killed during the failover"):
         cluster.start()
+        revision = cluster.call("kv/range", key="AA==")["header"]["revision"]
         first.kill()
         wait_for("the lease to age", lambda: remaining_s(cluster, lock) < TTL_S - 4)
         assert leader_lock(cluster) == lock, "the leader lock expired early"
@@ -60,6 +62,23 @@ def scenario(report, cluster, first, second):
         first.start()
         first.wait_for_role("replica")
         wait_for_rows(first, 300)
+
+    with report.step("an undo to before the failover, without one machine, keeps the primary"):
+        lock, before = leader_lock(cluster), second.wait_for_role("primary")
+        printed = wait_for("a plan that is not outdated", lambda: undo(cluster, revision))
+        assert "/service/test/leader is left alone" in printed, printed
+        wait_for_renewal(cluster, second)
+        assert leader_lock(cluster) == lock, "the leader lock changed"
+        assert second.wait_for_role("primary")["timeline"] == before["timeline"]
+        insert(second, 301, 400)
+        wait_for_rows(first, 400)
+
+
+def undo(cluster: Cluster, revision: str) -> str | None:
+    """Returns the output of an undo of all keys of Patroni, if that has written any."""
+    words = f"undo /service/test --at rev:{revision} --yes -d {cluster.leader().name}"
+    _, printed = complete("undo", [PROGRAM, *words.split()], limit_s=90)
+    return printed if "undid" in printed else None
 
 
 def wait_for_renewal(cluster, primary):
