@@ -44,7 +44,7 @@ fn kubernetes_object_is_shown_and_compared_by_field() {
         run("revert /app --at 3 --dry-run").contains("+ spec.containers[name=web].image: shop:1\n")
     );
     assert_eq!(run("diff /app --from 3 --json"), server.get("/v1/diff/app?from=3").body);
-    assert_eq!(run("history /app/key --json"), server.get("/v1/history/app/key").body);
+    assert_eq!(run("history /app/key --json"), server.get("/v1/history/app/key?detail=true").body);
 
     // A whole object is printed only for its own key.
     server.delete("/v1/keys/app/key");
