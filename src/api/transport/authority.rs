@@ -38,11 +38,14 @@ const HEADERS: u8 = 1;
 const PADDED: u8 = 0x08;
 const PRIORITY: u8 = 0x20;
 
+/// The type of a frame with further headers.
+const CONTINUATION: u8 = 9;
+
 /// The index of `:authority` in HPACK's static table.
 const AUTHORITY_INDEX: usize = 1;
 
-/// How many fields are searched. Only size updates and other pseudo-headers may precede `:authority`.
-const MAX_FIELDS: usize = 8;
+/// The index of the newest entry in HPACK's dynamic table.
+const FIRST_DYNAMIC_INDEX: usize = 62;
 
 /// The bit in the length of a string that stands for the Huffman code.
 const HUFFMAN: u8 = 0x80;
@@ -55,6 +58,24 @@ pub(super) struct AuthorityFilter<R> {
     /// Where the next frame begins in `received`, or will begin. What precedes it may be passed on.
     next_frame: usize,
     mode: Mode,
+    table: DynamicTable,
+}
+
+/// Which entries of HPACK's dynamic table are known to have the name `:authority`: a bit for each, the newest first.
+/// The 4096 bytes of the table hold at most 128 entries.
+#[derive(Debug, Default)]
+struct DynamicTable(u128);
+
+impl DynamicTable {
+    fn insert(&mut self, is_authority: bool) {
+        self.0 = self.0 << 1 | u128::from(is_authority);
+    }
+
+    fn has_authority_at(&self, index: usize) -> bool {
+        index
+            .checked_sub(FIRST_DYNAMIC_INDEX)
+            .is_some_and(|age| age < 128 && self.0 >> age & 1 == 1)
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,7 +90,7 @@ enum Mode {
 impl<R> AuthorityFilter<R> {
     pub(super) fn new(reader: R) -> Self {
         let (received, mode) = (BytesMut::new(), Mode::BeforeFirstRequest);
-        Self { reader, received, next_frame: PREFACE_BYTES, mode }
+        Self { reader, received, next_frame: PREFACE_BYTES, mode, table: DynamicTable::default() }
     }
 
     /// Inspects the frames that have arrived. Those with headers are held back until they are complete.
@@ -81,12 +102,15 @@ impl<R> AuthorityFilter<R> {
             let length = u32::from_be_bytes([0, high, middle, low]) as usize;
             if kind == HEADERS && length <= MAX_FRAME_BYTES {
                 let Some(payload) = rest.get_mut(..length) else { return };
-                if replace_invalid(payload, flags).is_some() {
+                if replace_invalid(payload, flags, &mut self.table).is_some() {
                     self.mode = Mode::Filtering;
                 } else if self.mode == Mode::BeforeFirstRequest {
                     (self.mode, self.next_frame) = (Mode::Transparent, self.received.len());
                     return;
                 }
+            } else if kind == CONTINUATION {
+                // It moves the entries by a number that is not known here.
+                self.table = DynamicTable::default();
             }
             self.next_frame += FRAME_HEADER_BYTES + length;
         }
@@ -122,10 +146,12 @@ impl<R: AsyncRead + Unpin> AsyncRead for AuthorityFilter<R> {
 }
 
 /// Overwrites an invalid authority in the payload of a frame with headers. Returns `None` if it has none.
-fn replace_invalid(payload: &mut [u8], flags: u8) -> Option<()> {
+fn replace_invalid(payload: &mut [u8], flags: u8, table: &mut DynamicTable) -> Option<()> {
     let at = usize::from(flags & PADDED != 0) + 5 * usize::from(flags & PRIORITY != 0);
-    let mut fields = Fields { payload, at };
-    let value = fields.authority()?;
+    let padding = if flags & PADDED == 0 { 0 } else { usize::from(*payload.first()?) };
+    let mut fields = Fields { payload: &payload[..payload.len().checked_sub(padding)?], at };
+    // All fields are read, since each may enter the table.
+    let value = std::iter::from_fn(|| fields.next_authority(table)).last()?;
     let text = fields.text(&value)?;
     if Authority::try_from(&text[..]).is_ok() || text.len() < value.bytes.len() {
         return None;
@@ -148,10 +174,11 @@ struct Literal {
 }
 
 impl Fields<'_> {
-    /// Finds the value of `:authority`, unless the field only refers to an earlier one.
-    fn authority(&mut self) -> Option<Literal> {
-        for _ in 0..MAX_FIELDS {
-            let (prefix_bits, has_value) = match *self.payload.get(self.at)? {
+    /// Finds the next value of `:authority`, unless the field only refers to an earlier one.
+    fn next_authority(&mut self, table: &mut DynamicTable) -> Option<Literal> {
+        loop {
+            let first = *self.payload.get(self.at)?;
+            let (prefix_bits, has_value) = match first {
                 0x80.. => (7, false),
                 0x40.. => (6, true),
                 0x20.. => (5, false),
@@ -164,11 +191,16 @@ impl Fields<'_> {
             let name = if index == 0 { Some(self.literal()?) } else { None };
             let name = name.and_then(|name| self.text(&name));
             let value = self.literal()?;
-            if index == AUTHORITY_INDEX || name.is_some_and(|name| name == b":authority") {
+            let is_authority = index == AUTHORITY_INDEX
+                || table.has_authority_at(index)
+                || name.is_some_and(|name| name == b":authority");
+            if first >= 0x40 {
+                table.insert(is_authority);
+            }
+            if is_authority {
                 return Some(value);
             }
         }
-        None
     }
 
     /// Reads an integer (RFC 7541, section 5.1). Three further bytes exceed every length in a frame.
@@ -247,6 +279,9 @@ mod tests {
             frame(HEADERS, 0, &[b"\x83\x86\xbe"]),
             frame(HEADERS, PADDED | PRIORITY, &[b"\x01\0\0\0\0\0\x3f\xe1\x1f\x01", url, b"\0"]),
             frame(HEADERS, 0, &[b"\x40\x05:path\x01/\x40\x0a:authority", list]),
+            // These take the name from the dynamic table, as does a path that is no valid authority.
+            frame(HEADERS, 0, &[b"\x7e", list, b"\x40\x02te\x08trailers"]),
+            frame(HEADERS, 0, &[b"\x0f\x30", list, b"\x0f\x32\x02/a"]),
         ];
         [START, &frames.concat()].concat()
     }
