@@ -5,7 +5,7 @@
 //! ```
 //!
 //! A token is valid from `nbf` until `exp`, while its user exists. One that a machine has issued also ends when the
-//! password changes. `revision` is for other verifiers: it is required of none, and not compared.
+//! password changes, or authentication is disabled. The `revision` of other issuers is ignored.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -66,8 +66,9 @@ struct Claims {
     nbf: Option<f64>,
     /// The end, in seconds since 1970.
     exp: u64,
-    #[serde(skip_deserializing)]
-    revision: u64,
+    /// The last change of the accounts. Other issuers may give it any type.
+    #[serde(default)]
+    revision: serde_json::Value,
     /// The fingerprint of the hash of the password; absent in tokens of other issuers.
     password: Option<String>,
 }
@@ -107,8 +108,13 @@ impl JwtKeys {
 
     /// Returns whether this machine accepts the tokens that it issues, if it issues any.
     fn are_a_pair(&self) -> bool {
-        let claims =
-            Claims { username: UserName::root(), nbf: None, exp: 0, revision: 0, password: None };
+        let claims = Claims {
+            username: UserName::root(),
+            nbf: None,
+            exp: 0,
+            revision: 0.into(),
+            password: None,
+        };
         self.signing.as_ref().is_none_or(|key| {
             let token = jsonwebtoken::encode(&Header::new(self.algorithm), &claims, key);
             token.is_ok_and(|token| self.claims(&token).is_some())
@@ -123,17 +129,18 @@ impl JwtKeys {
         now: LogTime,
     ) -> Option<String> {
         let exp = now.0.div_ceil(SECOND).saturating_add(self.life.as_secs());
-        let (revision, password) = (access.changed().0, Some(fingerprint(hash)));
+        let (revision, password) = (access.changed().0.into(), Some(fingerprint(hash)));
         let claims = Claims { username: user.clone(), nbf: None, exp, revision, password };
         jsonwebtoken::encode(&Header::new(self.algorithm), &claims, self.signing.as_ref()?).ok()
     }
 
     /// Returns the user of a valid token.
     pub(super) fn verify(&self, token: &str, access: &Access, now: LogTime) -> Option<Principal> {
-        let Claims { username, nbf, exp, password, .. } = self.claims(token)?;
+        let Claims { username, nbf, exp, revision, password } = self.claims(token)?;
         let has_begun = nbf.is_none_or(|start| start <= Duration::from_nanos(now.0).as_secs_f64());
         let user = access.user(username.as_str()).filter(|_| has_begun && now.0 / SECOND < exp)?;
         let proof = match password {
+            Some(_) if revision.as_u64()? < access.enabled_since().0 => return None,
             Some(then) => {
                 Proof::Session(user.password.clone().filter(|it| fingerprint(it) == then)?)
             }
@@ -242,6 +249,13 @@ mod tests {
         assert!(is_valid(Algorithm::ES256, key, root.clone()));
         assert!(!is_valid(Algorithm::ES256, key, json!({"username": "root"})));
         assert!(!is_valid(Algorithm::ES256, key, json!({"username": "alice", "exp": 9})));
+        // CVE-2026-25537: the library skips a time that has the wrong type.
+        for claims in [
+            json!({"username": "root", "exp": "9"}),
+            json!({"username": "root", "exp": 9, "nbf": "5"}),
+        ] {
+            assert!(!is_valid(Algorithm::ES256, key, claims));
+        }
         let public = EncodingKey::from_secret(pair.public_key_pem().as_bytes());
         assert!(!is_valid(Algorithm::HS256, &public, root));
     }

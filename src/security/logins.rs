@@ -128,7 +128,9 @@ impl Logins {
         let Principal::User(user) = principal else { return None };
         let (name, Proof::Password(hash)) = &**user else { return None };
         let jwt = self.jwt().and_then(|keys| keys.issue((name, hash), access, now));
-        jwt.or_else(|| session_token::issue_session_token(principal, now, self.session_life()))
+        jwt.or_else(|| {
+            session_token::issue_session_token(principal, access, now, self.session_life())
+        })
     }
 
     /// Returns the user of a request with a valid session token, or JSON Web Token.
@@ -142,6 +144,9 @@ impl Logins {
             let token = str::from_utf8(shown.strip_prefix(b"Bearer ")?).ok()?;
             return self.jwt()?.verify(token, access, now());
         };
+        if session_token::is_interrupted(token, access) {
+            return None;
+        }
         let (verified, life) = (&self.0.verified, self.session_life());
         let first_use = || {
             let principal = session_token::verify(token, access, now(), life)?;

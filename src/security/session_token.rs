@@ -7,6 +7,9 @@
 //!
 //! Nothing is stored for a token. So it needs no write, is valid on every machine, and ends when the
 //! password changes.
+//!
+//! It also ends when authentication is disabled. For that, the last nanoseconds of the end are a *stamp* of the last
+//! change of the accounts. Release 0.7.0 accepts any end but no further part, and its own tokens have the stamp 0.
 
 use std::time::Duration;
 
@@ -28,6 +31,9 @@ const MAX_LIFE: Duration = Duration::from_hours(10 * 365 * 24);
 /// has few different tokens for a machine to remember, however often it authenticates.
 const ROUNDING: u64 = 200_000_000;
 
+/// Stamps go from 1 to this, and then begin again.
+const STAMPS: u64 = ROUNDING - 1;
+
 /// Separates the parts. No escaped name and no other token contains it.
 const SEPARATOR: char = '~';
 
@@ -39,13 +45,28 @@ pub(super) fn life(seconds: u64) -> Duration {
 /// Returns a token for a principal; `None` unless it was authenticated by a password.
 pub(super) fn issue_session_token(
     principal: &Principal,
+    access: &Access,
     now: LogTime,
     life: Duration,
 ) -> Option<String> {
     let Principal::User(user) = principal else { return None };
     let (name, Proof::Password(hash)) = &**user else { return None };
     let end = now.plus_seconds(life.as_secs()).0.next_multiple_of(life.as_secs() * ROUNDING);
-    Some(signed(name, LogTime(end), hash))
+    Some(signed(name, LogTime(end + stamp(access)), hash))
+}
+
+fn stamp(access: &Access) -> u64 {
+    access.changed().0 % STAMPS + 1
+}
+
+/// Returns whether authentication may have been disabled since a token was issued. That includes a token from a
+/// machine that has applied more changes of the accounts.
+pub(super) fn is_interrupted(token: &str, access: &Access) -> bool {
+    let end = token.split(SEPARATOR).nth(1).and_then(|end| end.parse::<u64>().ok());
+    end.map(|end| end % ROUNDING).filter(|then| *then != 0).is_some_and(|then| {
+        let events_since = (stamp(access) + STAMPS - then) % STAMPS;
+        events_since > access.changed().0.saturating_sub(access.enabled_since().0)
+    })
 }
 
 /// Returns the session token in an `Authorization` header, if it has one.
@@ -95,7 +116,10 @@ mod tests {
             vec![Command::User { name: UserName::root(), change }],
         ));
         let root = Principal::user(UserName::root(), Proof::Password(hash));
-        (state.access().clone(), issue_session_token(&root, LogTime(0), LIFE).unwrap())
+        (
+            state.access().clone(),
+            issue_session_token(&root, state.access(), LogTime(0), LIFE).unwrap(),
+        )
     }
 
     #[test]
@@ -104,11 +128,11 @@ mod tests {
         let user = verify(&token, &access, LogTime(0).plus_seconds(299), LIFE).unwrap();
         assert_eq!(user.name(&access), Some(UserName::root()));
         assert_eq!(
-            issue_session_token(&user, LogTime(0), LIFE),
+            issue_session_token(&user, &access, LogTime(0), LIFE),
             None,
             "a token gives no further one"
         );
-        assert_eq!(verify(&token, &access, LogTime(0).plus_seconds(300), LIFE), None);
+        assert_eq!(verify(&token, &access, LogTime(0).plus_seconds(301), LIFE), None);
         assert_eq!(verify(&token, &root_with("another").0, LogTime(0), LIFE), None);
     }
 
@@ -118,7 +142,7 @@ mod tests {
         let root = Principal::user(UserName::root(), Proof::Password("hash".to_owned().into()));
         for life in [1, 86_400, u64::MAX].map(life) {
             let (now, seconds) = (LogTime(1_800_000_000_123_456_789), life.as_secs());
-            let token = issue_session_token(&root, now, life).unwrap();
+            let token = issue_session_token(&root, &access, now, life).unwrap();
             let is_valid = |after| verify(&token, &access, now.plus_seconds(after), life).is_some();
             assert!(is_valid(0) && is_valid(seconds) && !is_valid(seconds + seconds.div_ceil(5)));
         }

@@ -5,6 +5,7 @@ use tempfile::TempDir;
 
 use crate::clients::caller::{Caller, bytes, list, revision, text};
 use crate::clients::choices::{Choices, KEYS};
+use crate::program::etcd_settings::command;
 use crate::support::users::{ALICE, ROOT, change, enable_auth};
 use crate::support::{Credentials, Server, WAIT_TIMEOUT};
 
@@ -266,4 +267,35 @@ fn role_root_is_listed_with_its_users_before_log_format_9() {
     let server = Server::start_with(dir.path(), &["-c", "0", "-s", "0", "--plays-format", "8"]);
     let [root, _] = Caller::of(&server.url).enable_auth();
     assert_eq!(root.succeed("auth/role/list", &json!({}))["roles"], json!(["root"]));
+}
+
+#[test]
+fn session_ends_when_authentication_is_disabled() {
+    for kind in ["simple", "jwt,sign-method=HS256,priv-key=key"] {
+        let dir = TempDir::new().unwrap();
+        std::fs::write(dir.path().join("key"), "shared").unwrap();
+        let start =
+            || Server::start_command(&mut command(&dir, &format!("-c 0 -s 0 --auth-token {kind}")));
+        let server = start();
+        let (anyone, nothing) = (Caller::of(&server.url), json!({}));
+        anyone.succeed("auth/user/add", &json!({"name": "root", "password": "open sesame"}));
+        anyone.succeed("auth/user/grant", &json!({"user": "root", "role": "root"}));
+        anyone.succeed("auth/enable", &nothing);
+
+        let earlier = anyone.log_in("root", "open sesame");
+        earlier.succeed("auth/role/add", &json!({"name": "other"}));
+        earlier.succeed("auth/enable", &nothing);
+        earlier.succeed("auth/disable", &nothing);
+        anyone.succeed("auth/enable", &nothing);
+        let later = anyone.log_in("root", "open sesame");
+
+        let check = |server: &Server| {
+            let error = earlier.at(&server.url).fail("kv/put", &put("/a"));
+            assert!(error.contains("invalid auth token"), "{error}");
+            later.at(&server.url).put("/a", "1");
+        };
+        check(&server);
+        server.stop("-TERM");
+        check(&start());
+    }
 }
