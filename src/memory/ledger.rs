@@ -9,7 +9,7 @@ use etcd_projections::State;
 use tokio::sync::Notify;
 
 use super::hold::Holders;
-use super::limit::limit;
+use super::limit::{cores, limit};
 use super::plan::{MemoryPlan, Pool};
 use crate::util::lock::lock;
 
@@ -57,8 +57,12 @@ struct Waiting<'l>(&'l AtomicUsize);
 impl Memory {
     /// Returns the memory of a machine that has so much.
     pub fn of(total: u64) -> Self {
+        Self::with_plan(MemoryPlan::of(total))
+    }
+
+    fn with_plan(plan: MemoryPlan) -> Self {
         Self(Arc::new(Ledger {
-            plan: MemoryPlan::of(total),
+            plan,
             accounts: Default::default(),
             staged: AtomicU64::default(),
             admission: Mutex::default(),
@@ -209,7 +213,7 @@ impl Memory {
 /// The memory of this process.
 impl Default for Memory {
     fn default() -> Self {
-        Self::of(limit())
+        Self::with_plan(MemoryPlan::with_cores(limit(), cores()))
     }
 }
 

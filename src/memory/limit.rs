@@ -1,4 +1,4 @@
-//! The memory that is available to this process.
+//! The memory and the cores that are available to this process.
 
 use std::fs;
 use std::path::Path;
@@ -37,9 +37,13 @@ pub(crate) fn limit_of_process(id: u32) -> Option<u64> {
     })
 }
 
+pub(super) fn cores() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from)
+}
+
 /// Returns the most arenas that the allocator may use.
 fn arenas() -> u64 {
-    let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get() as u64);
+    let cores = cores() as u64;
     let set = std::env::var("MALLOC_ARENA_MAX").ok().and_then(|text| text.parse().ok());
     set.filter(|set| *set > 0).unwrap_or(ARENAS_PER_CORE * cores).min(cores + OTHER_THREADS)
 }
@@ -64,14 +68,21 @@ fn of_system(total: Option<u64>, read: impl Fn(&Path) -> String) -> Option<u64> 
         ("/sys/fs/cgroup", group(""), "memory.max"),
         ("/sys/fs/cgroup", group(""), "memory.high"),
         ("/sys/fs/cgroup/memory", group("memory"), "memory.limit_in_bytes"),
+        ("/sys/fs/cgroup/memory", group("memory"), "memory.stat"),
     ];
     // The last ancestor is the root, at which a container has its own group.
     let paths = files.into_iter().flat_map(|(mount, group, file)| {
         let groups = Path::new(group.unwrap_or_default()).ancestors();
         groups.map(move |group| Path::new(mount).join(group).join(file))
     });
-    let of_groups = paths.filter_map(|path| read(&path).trim().parse().ok());
+    let of_groups = paths.filter_map(|path| limit_in(&read(&path)));
     of_groups.chain(total).min()
+}
+
+/// Reads a file with one number, or the statistics of version 1. Only these tell of the groups above a container.
+fn limit_in(text: &str) -> Option<u64> {
+    let inherited = text.lines().find_map(|line| line.strip_prefix("hierarchical_memory_limit "));
+    inherited.unwrap_or(text).trim().parse().ok()
 }
 
 #[cfg(test)]
@@ -108,6 +119,14 @@ mod tests {
             let files = [(&*format!("memory/{group}memory.limit_in_bytes"), "600")];
             assert_eq!(limit_with("5:cpu:/c\n4:blkio,memory:/a/b\n0::/\n", &files), Some(600));
         }
+    }
+
+    #[test]
+    fn group_outside_the_container_limits_it() {
+        let stat = "cache 1\nhierarchical_memory_limit 700\nhierarchical_memsw_limit 2";
+        let files =
+            [("memory/memory.limit_in_bytes", "9223372036854771712"), ("memory/memory.stat", stat)];
+        assert_eq!(limit_with("4:memory:/pod/container\n", &files), Some(700));
     }
 
     #[test]

@@ -1,9 +1,15 @@
-//! The plan: the share of each pool, which follows from the memory of the machine alone. Sizes are in bytes.
+//! The plan: the share of each pool, which follows from the memory and the cores of the machine. Sizes are in bytes.
 
 const MIB: u64 = 1 << 20;
 
 /// A smaller machine has the pools of this size, except for its data.
 pub(super) const MIN_MEMORY: u64 = 256 * MIB;
+
+/// What a worker takes: its stack, and its cache of the allocator.
+const WORKER_BYTES: u64 = 7 * MIB;
+
+/// What a thread takes while it hashes a password. Half of it stays unused, but `ulimit` counts all.
+const HASHER_BYTES: u64 = 42 * MIB;
 
 /// The memory that one change takes until its event is in a file, besides its key and its values.
 pub const CHANGE_BYTES: u64 = 512;
@@ -21,7 +27,7 @@ pub fn room_for_write(capacity: u64) -> u64 {
 /// A use of memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pool {
-    /// Code, stacks, connections, and the cache of the log.
+    /// Code, threads, the hashing of passwords, connections, and the cache of the log.
     Program,
     /// The keys and values: the footprint.
     Data,
@@ -82,13 +88,15 @@ impl Pool {
 pub struct MemoryPlan {
     total: u64,
     shares: [u64; Pool::ALL.len()],
+    workers: usize,
+    hashers: usize,
 }
 
 impl MemoryPlan {
     /// The share of [`Pool::Writes`], which the queue of the proposer divides.
     pub const WRITE_BYTES: usize = 40 << 20;
 
-    /// Divides the memory of a machine.
+    /// Divides the memory of a machine with one or two cores.
     pub fn of(total: u64) -> Self {
         let memory = total.max(MIN_MEMORY);
         // Twenty of these are an eighth of the memory, or what a small machine has left.
@@ -108,7 +116,35 @@ impl MemoryPlan {
             Pool::Responses | Pool::WatchEvents | Pool::Commits => unit.min(64 * MIB),
         });
         shares[Pool::Copies as usize] = memory - shares.iter().sum::<u64>();
-        Self { total, shares }
+        Self { total, shares, workers: 1, hashers: 1 }
+    }
+
+    /// Divides the memory of a machine with any number of cores. Further threads of each kind get at most a 32nd
+    /// of it, at the cost of [`Pool::Copies`]. So the data limit does not depend on the cores.
+    pub fn with_cores(total: u64, cores: usize) -> Self {
+        let mut plan = Self::of(total);
+        let mut add_threads = |wanted: usize, bytes_of_each: u64| {
+            let fitting = usize::try_from(total / 32 / bytes_of_each).unwrap_or(usize::MAX);
+            let further = wanted.saturating_sub(1).min(fitting);
+            plan.shares[Pool::Program as usize] += further as u64 * bytes_of_each;
+            plan.shares[Pool::Copies as usize] -= further as u64 * bytes_of_each;
+            1 + further
+        };
+        plan.workers = add_threads(cores.div_ceil(2), WORKER_BYTES);
+        plan.hashers = add_threads(cores / 2, HASHER_BYTES);
+        plan
+    }
+
+    /// Returns how many threads serve requests: one for two cores, at most. The rest is for the writer of the log, the
+    /// network stack of the kernel, and replays. With a worker for each core, requests move between cores, which costs
+    /// a fifth of the write throughput on two cores.
+    pub fn workers(&self) -> usize {
+        self.workers
+    }
+
+    /// Returns how many threads hash passwords. At least half of the cores remain for other work.
+    pub fn hashers(&self) -> usize {
+        self.hashers
     }
 
     /// Returns the memory of the machine.

@@ -64,6 +64,22 @@ fn pools_add_up_to_the_memory() {
 }
 
 #[test]
+fn threads_follow_the_cores_as_far_as_the_memory_allows() {
+    let threads = |mebibytes: u64, cores| {
+        let (total, plan) = (mebibytes << 20, MemoryPlan::with_cores(mebibytes << 20, cores));
+        assert_eq!(Pool::ALL.iter().map(|(pool, _)| plan.share(*pool)).sum::<u64>(), total);
+        assert_eq!(plan.share(Pool::Data), MemoryPlan::of(total).share(Pool::Data));
+        assert!(plan.share(Pool::Copies) >= plan.share(Pool::Data) / 3 * 2, "{plan:?}");
+        (plan.workers(), plan.hashers())
+    };
+    assert_eq!(
+        [1, 2, 8, 96].map(|cores| threads(65_536, cores)),
+        [(1, 1), (1, 1), (4, 4), (48, 48)]
+    );
+    assert_eq!([256, 512, 2048].map(|memory| threads(memory, 96)), [(2, 1), (3, 1), (10, 2)]);
+}
+
+#[test]
 fn data_has_less_than_half_of_the_memory() {
     let data = |mebibytes: u64| MemoryPlan::of(mebibytes << 20).share(Pool::Data) >> 20;
     assert_eq!([64, 256, 512, 16_576].map(data), [8, 32, 160, 8192]);

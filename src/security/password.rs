@@ -7,7 +7,6 @@
 //! Users that were taken over from etcd keep their bcrypt hashes until their passwords change. With
 //! the flags of etcd, a new password gets such a hash too, for snapshots that etcd restores.
 
-use std::num::NonZero;
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 use std::thread;
@@ -19,6 +18,7 @@ use ring::digest;
 use subtle::ConstantTimeEq as _;
 use tokio::sync::oneshot;
 
+use crate::memory::Memory;
 use crate::util::os::lower_thread_priority;
 
 /// The maximum number of passwords that wait to be hashed. More would time out.
@@ -46,9 +46,7 @@ type Work = Box<dyn FnOnce() + Send>;
 static THREADS: LazyLock<SyncSender<Work>> = LazyLock::new(|| {
     let (sender, work) = sync_channel::<Work>(WAITING);
     let work = Arc::new(Mutex::new(work));
-    // Half of the cores, so that the rest remains available.
-    let cores = thread::available_parallelism().map_or(1, NonZero::get);
-    for _ in 0..(cores / 2).max(1) {
+    for _ in 0..Memory::default().plan().hashers() {
         let work = Arc::clone(&work);
         thread::spawn(move || run_thread(&work));
     }
