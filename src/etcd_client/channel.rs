@@ -32,7 +32,7 @@ use crate::util::task;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long a call may wait for its response, and then for each piece of it.
-const CALL_TIMEOUT: Duration = Duration::from_mins(1);
+pub(super) const CALL_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The size of the largest message of gRPC.
 const MAX_RESPONSE_BYTES: usize = 2 << 30;
@@ -124,46 +124,53 @@ pub(crate) async fn look_up(url: &str) {
     }
 }
 
-impl Channel {
-    /// Connects to `http://HOST:PORT`, `https://HOST:PORT`, `unix://PATH` or `unixs://PATH`.
-    pub(super) async fn open(url: &str, tls: Option<&ClientTls>) -> Result<Self, CallError> {
-        let (scheme, address) = url.split_once("://").unwrap_or_default();
-        // A lookup that takes long is not cut short.
-        let addresses = match scheme {
-            "http" | "https" => dial::resolve(address, dial::RECENT).await.map_err(transport)?,
-            _ => Vec::new(),
-        };
-        let port = async || {
-            let stream = dial::connect(&addresses).await.map_err(transport)?;
-            stream.set_nodelay(true).map(|()| stream).map_err(transport)
-        };
-        let socket = async || UnixStream::connect(address).await.map_err(transport);
-        let connect = async {
-            match (scheme, tls) {
-                ("http", _) => Self::start(port().await?, url).await,
-                ("unix", _) => Self::start(socket().await?, "http://localhost").await,
-                ("https", Some(tls)) => {
-                    let stream = tls.connect(address, port().await?).await;
-                    Self::start(stream.map_err(transport)?, url).await
-                }
-                ("unixs", Some(tls)) => {
-                    // As for etcdctl, the name of the file is the `HOST` or `HOST:PORT` of the certificate.
-                    let name = address.rsplit('/').next().unwrap_or_default();
-                    let stream = tls.connect(name, socket().await?).await;
-                    Self::start(stream.map_err(transport)?, "https://localhost").await
-                }
-                _ => Err(CallError::Transport(
-                    "expected http:// or unix://, or with a CA, https:// or unixs://".to_owned(),
-                )),
+/// A connection, with or without TLS.
+pub(super) trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> Socket for S {}
+
+/// Connects to `http://HOST:PORT`, `https://HOST:PORT`, `unix://PATH` or `unixs://PATH`. Also returns the scheme and
+/// the authority for requests.
+pub(super) async fn connect<'u>(
+    url: &'u str,
+    tls: Option<&ClientTls>,
+) -> Result<(Box<dyn Socket>, &'u str), CallError> {
+    let (scheme, address) = url.split_once("://").unwrap_or_default();
+    // A lookup that takes long is not cut short.
+    let addresses = match scheme {
+        "http" | "https" => dial::resolve(address, dial::RECENT).await.map_err(transport)?,
+        _ => Vec::new(),
+    };
+    let port = async || {
+        let stream = dial::connect(&addresses).await.map_err(transport)?;
+        stream.set_nodelay(true).map(|()| stream).map_err(transport)
+    };
+    let socket = async || UnixStream::connect(address).await.map_err(transport);
+    let connect = async {
+        let connected: (Box<dyn Socket>, _) = match (scheme, tls) {
+            ("http", _) => (Box::new(port().await?), url),
+            ("unix", _) => (Box::new(socket().await?), "http://localhost"),
+            ("https", Some(tls)) => {
+                (tls.connect(address, port().await?).await.map_err(transport)?, url)
+            }
+            ("unixs", Some(tls)) => {
+                // As for etcdctl, the name of the file is the `HOST` or `HOST:PORT` of the certificate.
+                let name = address.rsplit('/').next().unwrap_or_default();
+                (tls.connect(name, socket().await?).await.map_err(transport)?, "https://localhost")
+            }
+            _ => {
+                let expected = "expected http:// or unix://, or with a CA, https:// or unixs://";
+                return Err(CallError::Transport(expected.to_owned()));
             }
         };
-        timeout(CONNECT_TIMEOUT, Box::pin(connect)).await.map_err(transport)?
-    }
+        Ok(connected)
+    };
+    timeout(CONNECT_TIMEOUT, Box::pin(connect)).await.map_err(transport)?
+}
 
-    async fn start<S>(stream: S, origin: &str) -> Result<Self, CallError>
-    where
-        S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
-    {
+impl Channel {
+    pub(super) async fn open(url: &str, tls: Option<&ClientTls>) -> Result<Self, CallError> {
+        let (stream, origin) = connect(url, tls.map(ClientTls::with_http2).as_ref()).await?;
         let started = http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await;
         let (sender, connection) = started.map_err(transport)?;
         // It ends with the sender. Calls get its error.

@@ -22,6 +22,7 @@ pub(super) const ZERO: &[u8] = b"\0";
 #[derive(Debug)]
 pub(crate) struct Endpoint {
     pub(super) channel: Channel,
+    pub(super) tls: Option<ClientTls>,
     login: Option<Login>,
     pub(crate) url: String,
 }
@@ -45,7 +46,8 @@ impl Endpoint {
         login: Option<&Login>,
     ) -> Result<Self, CallError> {
         let channel = Channel::open(url, tls).await?;
-        let endpoint = Self { channel, login: login.cloned(), url: url.to_owned() };
+        let endpoint =
+            Self { channel, tls: tls.cloned(), login: login.cloned(), url: url.to_owned() };
         endpoint.log_in().await?;
         Ok(endpoint)
     }

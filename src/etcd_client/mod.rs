@@ -5,6 +5,7 @@ mod connection;
 mod endpoint;
 mod pages;
 mod txn;
+mod v2;
 mod watch;
 
 pub(crate) use channel::{CallError, code, look_up};

@@ -1,5 +1,5 @@
 //! TLS for clients of a machine: the trusted certificate authorities, and an optional client
-//! certificate.
+//! certificate. As in etcd, a server's own certificate may be trusted, and that of the client may be of X.509 v1.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -12,9 +12,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::{TlsConnector, client};
 
 use super::etcd_rules::EtcdRules;
-use super::files::{
-    TlsFault, TlsFileError, TrustedAuthorities, at, certificates, key, read, roots,
-};
+use super::files::{TlsFault, TlsFileError, TrustedAuthorities, at, certificates, key, read};
 use super::revocation::server_verifier;
 use super::trusted::TrustedCertificates;
 use super::{host_of, provider};
@@ -30,33 +28,27 @@ impl ClientTls {
     ///
     /// If a file is missing or invalid.
     pub fn open(ca: &Path, own: Option<(PathBuf, PathBuf)>) -> Result<Self, TlsFileError> {
-        let roots = at(ca, read(ca).and_then(|pem| roots(&pem)))?;
-        let config =
-            ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
-        let config = at(ca, config.map_err(TlsFault::from))?.with_root_certificates(roots);
-        let config = match own {
-            None => config.with_no_client_auth(),
-            Some((cert, own_key)) => {
-                let chain = at(&cert, read(&cert).and_then(|pem| certificates(&pem)))?;
-                let own = at(&own_key, read(&own_key).and_then(|pem| key(&pem)))?;
-                let config = config.with_client_auth_cert(chain, own);
-                at(&own_key, config.map_err(TlsFault::from))?
-            }
-        };
-        Ok(Self(Arc::new(config)))
+        // The CA of a machine may lack its mark: see `trusted`.
+        Self::read(&[ca.to_owned()], TrustedCertificates::all_issuers, own)
     }
 
-    /// As [`Self::open`], for gRPC with the rules of etcd: a server's own certificate may be among the `trusted`
-    /// files, and that of the client may be of X.509 v1.
+    /// As [`Self::open`], for an etcd. A certificate that is no CA vouches only for itself.
     pub(crate) fn for_etcd(
         trusted: &[PathBuf],
         own: Option<(PathBuf, PathBuf)>,
     ) -> Result<Self, TlsFileError> {
-        let chain = |path: &Path| at(path, read(path).and_then(|pem| certificates(&pem)));
+        Self::read(trusted, TrustedCertificates::of_client, own)
+    }
+
+    fn read(
+        trusted: &[PathBuf],
+        sort: fn(Vec<CertificateDer<'static>>) -> TrustedCertificates,
+        own: Option<(PathBuf, PathBuf)>,
+    ) -> Result<Self, TlsFileError> {
         let all = trusted.iter().map(|path| chain(path)).collect::<Result<Vec<_>, _>>()?.concat();
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(all.iter().cloned());
-        let certificates = Arc::new(TrustedCertificates::of_client(all));
+        let certificates = Arc::new(sort(all));
         let rules = EtcdRules { trusted: Arc::clone(&certificates), ..EtcdRules::default() };
         let verifier = server_verifier(&TrustedAuthorities {
             roots: Arc::new(roots),
@@ -70,19 +62,21 @@ impl ClientTls {
             Ok(config.with_custom_certificate_verifier(verifier))
         });
         let config = at(trusted.first().map_or(Path::new(""), PathBuf::as_path), config)?;
-        let mut config = match own {
+        let config = match own {
             None => config.with_no_client_auth(),
-            Some((cert, own_key)) => {
-                let signer = read(&own_key).and_then(|pem| key(&pem)).and_then(|key| {
-                    let loaded = provider().key_provider.load_private_key(key);
-                    loaded.map_err(|_| TlsFault::UnsupportedKey)
-                });
-                let own = CertifiedKey::new(chain(&cert)?, at(&own_key, signer)?);
-                config.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own)))
+            Some((cert, key)) => {
+                let own = SingleCertAndKey::from(identity(&cert, &key)?);
+                config.with_client_cert_resolver(Arc::new(own))
             }
         };
-        config.alpn_protocols = vec![b"h2".to_vec()];
         Ok(Self(Arc::new(config)))
+    }
+
+    /// Returns the configuration for gRPC.
+    pub(crate) fn with_http2(&self) -> Self {
+        let mut config = ClientConfig::clone(&self.0);
+        config.alpn_protocols = vec![b"h2".to_vec()];
+        Self(Arc::new(config))
     }
 
     /// Trusts a single certificate authority, and presents no certificate.
@@ -117,6 +111,23 @@ impl ClientTls {
         let connector = TlsConnector::from(self.config());
         Ok(Box::new(connector.connect(host_of(address)?, stream).await?))
     }
+}
+
+fn chain(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsFileError> {
+    at(path, read(path).and_then(|pem| certificates(&pem)))
+}
+
+/// Reads a certificate and its key.
+fn identity(cert: &Path, own_key: &Path) -> Result<CertifiedKey, TlsFileError> {
+    let signer = read(own_key).and_then(|pem| key(&pem)).and_then(|key| {
+        provider().key_provider.load_private_key(key).map_err(|_| TlsFault::UnsupportedKey)
+    });
+    let own = CertifiedKey::new(chain(cert)?, at(own_key, signer)?);
+    // Any other error means that rustls cannot parse the certificate, as for X.509 v1.
+    if own.keys_match() == Err(rustls::InconsistentKeys::KeyMismatch.into()) {
+        return at(own_key, Err(TlsFault::KeyMismatch(cert.to_owned())));
+    }
+    Ok(own)
 }
 
 impl std::fmt::Debug for ClientTls {

@@ -2,12 +2,13 @@
 
 use std::path::Path;
 
-use rustls::pki_types::UnixTime;
-use x509_parser::prelude::{FromDer as _, X509Certificate};
+use rustls::pki_types::{CertificateDer, UnixTime};
+use x509_parser::prelude::{FromDer as _, ParsedExtension, X509Certificate};
 use x509_parser::public_key::PublicKey;
 
 use super::files::{TlsFileError, TlsFiles, at, certificates, read};
 use super::revocation::client_verifier;
+use super::signature::parse;
 use super::{ALGORITHMS, PortKind, RefusalCause, provider};
 
 /// The size of the smallest key of RSA that the provider accepts.
@@ -29,11 +30,34 @@ pub(crate) fn objection_to_client(
         Ok(_) => RefusalCause::UnsupportedAlgorithm,
         Err(error) => RefusalCause::of(&error),
     };
+    if matches!(cause, RefusalCause::InvalidCertificate | RefusalCause::WrongUsage)
+        && let Some(feature) = feature_of_etcd(&chain)
+    {
+        let path = path.display();
+        return Ok(Some(format!(
+            "{path}: unlike etcd, this store refuses {feature}; issue it again without that"
+        )));
+    }
     let remedy = match cause.remedy_of_etcd(PortKind::Clients).filter(|_| port.are_of_etcd) {
         _ if cause == RefusalCause::UnsupportedAlgorithm => ALGORITHMS,
         remedy => remedy.unwrap_or(cause.remedy(PortKind::Clients)),
     };
     Ok(Some(format!("{}: {}; {remedy}", path.display(), cause.description())))
+}
+
+/// Names what a client's certificate or one of its intermediates has that only etcd accepts.
+fn feature_of_etcd(chain: &[CertificateDer<'_>]) -> Option<&'static str> {
+    let chain: Vec<_> = chain.iter().flat_map(|it| parse(it)).collect();
+    if chain.first()?.is_ca() {
+        return Some("CA:TRUE in the certificate of a client");
+    }
+    chain.iter().flat_map(|it| it.extensions()).find_map(|it| match it.parsed_extension() {
+        ParsedExtension::CertificatePolicies(_) if it.critical => Some("a critical policy"),
+        ParsedExtension::ExtendedKeyUsage(usages) if usages.any && !usages.client_auth => {
+            Some("anyExtendedKeyUsage in place of clientAuth, also in an intermediate")
+        }
+        _ => None,
+    })
 }
 
 /// Returns whether the signature of a handshake with this certificate can be verified.

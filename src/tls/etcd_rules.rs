@@ -1,4 +1,5 @@
-//! The certificates that etcd accepts, and webpki does not. Only the flags of etcd enable these rules.
+//! The certificates that etcd accepts, and webpki does not. On a port, only the flags of etcd enable these rules.
+//! They also refuse the clients of a CA with `restrictions`.
 //!
 //! | certificate | is accepted |
 //! |---|---|
@@ -20,6 +21,7 @@ use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, 
 use x509_parser::prelude::{ExtendedKeyUsage, ParsedExtension, X509Certificate, X509Version};
 
 use super::provider;
+use super::restrictions::{check_restrictions, may_issue_for_clients};
 use super::revocation::{is_revoked, signature_methods};
 use super::signature::{check_issued_by, check_signature, is_issued_by, parse};
 use super::trusted::TrustedCertificates;
@@ -98,7 +100,9 @@ impl EtcdRules {
         let (mut below, mut fault) = (0, CertificateError::UnknownIssuer);
         loop {
             let is_valid = |issuer: &X509Certificate<'_>| {
-                may_issue(issuer, below) && self.check(issuer, |it| it.client_auth, now).is_ok()
+                may_issue_for_clients(issuer, below)
+                    && matches!(issuer.name_constraints(), Ok(None))
+                    && self.check(issuer, |it| it.client_auth, now).is_ok()
             };
             for authority in self.trusted.authorities().filter(is_valid) {
                 match check_issued_by(&signed, &authority) {
@@ -137,14 +141,6 @@ fn is_intermediate(shown: &X509Certificate<'_>) -> bool {
         })
 }
 
-/// Returns whether a CA may have so many intermediates below it, and is not restricted to some names.
-fn may_issue(issuer: &X509Certificate<'_>, below: u32) -> bool {
-    let max_below = issuer.basic_constraints().map(|it| it?.value.path_len_constraint);
-    max_below.is_ok_and(|max| max.is_none_or(|max| below <= max))
-        && issuer.key_usage().is_ok_and(|it| it.is_none_or(|it| it.value.key_cert_sign()))
-        && matches!(issuer.name_constraints(), Ok(None))
-}
-
 impl<V: ClientCertVerifier> ClientCertVerifier for WithEtcdRules<V> {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         self.strict.root_hint_subjects()
@@ -157,16 +153,19 @@ impl<V: ClientCertVerifier> ClientCertVerifier for WithEtcdRules<V> {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         self.rules.check_chain(own, between)?;
-        self.strict.verify_client_cert(own, between, now).or_else(|refusal| {
-            if is_revoked(&refusal) {
-                return Err(refusal);
+        let trusted = &self.rules.trusted;
+        match self.strict.verify_client_cert(own, between, now) {
+            Ok(_) if trusted.contains(own) => {}
+            Ok(_) => check_restrictions(trusted.issuers(), own, between, now)?,
+            Err(refusal) if is_revoked(&refusal) => return Err(refusal),
+            Err(refusal) => {
+                if !trusted.contains(own) {
+                    self.rules.check_path(parse_v1(own).ok_or(refusal)?, between, now)?;
+                }
+                self.rules.check(&parse(own)?, |it| it.client_auth, now)?;
             }
-            if !self.rules.trusted.contains(own) {
-                self.rules.check_path(parse_v1(own).ok_or(refusal)?, between, now)?;
-            }
-            self.rules.check(&parse(own)?, |it| it.client_auth, now)?;
-            Ok(ClientCertVerified::assertion())
-        })
+        }
+        Ok(ClientCertVerified::assertion())
     }
 
     fn verify_tls12_signature(

@@ -29,6 +29,7 @@ mod peer_check;
 mod protocols;
 mod refusal;
 mod reloading;
+mod restrictions;
 mod revocation;
 mod self_issued;
 mod session;

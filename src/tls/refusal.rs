@@ -18,6 +18,7 @@ use tokio::net::TcpStream;
 
 use super::ALGORITHMS;
 use super::flag_names::{FlagNames, PortKind};
+use super::restrictions::RestrictedAuthority;
 use crate::util::lock::lock;
 use crate::util::network::network;
 
@@ -42,6 +43,7 @@ const UNOFFERED_KEY: &str = if cfg!(feature = "aws-lc-rs") {
 pub(crate) enum RefusalCause {
     NoCertificate,
     UnknownAuthority,
+    RestrictedAuthority,
     Expired,
     NotValidYet,
     Revoked,
@@ -156,6 +158,7 @@ impl RefusalCause {
             Fault::UnknownIssuer | Fault::BadSignature => Self::UnknownAuthority,
             Fault::Expired | Fault::ExpiredContext { .. } => Self::Expired,
             Fault::NotValidYet | Fault::NotValidYetContext { .. } => Self::NotValidYet,
+            Fault::Other(cause) if cause.0.is::<RestrictedAuthority>() => Self::RestrictedAuthority,
             Fault::Revoked => Self::Revoked,
             Fault::InvalidPurpose | Fault::InvalidPurposeContext { .. } => Self::WrongUsage,
             Fault::UnsupportedSignatureAlgorithmContext { .. }
@@ -184,6 +187,9 @@ impl RefusalCause {
         match self {
             Self::NoCertificate => "the client sent no certificate",
             Self::UnknownAuthority => "the client's certificate is from an unknown CA",
+            Self::RestrictedAuthority => {
+                "the client's certificate is from a CA that may not issue it"
+            }
             Self::Expired => "the client's certificate has expired",
             Self::NotValidYet => "the client's certificate is not valid yet",
             Self::Revoked => "the client's certificate is revoked",
@@ -264,6 +270,9 @@ impl RefusalCause {
                 Peers,
             ) => {
                 "replace its --server-cert, for example with etcd cert machine NAME --host HOST --renew"
+            }
+            (Self::RestrictedAuthority, _) => {
+                "use a CA whose usages permit keyCertSign and clientAuth, and whose pathlen permits its intermediates"
             }
             (Self::UnsupportedAlgorithm, _) => ALGORITHMS,
             (Self::NotValidYet, _) => "check the clocks of this machine and of the CA",

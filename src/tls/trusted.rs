@@ -62,6 +62,16 @@ impl TrustedCertificates {
         Self { issuers, leaves }
     }
 
+    /// Takes each certificate for a CA.
+    pub(super) fn all_issuers(issuers: Vec<CertificateDer<'static>>) -> Self {
+        Self { issuers, leaves: Vec::new() }
+    }
+
+    /// Returns the CAs, and the certificates that count as such.
+    pub(super) fn issuers(&self) -> &[CertificateDer<'static>] {
+        &self.issuers
+    }
+
     /// Returns whether the certificate is itself in the file.
     pub(super) fn contains(&self, certificate: &CertificateDer<'_>) -> bool {
         self.issuers.iter().chain(&self.leaves).any(|trusted| trusted == certificate)

@@ -1,6 +1,8 @@
 //! Certificates that only the flags of etcd accept, and those that they still refuse.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod as_in_etcd;
+
 use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};

@@ -19,6 +19,9 @@ const SYSTEM_KEYS: (&[u8], &[u8]) = (b"/_etcd", b"/_etcd0");
 /// A restore also takes the earlier versions of a key.
 const COMPACT: &str = "run etcdctl compaction with the current revision before the snapshot";
 
+/// The versions of etcd that can serve v2.
+const VERSIONS_WITH_V2: [&str; 6] = ["3.0.", "3.1.", "3.2.", "3.3.", "3.4.", "3.5."];
+
 /// The sizes of the data, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct DataSize {
@@ -33,6 +36,9 @@ pub(super) struct DataSize {
 /// Reports all data that a restore would refuse, and returns the size of the rest.
 pub(super) async fn check(endpoint: &Endpoint, report: &mut Report) -> Result<DataSize, CallError> {
     let status = endpoint.status().await?;
+    if VERSIONS_WITH_V2.iter().any(|start| status.version.starts_with(start)) {
+        check_v2(endpoint, report).await;
+    }
     report.state("version", Fact::Text(status.version));
     for error in status.errors {
         report.add(Warning, Members, format!("the member reports {error}; see etcdctl alarm list"));
@@ -46,6 +52,22 @@ pub(super) async fn check(endpoint: &Endpoint, report: &mut Report) -> Result<Da
     report.state("leases", Fact::Count(leases));
     size.footprint += leases * lease_footprint();
     Ok(DataSize { with_history: status.db_size_in_use.cast_unsigned(), ..size })
+}
+
+async fn check_v2(endpoint: &Endpoint, report: &mut Report) {
+    match endpoint.has_v2_keys().await {
+        Ok(false) => {}
+        Ok(true) => {
+            let message = "the member has keys of etcd v2, which the move would drop, and this store does not serve /v2; move their clients to v3, save /v2/keys/?recursive=true as FILE, and delete them; after the move, run etcd import FILE";
+            report.add(Obstacle, Keys, message);
+        }
+        Err(error) => {
+            let message = format!(
+                "cannot read /v2/keys/: {error}; make sure that it has no keys, since the move would drop them"
+            );
+            report.add(Warning, Keys, message);
+        }
+    }
 }
 
 async fn check_names(endpoint: &Endpoint, report: &mut Report) -> Result<(), CallError> {
