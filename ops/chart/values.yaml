@@ -50,14 +50,14 @@ backup:
   s3: ""
   # A Secret with AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and optionally AWS_ENDPOINT.
   s3Secret: ""
-  # An age, or forever.
+  # An age, a size such as 15GiB, or forever.
   retain: 30d
   storage:
     size: 20Gi
     className: ""
 
-# A backup to create the cluster from: /backups, or an s3:// URL. While this is set, only the first
-# machine runs. The data volumes must be empty.
+# A backup to create the cluster from: /backups, or an s3:// URL. It takes the newest state in the
+# backups of all pods, and only if all data volumes are empty.
 restoreFrom: ""
 
 # The data limit follows from the memory limit: 2Gi allows 928 MiB.
@@ -72,6 +72,15 @@ nodeSelector: {}
 tolerations: []
 priorityClassName: ""
 podAnnotations: {}
+
+# An account that exists. Default: that of the namespace. Its token is not mounted.
+serviceAccountName: ""
+# The id of the user and the group of all pods. With auto, the platform chooses, as OpenShift does.
+# Keep it once the volumes have data.
+user: 65534
+# Further volumes of each machine, and their mounts, in the form of Kubernetes.
+extraVolumes: []
+extraVolumeMounts: []
 
 # Port 2381 of each pod always serves /metrics, without TLS and users. These objects require the
 # Prometheus operator.

@@ -14,14 +14,21 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 
 {{/* What all pods have in common. */}}
 {{- define "etcd.pod" -}}
+{{- with .Values.serviceAccountName -}}
+serviceAccountName: {{ quote . }}
+{{ end -}}
 automountServiceAccountToken: false
 # Otherwise Kubernetes sets variables such as ETCD_PORT, which the program ignores and logs.
 enableServiceLinks: false
 securityContext:
   runAsNonRoot: true
-  runAsUser: 65534
-  runAsGroup: 65534
-  fsGroup: 65534
+  {{- /* An upgrade with --reuse-values lacks the value. */}}
+  {{- $user := .Values.user | default 65534 }}
+  {{- if ne (toString $user) "auto" }}
+  runAsUser: {{ int64 $user }}
+  runAsGroup: {{ int64 $user }}
+  fsGroup: {{ int64 $user }}
+  {{- end }}
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile: {type: RuntimeDefault}
 imagePullSecrets:

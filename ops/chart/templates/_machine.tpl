@@ -6,6 +6,7 @@ env:
   - name: POD_NAME
     valueFrom:
       fieldRef: {fieldPath: metadata.name}
+  - {name: CLUSTER_DOMAIN, value: {{ quote .Values.tls.clusterDomain }}}
   # A variable, so that commands in the pod find the machine.
   - {name: ETCD_DATA_DIR, value: /data/etcd}
   {{- if .Values.tls.enabled }}
@@ -30,20 +31,34 @@ volumeMounts:
   {{- if .Values.auth.enabled }}
   - {name: root-user, mountPath: /root-user}
   {{- end }}
+  {{- range .Values.extraVolumeMounts }}
+  - {{ toJson . }}
+  {{- end }}
+{{- end }}
+
+{{/* The start of each command. It has the text of the script, since a rollback would remove the file under running pods. */}}
+{{- define "etcd.inPod" -}}
+bash, -c, {{ .Files.Get "scripts/pod.sh" | quote }}, pod.sh
+{{- end }}
+
+{{/* The domain of the pods. While a pod is down, a shorter name would be looked up outside the cluster. */}}
+{{- define "etcd.domain" -}}
+{{ .Release.Name }}.{{ .Release.Namespace }}.svc.{{ .Values.tls.clusterDomain }}
 {{- end }}
 
 {{/* The flags of a machine, except those for the TLS of its client ports. */}}
 {{- define "etcd.flags" -}}
-{{- $name := .Release.Name -}}
+{{- $name := .Release.Name }}
+{{- $domain := include "etcd.domain" . -}}
 - --name=$(POD_NAME)
 - --address=0.0.0.0
 - --peer-port=7001
 - --client-port=4001
 - --etcd-port=2379
 - --metrics-address=0.0.0.0:2381
-- --advertise-peer=$(POD_NAME).{{ $name }}:7001
+- --advertise-peer=$(POD_NAME).{{ $domain }}:7001
 - --advertise-client=$(POD_NAME).{{ $name }}.{{ .Release.Namespace }}.svc:2379
-- --join={{ $name }}-0.{{ $name }}:7001,{{ $name }}-1.{{ $name }}:7001,{{ $name }}-2.{{ $name }}:7001
+- --join={{ $name }}-0.{{ $domain }}:7001,{{ $name }}-1.{{ $domain }}:7001,{{ $name }}-2.{{ $domain }}:7001
 {{- if .Values.tls.enabled }}
 - --peer-auto-tls
 {{- end }}

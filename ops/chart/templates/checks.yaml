@@ -11,6 +11,8 @@
 {{- if and (hasPrefix "/" .Values.restoreFrom) (not (include "etcd.hasBackupVolume" .)) }}
 {{- fail "restoreFrom names the backup volume, which requires backup.enabled without backup.s3" }}
 {{- end }}
-{{- if and .Values.restoreFrom (gt (lookup "apps/v1" "StatefulSet" .Release.Namespace .Release.Name | dig "spec" "replicas" 0 | int) 1) }}
+{{- /* Without access to the cluster, this passes. The pods then keep their data, and log that. */}}
+{{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace .Release.Name }}
+{{- if and .Values.restoreFrom $installed (not (contains "restore.sh" (toJson $installed.spec))) }}
 {{- fail "restoreFrom cannot replace the data of an installed cluster; uninstall it first, and delete its data claims" }}
 {{- end }}

@@ -6,8 +6,7 @@ metadata:
   labels: {{- include "etcd.labels" . | nindent 4 }}
 spec:
   serviceName: {{ quote .Release.Name }}
-  # A restore must not stay enabled: after the loss of a volume, it would create a second cluster.
-  replicas: {{ if .Values.restoreFrom }}1{{ else }}3{{ end }}
+  replicas: 3
   # By default, the second pod starts only when the first one is ready, which waits for the second.
   podManagementPolicy: Parallel
   selector:
@@ -39,19 +38,25 @@ spec:
         {{- if .Values.restoreFrom }}
         - name: restore
           {{- include "etcd.machineContainer" . | nindent 10 }}
-          command: [sh, /scripts/restore.sh, {{ quote .Values.restoreFrom }}, $(POD_NAME)]
+          command: [{{ include "etcd.inPod" . }}, bash, /scripts/restore.sh]
+          args:
+            - {{ quote .Values.restoreFrom }}
+            - 0.0.0.0:2381
+            {{- range until 3 }}
+            - {{ $.Release.Name }}-{{ . }}.{{ include "etcd.domain" $ }}:2381
+            {{- end }}
         {{- end }}
         {{- if .Values.auth.enabled }}
         - name: enable-auth
           {{- include "etcd.machineContainer" . | nindent 10 }}
-          command: [sh, /scripts/enable-auth.sh]
+          command: [{{ include "etcd.inPod" . }}, sh, /scripts/enable-auth.sh]
           args: {{- include "etcd.flags" . | nindent 12 }}
         {{- end }}
       {{- end }}
       containers:
         - name: etcd
           {{- include "etcd.machineContainer" . | nindent 10 }}
-          command: [etcd]
+          command: [{{ include "etcd.inPod" . }}, etcd]
           args:
             {{- include "etcd.flags" . | nindent 12 }}
             {{- if .Values.tls.enabled }}
@@ -78,6 +83,9 @@ spec:
         {{- if .Values.auth.enabled }}
         - name: root-user
           secret: {secretName: {{ .Release.Name }}-user-root}
+        {{- end }}
+        {{- range .Values.extraVolumes }}
+        - {{ toJson . }}
         {{- end }}
   volumeClaimTemplates:
     - metadata: {name: data}

@@ -10,7 +10,17 @@ from support.cluster import Cluster
 from support.processes import wait_for
 from support.report import Report
 
-from .helm import CHART, NAME, NAMESPACE, Manifest, Object, helm, parse, values_file
+from .helm import (
+    CHART,
+    NAME,
+    NAMESPACE,
+    ROOT,
+    Manifest,
+    Object,
+    helm,
+    parse,
+    values_file,
+)
 from .lint import VARIANTS
 
 OPERATOR = "github.com/prometheus-operator/prometheus-operator@v0.85.0"
@@ -30,6 +40,12 @@ def run(report: Report) -> None:
                 create(server, it, "&dryRun=All")
                 if "template" in it.get("spec", {}):
                     create(server, pod_of(it), "&dryRun=All")
+
+    with report.step("the API server accepts the mirror for kubeadm"):
+        [pod] = parse((ROOT / "ops/kubeadm-mirror.yaml").read_text())
+        system = "/api/v1/namespaces/kube-system"
+        post(server, f"{system}/serviceaccounts", {"metadata": {"name": "default"}})
+        post(server, f"{system}/pods?fieldValidation=Strict&dryRun=All", pod)
 
     with report.step("an installation uses a Secret that exists"):
         own: Object = {"metadata": {"name": f"{NAME}-user-own"}, "data": {"password": "b3du"}}

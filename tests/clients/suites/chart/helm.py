@@ -60,8 +60,8 @@ def parse(text: str) -> list[Object]:
 class Manifest:
     """The objects that the chart renders."""
 
-    def __init__(self, values: Object) -> None:
-        self.objects = parse(helm("template", NAME, CHART, values_file(values)))
+    def __init__(self, values: Object, chart: Path = CHART) -> None:
+        self.objects = parse(helm("template", NAME, chart, values_file(values)))
 
     def find(self, kind: str, name: str = NAME) -> Object:
         [found] = [

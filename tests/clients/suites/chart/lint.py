@@ -1,15 +1,27 @@
 """What can be checked without running anything but helm."""
 
 import subprocess
+from pathlib import Path
 
 from support.report import Report
 from support.settings import PROGRAM
 
-from .helm import CHART, NAME, ROOT, Manifest, Object, helm, parse, values_file
+from .helm import (
+    CHART,
+    NAME,
+    NAMESPACE,
+    ROOT,
+    Manifest,
+    Object,
+    helm,
+    parse,
+    values_file,
+)
 
 # Between them, these take every branch of the templates.
 VARIANTS: list[Object] = [
     {},
+    {"user": "auto", "backup": {"retain": "15GiB"}},
     {"tls": {"enabled": False}, "auth": {"enabled": False}, "backup": {"enabled": False}},
     {
         "image": {"repository": "etcd", "tag": "1", "pullSecrets": ["pull"]},
@@ -23,6 +35,10 @@ VARIANTS: list[Object] = [
         "priorityClassName": "system-cluster-critical",
         "podAnnotations": {"note": "a: b"},
         "monitoring": {"podMonitor": True, "rules": True, "labels": {"release": "prometheus"}},
+        "serviceAccountName": "default",
+        "user": 1000650000,
+        "extraVolumes": [{"name": "keys", "secret": {"secretName": "keys"}}],
+        "extraVolumeMounts": [{"name": "keys", "mountPath": "/keys"}],
         "extraArgs": ["--retain=30d"],
     },
 ]
@@ -60,12 +76,35 @@ def run(report: Report) -> None:
         assert machines["podManagementPolicy"] == "Parallel"
         assert headless["clusterIP"] == "None" and headless["publishNotReadyAddresses"]
 
+    with report.step("machines name each other in the domain that their pod has"):
+        check_domain(manifest)
+
+    with report.step("pods have the account, the user and the volumes of the values"):
+        values = VARIANTS[-1]
+        pod = Manifest(values).find("StatefulSet")["spec"]["template"]["spec"]
+        assert pod["serviceAccountName"] == values["serviceAccountName"]
+        assert pod["securityContext"]["runAsUser"] == values["user"]
+        assert pod["volumes"][-1:] == values["extraVolumes"]
+        assert pod["containers"][0]["volumeMounts"][-1:] == values["extraVolumeMounts"]
+
     with report.step("selectors match the machines, and not the job"):
         check_selectors(manifest)
 
     with report.step("the rules are those of ops/alerts.yml"):
         alerts = parse((ROOT / "ops/alerts.yml").read_text())
         assert [manifest.find("PrometheusRule")["spec"]] == alerts and alerts[0]["groups"]
+
+
+def check_domain(manifest: Manifest) -> None:
+    [container] = manifest.find("StatefulSet")["spec"]["template"]["spec"]["containers"]
+    domain = f"{NAME}.{NAMESPACE}.svc.other.test"
+    Path("hostname").write_text(f"#!/bin/sh\necho {domain}")
+    Path("hostname").chmod(0o755)
+    env = {it["name"]: it.get("value", f"{NAME}-0") for it in container["env"]}
+    env["PATH"] = f"{Path.cwd()}:/usr/bin:/bin"
+    command = [*container["command"][:-1], "echo", *container["args"]]
+    flags = subprocess.check_output(command, env=env, text=True)
+    assert flags.count(f".{domain}:7001") == flags.count(":7001") == 4, flags
 
 
 def check_selectors(manifest: Manifest) -> None:

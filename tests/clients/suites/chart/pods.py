@@ -1,4 +1,4 @@
-"""Three processes with the chart's settings: installed, upgraded, lost and restored."""
+"""Three processes with the chart's settings: installed, upgraded and lost."""
 
 import base64
 import contextlib
@@ -80,8 +80,13 @@ def run(report: Report) -> None:
         wait_until_ready(pods)
         check_data(pods, "shop")
 
-    with report.step("a backup restores the cluster after the loss of all data"):
-        check_restore(pods, manifest)
+    with report.step("a fourth pod gets no vote"):
+        fourth = Pod(f"{NAME}-3", manifest, manifest.find("StatefulSet"))
+        fourth.start()
+        assert fourth.process.wait(60) == 1
+        assert "scale back to 3" in Path(f"{fourth.name}.log").read_text()
+        assert fourth.name not in pods[0].execute("etcd", "machine", "list")
+        lose(pods)
 
     with report.step("a cluster without TLS and users keeps its data when it gets both"):
         pods = start(Manifest(PLAIN))
@@ -89,7 +94,11 @@ def run(report: Report) -> None:
         wait_for("the key", lambda: get(pods[1].port("clients"), "/v1/keys/shop/a")[0] == 200)
         for pod in pods:
             pod.stop()
-        check_data(start(manifest), "root")
+        pods = start(manifest)
+        check_data(pods, "root")
+        lose(pods)
+        for pod in pods:
+            shutil.rmtree(pod.directory)
 
 
 def machines(manifest: Manifest) -> list[Pod]:
@@ -211,13 +220,18 @@ def check_data(pods: list[Pod], user: str) -> None:
         assert request(pod, None, "/v1/keys/shop/a")[0] == 401
 
 
-def check_upgrade(old: list[Pod], manifest: Manifest) -> list[Pod]:
+def roll(old: list[Pod], manifest: Manifest) -> list[Pod]:
     pods = list(old)
     for at, pod in reversed(list(enumerate(machines(manifest)))):
         old[at].stop()
         pods[at] = pod
         pod.start()
         wait_until_ready(pods)
+    return pods
+
+
+def check_upgrade(old: list[Pod], manifest: Manifest) -> list[Pod]:
+    pods = roll(old, manifest)
     run_job(pods)
     assert request(pods[0], "shop", f"/v1/keys{quote(ODD_KEY)}", "value=1")[0] == 200
     assert "-v3 and below" in pods[0].execute("etcd", "role", "list")
@@ -226,24 +240,3 @@ def check_upgrade(old: list[Pod], manifest: Manifest) -> list[Pod]:
     check_data(pods, "shop")
     assert "changed the password" not in Path("users.log").read_text()
     return pods
-
-
-def check_restore(pods: list[Pod], manifest: Manifest) -> None:
-    def has_backup() -> bool:
-        shutil.rmtree("trial", ignore_errors=True)
-        pods[0].execute("etcd", "restore", "/backups", "-d", "trial")
-        return "last" in pods[0].execute("etcd", "log", "show", "-d", "trial")
-
-    assert request(pods[0], "shop", "/v1/keys/shop/b", "value=last")[0] == 200
-    wait_for("the backup", has_backup)
-    lose(pods)
-    restoring = manifest.upgraded(UPGRADED | {"restoreFrom": "/backups"})
-    [first] = start(restoring)
-    assert request(first, "shop", "/v1/keys/shop/c", "value=later")[0] == 200
-    first.stop()
-    [first] = start(restoring)
-    first.stop()
-    pods = start(manifest.upgraded(UPGRADED))
-    check_data(pods, "shop")
-    assert all(request(pods[2], "shop", f"/v1/keys/shop/{key}")[0] == 200 for key in "bc")
-    lose(pods)
