@@ -38,6 +38,13 @@ minio_server() {
     timeout 600 micromamba create --yes --quiet --prefix "$target/minio" --channel conda-forge minio-server=2025.01.20.14.49.07
 }
 
+cargo_deny() {
+  PATH="$PATH:$target/cargo-deny/bin"
+  cargo deny --version >/dev/null 2>&1 ||
+    timeout 600 micromamba create --yes --quiet --prefix "$target/cargo-deny" --channel conda-forge cargo-deny=0.19.0 ||
+    cargo install --locked --debug --root "$target/cargo-deny" cargo-deny@0.19.0
+}
+
 page_tools() {
   [ -x "$node_modules/.bin/eslint" ] || timeout 300 npm install --prefix "$target/page" \
     typescript@7.1.2 axe-core@4.14.1 eslint@10.17.0 @eslint/js@10.0.1 globals@17.15.1
