@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Builds the Debian package target/debian/etcd-first_*.deb for this computer. Requires cargo-deb.
+# Builds the Debian packages etcd-first and etcd-first-mirror in target/debian, for this computer.
+# Requires cargo-deb.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -8,3 +9,4 @@ release="${CARGO_TARGET_DIR:-target}/release"
 rm -rf "$release/generated"
 ops/generate.sh "$release/etcd" "$release/generated"
 cargo deb --no-build --locked "$@"
+cargo deb --no-build --locked --variant mirror "$@"

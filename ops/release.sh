@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Writes a release into an empty directory: an archive and a Debian package for Linux on x86-64 and on arm64,
+# Writes a release into an empty directory: an archive and two Debian packages for Linux on x86-64 and on arm64,
 # the list of dependencies with their licences, and the checksums of all these.
 #
 #   ops/release.sh DIR            builds the programs. Requires Linux, rustup, cargo-zigbuild, zig and cargo-deb
@@ -25,7 +25,8 @@ archive() {
   install -D -m 644 "$generated/etcd.bash" "$share/bash-completion/completions/etcd"
   install -D -m 644 -t "$share/zsh/site-functions" "$generated/_etcd"
   install -D -m 644 -t "$share/doc/etcd" "$generated"/DEPENDENC*
-  cp -rL --parents LICENSE ./*.md docs tests/page/*.png ops/{alerts.yml,chart,dashboard.json,etcd.service,etcd.toml} "$share/doc/etcd"
+  cp -rL --parents LICENSE ./*.md docs tests/page/*.png ops/{alerts.yml,chart,dashboard.json,etcd*,kubeadm-mirror.yaml} "$share/doc/etcd"
+  sed -i 's|^ExecStart=[^ ]*|ExecStart=/usr/local/bin/etcd|' "$share"/doc/etcd/ops/*.service
   tar -C "$staging" --sort=name --owner=0 --group=0 --mode=go+rX,go-w -czf "$out/$name.tar.gz" "$name"
 }
 
@@ -40,7 +41,10 @@ build() {
 package() {
   rm -rf "$(built "$1")/generated"
   cp -r "$generated" "$(built "$1")/generated"
-  cargo deb --no-build --no-strip --locked --variant portable --target "$1-unknown-linux-gnu" --output "$out/"
+  local variant
+  for variant in portable portable-mirror; do
+    cargo deb --no-build --no-strip --locked --variant "$variant" --target "$1-unknown-linux-gnu" --output "$out/"
+  done
 }
 
 if (($# < 1 || $# > 2)) || [[ $1 == -* ]]; then

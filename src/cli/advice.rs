@@ -80,6 +80,15 @@ pub(crate) fn advice(error: &ServeError) -> Option<String> {
             dir.display(),
             restored = restored.display()
         )),
+        ServeError::DataDir(DataDirError::HidesData { data, .. }) => Some(format!(
+            "{}; for an empty cluster, move {} away",
+            if data.join("member").is_dir() {
+                "to keep that data, follow docs/guides/from-etcd.md"
+            } else {
+                "to serve that data, name its directory in --data-dir"
+            },
+            data.display()
+        )),
         ServeError::DataDir(DataDirError::RestoredForOther(_, name)) => Some(format!(
             "start with --name {name}; if this is another member, remove the directory, and restore the snapshot with the name of this one; a backup is restored on one member only, and the others start empty"
         )),

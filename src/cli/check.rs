@@ -127,7 +127,7 @@ fn read_settings(invocation: Invocation, report: &mut Report) -> (Option<Options
     let command = PathResolver::default().install(Cli::command());
     let line = invocation.line.into_iter().map(current_flag).collect();
     let variables = environment::read(invocation.environment.into_iter());
-    let MergedSettings { line, warnings, errors } = merge(&command, line, variables);
+    let MergedSettings { line, warnings, errors, .. } = merge(&command, line, variables);
     for warning in warnings {
         report.add(Level::Warning, Subject::Settings, warning);
     }

@@ -43,6 +43,7 @@ mod settings;
 mod snapshot;
 mod stale_arg;
 mod status;
+mod stray_mirror;
 #[cfg(test)]
 mod tests;
 mod tls_args;
@@ -233,14 +234,18 @@ impl Cli {
                 [environment::warnings_of_tool(&variables), connection::warnings(&variables)];
             (Self { ignores_etcdctl, ..Self::parse_with(command, &line) }, warnings.concat())
         } else {
-            let MergedSettings { line, warnings, errors } = merge(&command, line, variables);
+            let merged = stray_mirror::settings_without_it(&command, &line, &variables);
+            let MergedSettings { line, warnings, errors, overridden_dirs } =
+                merged.unwrap_or_else(|| merge(&command, line, variables));
             let asks = line
                 .iter()
                 .any(|it| ["-h", "--help", "-V", "--version"].iter().any(|flag| it == flag));
             if !errors.is_empty() && !asks {
                 return Err(SettingError(itertools::join(errors, "; ")).into());
             }
-            (Self::parse_with(command, &line), warnings)
+            let mut cli = Self::parse_with(command, &line);
+            cli.serve.overridden_dirs = overridden_dirs;
+            (cli, warnings)
         };
         Ok(Self { warnings: [warnings, paths.warnings()].concat(), ..cli })
     }

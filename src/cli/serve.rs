@@ -315,6 +315,15 @@ pub(super) struct ServeArgs {
     #[arg(long = "config", value_name = "FILE")]
     _config: Option<PathBuf>,
 
+    /// Create no cluster if a setting that -d
+    /// overrides names a directory with data
+    #[arg(long, verbatim_doc_comment)]
+    #[arg(help_heading = "Storage")]
+    only_store: bool,
+
+    #[arg(skip)]
+    pub(super) overridden_dirs: Vec<PathBuf>,
+
     /// Start again: first move the data in the
     /// directory to a subdirectory
     #[arg(short = 'i', long, verbatim_doc_comment)]

@@ -9,6 +9,7 @@ use etcd_log::{ClusterId, LogError, LogReader, MemberRole, sync_dir};
 
 use super::error::{ServeError, system};
 use super::founding::{BootstrapMode, Search};
+use super::hidden_data::check_hides_no_data;
 use super::join::{Accepted, Applicant};
 use super::listen::{Listeners, describe};
 use super::options::Options;
@@ -18,7 +19,7 @@ use crate::storage::data_dir::{DataDir, DataDirError, Identity};
 use crate::storage::founding_file::{Founding, FoundingFile};
 use crate::storage::recovery::RecoveryError;
 use crate::storage::restored_file::RestoredFile;
-use crate::storage::unstarted::{self, is_unstarted};
+use crate::storage::unstarted::is_unstarted;
 
 /// Makes a machine that `etcd restore` has prepared join the members that were named there. Refuses
 /// to start one that was restored alone among others, which would each be a cluster, unless that is
@@ -58,12 +59,6 @@ pub(super) fn name_restored(
     Ok(named)
 }
 
-/// Refuses a new cluster where the operator most likely means a restored one.
-fn check_not_next_to_restored(data_dir: &DataDir) -> Result<(), DataDirError> {
-    let Some(restored) = unstarted::next_to(data_dir.path()) else { return Ok(()) };
-    Err(DataDirError::NextToRestored { dir: data_dir.path().to_owned(), restored })
-}
-
 /// Creates the identity of a new machine. With `-C`, it joins the cluster of the listed machines, or
 /// creates it with them.
 pub(crate) async fn bootstrap(
@@ -80,7 +75,7 @@ pub(crate) async fn bootstrap(
         return match joining {
             Some(identity) => Err(ServeError::Joining(identity.name)),
             None if options.may_found => {
-                check_not_next_to_restored(data_dir)?;
+                check_hides_no_data(options)?;
                 Ok(Identity::founder(&options.name))
             }
             None => Err(ServeError::NoCluster),
@@ -95,7 +90,7 @@ pub(crate) async fn bootstrap(
     let machine = describe(&identity, &listeners.addresses);
     if options.may_found && options.join.iter().any(|listed| listed == machine.peer_address()) {
         // Another listed machine may create the cluster, once this one responds.
-        check_not_next_to_restored(data_dir)?;
+        check_hides_no_data(options)?;
     }
     data_dir.save_pending_join(&identity)?;
     tracing::info!(
@@ -124,7 +119,7 @@ pub(crate) async fn bootstrap(
                 return Err(ServeError::NoCluster);
             }
             Ok(BootstrapMode::Create { machines }) => {
-                check_not_next_to_restored(data_dir)?;
+                check_hides_no_data(options)?;
                 return found(data_dir, &identity.name, machines, &options.join);
             }
             Err(refused) => {

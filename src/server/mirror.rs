@@ -1,5 +1,7 @@
 //! What `--mirror` adds to a start: it refuses other data, protects the peer port, and makes a new cluster a mirror.
 
+use std::path::Path;
+
 use etcd_log::{LogReader, Payload, RaftIndex};
 use etcd_projections::{KeyTree, State};
 
@@ -10,7 +12,7 @@ use super::plan::PlanError;
 use crate::mirror::MirrorOptions;
 use crate::node::Node;
 use crate::storage::checkpoint::CheckpointStore;
-use crate::storage::data_dir::{DataDir, Identity};
+use crate::storage::data_dir::{DataDir, DataDirError, Identity};
 use crate::storage::other_etcd::OtherEtcd;
 use crate::storage::recovery::RecoveryError;
 use crate::tls::{PeerCheck, authorities_of};
@@ -60,6 +62,16 @@ pub(super) fn protect_peer_port(dir: &DataDir, options: &mut Options) -> Result<
     );
     options.tls.own = true;
     Ok(())
+}
+
+/// Returns whether a directory has a stopped machine that cannot become a mirror. One that cannot be read counts,
+/// so that its start reports that.
+pub(crate) fn is_ordinary_store(path: &Path) -> bool {
+    match DataDir::open_read_only(path) {
+        Ok(dir) => !dir.is_of_mirror() && has_other_data(&dir).unwrap_or(true),
+        Err(DataDirError::InUse(_)) => false,
+        Err(_) => path.join("node.json").exists(),
+    }
 }
 
 /// Returns whether a directory has had keys, and is not a mirror. Replays its log only until that is known.

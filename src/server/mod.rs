@@ -20,6 +20,7 @@ mod earlier_cluster;
 mod early;
 mod error;
 mod founding;
+mod hidden_data;
 pub mod join;
 mod listen;
 mod local_parts;
@@ -86,6 +87,7 @@ use stop::OpenPorts;
 pub use allocator::configure_allocator;
 pub use error::ServeError;
 pub(crate) use error::end_process;
+pub(crate) use mirror::is_ordinary_store;
 pub use options::{EtcdFeatures, ListenAddresses, Options, TlsOptions};
 pub use plan::{PlanError, StartPlan};
 pub use prepare::{StartTools, ToolResult};
@@ -113,9 +115,10 @@ pub fn run(mut options: Options, tools: StartTools) -> Result<(), ServeError> {
     if let Err(error) = rlimit::increase_nofile_limit(u64::MAX) {
         tracing::warn!("cannot raise the limit of open files: {error}");
     }
+    let plan = *Memory::default().plan();
     let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(workers())
-        .max_blocking_threads(Memory::default().plan().blocking_threads())
+        .worker_threads(plan.workers())
+        .max_blocking_threads(plan.blocking_threads())
         .enable_all()
         .build()
         .map_err(system("start threads"))?;
@@ -165,13 +168,6 @@ async fn start_and_run(
     // Lets it send its last message to the service manager.
     let _in_time = tokio::time::timeout(ABANDON_TIMEOUT, notifier).await;
     ended
-}
-
-/// Half of the cores serve requests; the rest is for the writer of the log, the network stack of
-/// the kernel, and replays. With a worker for each core, requests move between cores, which costs a
-/// fifth of the write throughput on two cores.
-fn workers() -> usize {
-    std::thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(2))
 }
 
 /// A machine that is ready to serve.

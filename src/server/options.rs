@@ -160,6 +160,10 @@ pub struct Options {
     pub is_named: bool,
     /// The data directory.
     pub data_dir: PathBuf,
+    /// The data directories of the settings that this one has overridden.
+    pub overridden_dirs: Vec<PathBuf>,
+    /// Whether no other store is meant to be on this computer.
+    pub is_only_store: bool,
     /// The addresses at which it listens.
     pub listen: ListenAddresses,
     /// The advertised address for other machines, if it differs: `host:port`.

@@ -321,6 +321,12 @@ pub fn identity_of(dir: &Path) -> Result<Option<Identity>, DataDirError> {
     identity::read(dir.join("node.json"))
 }
 
+/// Returns whether a directory has a machine, and no mark that it needs TLS between machines.
+pub(crate) fn may_have_plain_peers(dir: &Path) -> bool {
+    let is_marked = [TLS_REQUIRED, PROTECTED].iter().any(|mark| dir.join(mark).exists());
+    !is_marked && matches!(identity_of(dir), Ok(Some(_)))
+}
+
 /// Syncs the parent directory, so that a new directory survives a crash. A parent that this user
 /// may not open was not changed by this user either.
 fn sync_parent(path: &Path) -> Result<(), IoError> {

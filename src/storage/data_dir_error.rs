@@ -37,6 +37,14 @@ pub enum DataDirError {
     /// Data of etcd was put beside that of its machine.
     #[error("{}: member/ has data of etcd, which this program cannot read; it would serve the earlier data beside it", .0.display())]
     MemberReplaced(PathBuf),
+    /// It is new, and the settings of the computer name another one that has data, or cannot be read.
+    #[error("refusing to create an empty cluster in {}: {} has data, or cannot be read", dir.display(), data.display())]
+    HidesData {
+        /// The new directory.
+        dir: PathBuf,
+        /// The other one.
+        data: PathBuf,
+    },
     /// It is new, and directly inside or above one that was restored and never started.
     #[error("refusing to create an empty cluster in {}: {} was restored and never started", dir.display(), restored.display())]
     NextToRestored {

@@ -6,7 +6,7 @@ mod adoption;
 mod any_bytes;
 mod any_keys;
 mod bitnami;
-mod caller;
+pub(crate) mod caller;
 mod calls;
 mod check;
 mod choices;

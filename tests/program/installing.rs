@@ -128,6 +128,8 @@ fn archive_of_a_program_runs_the_first_example() {
         shell(outside, "grep ^okaywal DEPENDENCIES.txt"),
         "okaywal v0.3.1 MIT OR Apache-2.0\n"
     );
+    let programs = shell(outside, "grep -ho '^ExecStart=[^ ]*' share/doc/etcd/ops/*.service");
+    assert_eq!(programs, "ExecStart=/usr/local/bin/etcd\n".repeat(2));
     let texts = shell(outside, "zcat share/doc/etcd/DEPENDENCY-LICENSES.txt.gz");
     assert!(texts.contains("---- zstd/LICENSE\n") && texts.contains("Mozilla Public License"));
     assert_first_example(outside, "share/doc/etcd/README.md");

@@ -135,12 +135,17 @@ fn image_and_package_have_ca_certificates() {
 /// Checked by systemd itself. Older versions do not know the newest settings.
 #[test]
 #[ignore = "needs systemd-analyze"]
-fn systemd_accepts_the_unit() {
+fn systemd_accepts_the_units() {
     static SYSTEMD: Tool<()> = Tool::new("systemd-analyze", || probe("systemd-analyze --version"));
     require(&SYSTEMD);
+    verify(UNIT, "/usr/bin/etcd");
+    verify(include_str!("../../ops/etcd-mirror.service"), "/usr/bin/etcd-mirror");
+}
+
+fn verify(unit: &str, program: &str) {
     let dir = TempDir::new().unwrap();
     let path = dir.path().join("etcd.service");
-    fs::write(&path, UNIT.replace("/usr/bin/etcd", env!("CARGO_BIN_EXE_etcd"))).unwrap();
+    fs::write(&path, unit.replace(program, env!("CARGO_BIN_EXE_etcd"))).unwrap();
     let output = Command::new("systemd-analyze").arg("verify").arg(&path).output().unwrap();
     let printed = String::from_utf8(output.stderr).unwrap();
     let is_known = |line: &&str| {

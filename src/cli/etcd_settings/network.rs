@@ -9,6 +9,7 @@ use super::values::{ClientUrl, List, Url, list, parse_member};
 use crate::api::{CLIENT_PORT, ETCD_PORT, ListenAddress, PortRole};
 use crate::cli::values::{parse_host, parse_own_host};
 use crate::server::Options;
+use crate::storage::data_dir::may_have_plain_peers;
 
 /// The id of the group of these flags. With any of them, the default ports are those of etcd.
 pub(in crate::cli) const HAS_NETWORK: &str = "network_of_etcd";
@@ -154,15 +155,21 @@ impl NetworkArgs {
         let listened = items(self.listen_peer_urls.as_ref());
         let advertised = items(self.initial_advertise_peer_urls.as_ref());
         let listed = items(self.initial_cluster.as_ref());
-        let mut all = listened.iter().chain(advertised).chain(listed.iter().map(|(_, url)| url));
-        if let Some(url) = all.find(|url| url.has_tls != options.tls.is_for_peers()) {
-            errors.push(if url.has_tls {
-                format!(
-                    "{url} needs --peer-cert-file, --peer-key-file and --peer-trusted-ca-file, or --peer-auto-tls"
-                )
-            } else {
-                format!("the machines are set to use TLS, but {url} has none; use https://")
-            });
+        // etcd's way to TLS gives the members certificates first, and changes their URLs afterwards.
+        let may_lack_tls = options.tls.peers.is_some()
+            && listened.windows(2).all(|pair| pair[0].has_tls == pair[1].has_tls)
+            && !options.start_empty
+            && may_have_plain_peers(&options.data_dir);
+        let plain = listened.iter().find(|url| may_lack_tls && !url.has_tls);
+        if let Some(url) = plain {
+            tracing::warn!(
+                "anyone who reaches {url} can act as a machine; once all machines have certificates, change --listen-peer-urls to https://"
+            );
+            options.tls.plain_too = true;
+        }
+        if !may_lack_tls {
+            let all = listened.iter().chain(advertised).chain(listed.iter().map(|(_, url)| url));
+            errors.extend(wrong_scheme(all, options.tls.is_for_peers()));
         }
         if !listened.is_empty() {
             options.listen.peers = listened.iter().map(|url| resolve(url, errors)).collect();
@@ -170,7 +177,9 @@ impl NetworkArgs {
         let named =
             listed.iter().filter(|(name, _)| advertised.is_empty() && *name == options.name);
         let all = advertised.iter().chain(named.map(|(_, url)| url));
-        options.of_etcd.peer_urls = all.map(Url::to_string).collect();
+        let has_tls = options.tls.is_for_peers() && plain.is_none();
+        options.of_etcd.peer_urls =
+            all.map(|url| Url { has_tls, ..url.clone() }.to_string()).collect();
         let members = members(listed);
         let own = advertised.first().or_else(|| members.get(&*options.name).copied());
         options.advertise_peer = options.advertise_peer.take().or(own.map(Url::address));
@@ -198,6 +207,18 @@ impl NetworkArgs {
             options.join.extend(asked);
         }
     }
+}
+
+/// Returns the error for the first peer URL that does not fit the settings for TLS.
+fn wrong_scheme<'u>(mut urls: impl Iterator<Item = &'u Url>, has_tls: bool) -> Option<String> {
+    let url = urls.find(|url| url.has_tls != has_tls)?;
+    Some(if has_tls {
+        format!("the machines are set to use TLS, but {url} has none; use https://")
+    } else {
+        format!(
+            "{url} needs --peer-cert-file, --peer-key-file and --peer-trusted-ca-file, or --peer-auto-tls"
+        )
+    })
 }
 
 /// The names and addresses of members, in the order in which all machines have them.

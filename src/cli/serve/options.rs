@@ -57,18 +57,13 @@ impl ServeArgs {
         if let Some(warning) = self.retain.as_ref().and_then(RetainArg::warning) {
             tracing::warn!("{warning}");
         }
-        let request_id_use = if self.idempotent_request_id {
-            tracing::warn!(
-                "--idempotent-request-id is deprecated: send Idempotency-Key instead of X-Request-Id"
-            );
-            RequestIdUse::Idempotency
-        } else {
-            RequestIdUse::Logs
-        };
+        let request_id_use = self.request_id_use();
         let mut options = Options {
             name,
             is_named: self.name.is_some(),
             data_dir,
+            overridden_dirs: self.overridden_dirs,
+            is_only_store: self.only_store,
             listen,
             advertise_peer: self.advertise_peer,
             client_url: None,
@@ -122,7 +117,11 @@ impl ServeArgs {
         (options, errors)
     }
 
-    fn name_and_data_dir(&self) -> (String, PathBuf) {
+    pub(in crate::cli) fn is_mirror(&self) -> bool {
+        self.mirror.is_given()
+    }
+
+    pub(in crate::cli) fn name_and_data_dir(&self) -> (String, PathBuf) {
         let of_etcd = self.etcd.has_network().then(|| self.name.as_deref().unwrap_or(DEFAULT_NAME));
         let of_mirror = self.mirror.is_given().then(|| PathBuf::from(MIRROR_DIR));
         let data_dir = self.data_dir.clone().or(of_mirror).unwrap_or_else(|| default_dir(of_etcd));
@@ -135,6 +134,17 @@ impl ServeArgs {
             ),
         };
         (name, data_dir)
+    }
+
+    fn request_id_use(&self) -> RequestIdUse {
+        if self.idempotent_request_id {
+            tracing::warn!(
+                "--idempotent-request-id is deprecated: send Idempotency-Key instead of X-Request-Id"
+            );
+            RequestIdUse::Idempotency
+        } else {
+            RequestIdUse::Logs
+        }
     }
 
     fn timing(&self) -> Timing {

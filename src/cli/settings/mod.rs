@@ -17,7 +17,7 @@ mod line;
 mod table;
 
 use std::ffi::{OsStr, OsString};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, Command};
@@ -41,6 +41,8 @@ pub(super) struct MergedSettings {
     pub(super) line: Vec<OsString>,
     pub(super) warnings: Vec<String>,
     pub(super) errors: Vec<SettingError>,
+    /// The data directories of the sources that have lost.
+    pub(super) overridden_dirs: Vec<PathBuf>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -249,6 +251,9 @@ impl<'c> Merger<'c> {
                     && flag.get_long() == Some(&setting.name) =>
             {
                 return Err(format!("differs from --{}; remove one of them", setting.name));
+            }
+            _ if setting.name == "data-dir" => {
+                self.merged.overridden_dirs.push(value.clone().into());
             }
             _ => {}
         }

@@ -26,6 +26,7 @@ fn checksums_cover_all_files() {
     let checked = shell(release, "sha256sum --check SHA256SUMS | LC_ALL=C sort");
     let expected = "DEPENDENCIES.txt: OK\n\
         etcd-VERSION-linux-aarch64.tar.gz: OK\netcd-VERSION-linux-x86_64.tar.gz: OK\n\
+        etcd-first-mirror_VERSION-1_amd64.deb: OK\netcd-first-mirror_VERSION-1_arm64.deb: OK\n\
         etcd-first_VERSION-1_amd64.deb: OK\netcd-first_VERSION-1_arm64.deb: OK\n";
     assert_eq!(checked.replace(env!("CARGO_PKG_VERSION"), "VERSION"), expected);
 }
@@ -45,7 +46,7 @@ fn programs_need_nothing_but_glibc_2_17() {
 #[test]
 #[ignore = "needs a release"]
 fn package_runs_the_first_example() {
-    let root = unpack("dpkg-deb --extract release/*_amd64.deb .");
+    let root = unpack("dpkg-deb --extract release/etcd-first_*_amd64.deb .");
     shell(root.path(), "ls etc/etcd.toml usr/share/doc/etcd-first/{CHANGELOG.md,DEPENDENCIES.txt}");
     assert_first_example(&root.path().join("usr"), "share/doc/etcd-first/README.md");
 }
@@ -61,4 +62,13 @@ fn program_for_arm64_matches_the_transcript() {
     let server = Server::start_command(&mut emulator);
     assert_transcript(&server, 0);
     assert!(server.stop("-TERM").0.success());
+}
+
+#[test]
+#[ignore = "needs a release"]
+fn package_of_the_mirror_takes_nothing_from_etcd() {
+    let root = unpack("dpkg-deb --raw-extract release/etcd-first-mirror_*_amd64.deb files");
+    assert_eq!(shell(root.path(), "find files -type f | sed '/DEBIAN\\|mirror/d'"), "");
+    let control = shell(root.path(), "cat files/DEBIAN/*");
+    assert!(!control.contains("etcd-server") && !control.contains("etcd.service"), "{control}");
 }
