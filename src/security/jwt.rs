@@ -129,7 +129,8 @@ impl JwtKeys {
         now: LogTime,
     ) -> Option<String> {
         let exp = now.0.div_ceil(SECOND).saturating_add(self.life.as_secs());
-        let (revision, password) = (access.changed().0.into(), Some(fingerprint(hash)));
+        let revision = access.changed().0.into();
+        let password = Some(fingerprint(hash));
         let claims = Claims { username: user.clone(), nbf: None, exp, revision, password };
         jsonwebtoken::encode(&Header::new(self.algorithm), &claims, self.signing.as_ref()?).ok()
     }
@@ -140,7 +141,9 @@ impl JwtKeys {
         let has_begun = nbf.is_none_or(|start| start <= Duration::from_nanos(now.0).as_secs_f64());
         let user = access.user(username.as_str()).filter(|_| has_begun && now.0 / SECOND < exp)?;
         let proof = match password {
-            Some(_) if revision.as_u64()? < access.enabled_since().0 => return None,
+            Some(_) if revision.as_u64()? < access.last_disabled().unwrap_or_default().0 => {
+                return None;
+            }
             Some(then) => {
                 Proof::Session(user.password.clone().filter(|it| fingerprint(it) == then)?)
             }

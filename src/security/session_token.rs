@@ -65,7 +65,8 @@ pub(super) fn is_interrupted(token: &str, access: &Access) -> bool {
     let end = token.split(SEPARATOR).nth(1).and_then(|end| end.parse::<u64>().ok());
     end.map(|end| end % ROUNDING).filter(|then| *then != 0).is_some_and(|then| {
         let events_since = (stamp(access) + STAMPS - then) % STAMPS;
-        events_since > access.changed().0.saturating_sub(access.enabled_since().0)
+        events_since
+            > access.changed().0.saturating_sub(access.last_disabled().unwrap_or_default().0)
     })
 }
 

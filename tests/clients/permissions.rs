@@ -6,6 +6,7 @@ use tempfile::TempDir;
 use crate::clients::caller::{Caller, bytes, list, revision, text};
 use crate::clients::choices::{Choices, KEYS};
 use crate::program::etcd_settings::command;
+use crate::support::checkpoints::until_checkpoint;
 use crate::support::users::{ALICE, ROOT, change, enable_auth};
 use crate::support::{Credentials, Server, WAIT_TIMEOUT};
 
@@ -274,10 +275,11 @@ fn session_ends_when_authentication_is_disabled() {
     for kind in ["simple", "jwt,sign-method=HS256,priv-key=key"] {
         let dir = TempDir::new().unwrap();
         std::fs::write(dir.path().join("key"), "shared").unwrap();
-        let start =
-            || Server::start_command(&mut command(&dir, &format!("-c 0 -s 0 --auth-token {kind}")));
+        let line = format!("-c 0 -s 0 -d data --checkpoint-bytes 24KiB --auth-token {kind}");
+        let start = || Server::start_command(&mut command(&dir, &line));
         let server = start();
-        let (anyone, nothing) = (Caller::of(&server.url), json!({}));
+        let anyone = Caller::of(&server.url);
+        let nothing = json!({});
         anyone.succeed("auth/user/add", &json!({"name": "root", "password": "open sesame"}));
         anyone.succeed("auth/user/grant", &json!({"user": "root", "role": "root"}));
         anyone.succeed("auth/enable", &nothing);
@@ -288,6 +290,9 @@ fn session_ends_when_authentication_is_disabled() {
         earlier.succeed("auth/disable", &nothing);
         anyone.succeed("auth/enable", &nothing);
         let later = anyone.log_in("root", "open sesame");
+        later.succeed("auth/role/add", &json!({"name": "newer than the session"}));
+        later.put("/large", &"v".repeat(30_000));
+        until_checkpoint(&dir.path().join("data"));
 
         let check = |server: &Server| {
             let error = earlier.at(&server.url).fail("kv/put", &put("/a"));

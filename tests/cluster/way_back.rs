@@ -12,6 +12,7 @@ use super::erasing::{assert_clean, run, set, until_status};
 use super::last_release::write_all_kinds;
 use super::old_history::{SMALL, write_history};
 use super::upgrade::{NEWEST, format, until_all_respond};
+use crate::support::checkpoints::until_checkpoint;
 use crate::support::cluster::Cluster;
 use crate::support::require::{LAST_RELEASE, RELEASE_0_6, require};
 use crate::support::users::{ROOT, enable_auth};
@@ -125,6 +126,26 @@ fn authentication_stays_enabled_on_the_way_back() {
         cluster.restart(0);
         assert_eq!(cluster.server(0).get("/v1/keys/secret").status, 401);
         assert_eq!(cluster.server(0).client_as("root", ROOT).get("/v1/keys/secret").status, 200);
+    }
+}
+
+#[test]
+#[ignore = "builds the last two releases first"]
+fn releases_read_a_checkpoint_with_a_preamble() {
+    for (released, version) in [(&LAST_RELEASE, "0.7.0"), (&RELEASE_0_6, "0.6.0")] {
+        let dir = TempDir::new().unwrap();
+        let flags = [&PORTS[..], &SMALL, &["--compatible-with", version]].concat();
+        let server = Server::start_with(dir.path(), &flags);
+        enable_auth(&server);
+        run(&["auth", "disable", "-d", dir.path().to_str().unwrap()]);
+        set(&server, "/large", &"v".repeat(30_000));
+        until_checkpoint(dir.path());
+        server.stop("-TERM");
+
+        let mut verify = program(require(released).as_path(), &["log", "verify", "-d"]);
+        let output = verify.arg(dir.path()).output().unwrap();
+        assert!(output.status.success() && output.stderr.is_empty(), "{output:?}");
+        assert!(String::from_utf8_lossy(&output.stdout).contains("checkpoint"), "{output:?}");
     }
 }
 

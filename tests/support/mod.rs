@@ -6,6 +6,7 @@
 
 pub mod advised;
 pub mod certs;
+pub mod checkpoints;
 pub mod cluster;
 pub mod conditions;
 pub mod etcd3;

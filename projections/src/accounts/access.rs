@@ -38,7 +38,7 @@ pub struct Access {
     pub(crate) position: Position,
     changed: EventNumber,
     enabled: bool,
-    enabled_since: EventNumber,
+    pub(crate) last_disabled: Option<EventNumber>,
     users: OrdMap<UserName, User>,
     roles: OrdMap<RoleName, RoleValue>,
     tokens: OrdMap<TokenId, Token>,
@@ -76,10 +76,9 @@ impl Access {
         self.changed
     }
 
-    /// Returns an event since which authentication has not been disabled. A snapshot does not have the earliest such
-    /// event, so after a restore this is the last one that had changed an account.
-    pub fn enabled_since(&self) -> EventNumber {
-        self.enabled_since
+    /// Returns the last event that has disabled authentication. Checkpoints of release 0.7.0 do not have it.
+    pub fn last_disabled(&self) -> Option<EventNumber> {
+        self.last_disabled
     }
 
     /// Returns a user; `None` if it does not exist.
@@ -278,7 +277,7 @@ impl Access {
         keys: impl IntoIterator<Item = (&'a KeyPath, &'a str, Option<LogTime>)>,
         secrets: impl IntoIterator<Item = (KeyPath, SecretHash)>,
     ) -> Option<Self> {
-        let mut access = Self { position, changed, enabled_since: changed, ..Self::default() };
+        let mut access = Self { position, changed, ..Self::default() };
         let mut secrets: OrdMap<KeyPath, SecretHash> = secrets.into_iter().collect();
         for (key, value, until) in keys {
             access.set(key, value, until, secrets.remove(key))?;
@@ -327,9 +326,7 @@ impl Access {
     pub(crate) fn apply(&mut self, event: &TreeEvent, secret: Option<&SecretHash>) {
         let Some(account) = account_of(&event.key) else { return };
         self.changed = event.number;
-        if !self.enabled {
-            self.enabled_since = event.number;
-        }
+        let was_enabled = self.enabled;
         match &event.change {
             TreeChange::Set { value, deadline, .. } => {
                 let noted = self.set(&event.key, &value.encoded(), *deadline, secret.cloned());
@@ -344,6 +341,9 @@ impl Access {
             TreeChange::DeleteDir | TreeChange::Refresh { .. } => {
                 unreachable!("{} is an account's", event.key)
             }
+        }
+        if was_enabled && !self.enabled {
+            self.last_disabled = Some(event.number);
         }
     }
 }

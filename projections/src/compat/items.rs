@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use etcd_log::{KeyPath, LogTime, SecretHash};
+use etcd_log::{EventNumber, KeyPath, LogTime, SecretHash};
 use serde::{Deserialize, Serialize};
 
 use super::StoredRequest;
@@ -85,6 +85,8 @@ pub enum StateItem {
     Revision(RevisionCounter),
     /// A part of a large restore.
     Staged(Arc<StagedPart>),
+    /// The last event that has disabled authentication; absent if there is none.
+    AuthDisabled(EventNumber),
 }
 
 impl From<SnapshotItem> for StateItem {
@@ -116,6 +118,7 @@ macro_rules! conversion {
                     $from::Secret { key, hash } => Self::Secret { key, hash },
                     $from::Revision(counter) => Self::Revision(counter),
                     $from::Staged(part) => Self::Staged(part),
+                    $from::AuthDisabled(event) => Self::AuthDisabled(event),
                 }
             }
         }
@@ -137,7 +140,7 @@ impl State {
             StateItem::Event(event) => Some(SnapshotItem::Event(event)),
             StateItem::Request(first) => Some(SnapshotItem::Request(first)),
             StateItem::Secret { key, hash } => Some(SnapshotItem::Secret { key, hash }),
-            StateItem::Revision(_) | StateItem::Staged(_) => None,
+            StateItem::Revision(_) | StateItem::Staged(_) | StateItem::AuthDisabled(_) => None,
         })
     }
 
@@ -153,6 +156,7 @@ impl State {
             CheckpointItem::Event(_)
             | CheckpointItem::Request(_)
             | CheckpointItem::Staged(_)
+            | CheckpointItem::AuthDisabled(_)
             | CheckpointItem::Secret { .. } => (2, None),
         });
         items.into_iter().map(StateItem::from)

@@ -73,6 +73,7 @@ impl Redaction {
             CheckpointItem::Staged(_) => true,
             CheckpointItem::Directory { .. }
             | CheckpointItem::Secret { .. }
+            | CheckpointItem::AuthDisabled(_)
             | CheckpointItem::Revision(_) => false,
         }
     }
@@ -149,6 +150,7 @@ impl Redaction {
             }
             CheckpointItem::Directory { .. }
             | CheckpointItem::Secret { .. }
+            | CheckpointItem::AuthDisabled(_)
             | CheckpointItem::Revision(_) => {}
         }
         Some(item)

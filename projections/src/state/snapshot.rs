@@ -112,6 +112,8 @@ pub enum CheckpointItem {
     Revision(RevisionCounter),
     /// A part of a large restore.
     Staged(Arc<StagedPart>),
+    /// The last event that has disabled authentication; absent if there is none.
+    AuthDisabled(EventNumber),
 }
 
 /// The error of items that do not match their header.
@@ -192,7 +194,8 @@ impl State {
         };
         let secrets = self.access.secrets().map(secret);
         let staged = self.staged.parts().cloned().map(CheckpointItem::Staged);
-        counter.into_iter().chain(nodes).chain(events).chain(requests).chain(secrets).chain(staged)
+        let access = secrets.chain(self.access.last_disabled.map(CheckpointItem::AuthDisabled));
+        counter.into_iter().chain(nodes).chain(events).chain(requests).chain(access).chain(staged)
     }
 
     /// Drops the state, and calls `step` after every few hundred keys that no copy shares. The caller can
@@ -218,34 +221,24 @@ impl State {
         let (mut events, mut requests, mut secrets) = (Vec::new(), Vec::new(), Vec::new());
         let (mut counter, mut staged) = (RevisionCounter::default(), Staged::default());
         let mut placeholders = Placeholders::default();
-        let nodes = items.into_iter().filter_map(|item| match item {
-            CheckpointItem::File { key, value, deadline, revisions } => {
-                placeholders.add(&value);
-                Some((key, TreeEntry::File { value, deadline }, revisions))
+        let mut last_disabled = None;
+        let nodes = items.into_iter().filter_map(|item| {
+            match item {
+                CheckpointItem::File { key, value, deadline, revisions } => {
+                    placeholders.add(&value);
+                    return Some((key, TreeEntry::File { value, deadline }, revisions));
+                }
+                CheckpointItem::Directory { key } => {
+                    return Some((key, TreeEntry::Directory, KeyRevisions::default()));
+                }
+                CheckpointItem::Event(event) => events.push(event),
+                CheckpointItem::Request(first) => requests.push(RequestRecord::from(&*first)),
+                CheckpointItem::Secret { key, hash } => secrets.push((key, hash)),
+                CheckpointItem::Revision(found) => counter = found,
+                CheckpointItem::Staged(part) => staged.add(part),
+                CheckpointItem::AuthDisabled(event) => last_disabled = Some(event),
             }
-            CheckpointItem::Directory { key } => {
-                Some((key, TreeEntry::Directory, KeyRevisions::default()))
-            }
-            CheckpointItem::Event(event) => {
-                events.push(event);
-                None
-            }
-            CheckpointItem::Request(first) => {
-                requests.push(RequestRecord::from(&*first));
-                None
-            }
-            CheckpointItem::Secret { key, hash } => {
-                secrets.push((key, hash));
-                None
-            }
-            CheckpointItem::Revision(found) => {
-                counter = found;
-                None
-            }
-            CheckpointItem::Staged(part) => {
-                staged.add(part);
-                None
-            }
+            None
         });
         let position = header.position;
         let tree = KeyTree::restore(position, nodes);
@@ -261,7 +254,8 @@ impl State {
         let requests = Requests::restore(position, header.forgotten, requests);
         let requests = requests.ok_or(RestoreError::Order)?;
         let access = Access::restore(position, header.access, account_values(&tree), secrets);
-        let access = access.ok_or(RestoreError::Secrets)?;
+        let mut access = access.ok_or(RestoreError::Secrets)?;
+        access.last_disabled = last_disabled;
         Ok(Self {
             position,
             quotas: Quotas::restore(&tree),

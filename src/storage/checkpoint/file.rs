@@ -11,7 +11,8 @@
 //! That is format 2. From log format 9 on, a checkpoint has format 3: after the first line, each item is
 //! [packed](etcd_log::pack), and follows its length, four bytes in little-endian order.
 //!
-//! The hash covers the compressed lines. It is stored in a frame that zstd skips, so `zstd -dc`
+//! The hash covers the compressed lines, and the `preamble` that some files have before them.
+//! It is stored in a frame that zstd skips, so `zstd -dc`
 //! prints a checkpoint.
 //!
 //! ```text
@@ -24,12 +25,13 @@ use std::io::{self, BufRead as _, BufReader, BufWriter, Read as _, Seek as _, Wr
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
-use etcd_log::{Digest, IoError, LogFormat, LogId, Membership, RaftIndex, format_of};
+use etcd_log::{Digest, EventNumber, IoError, LogFormat, LogId, Membership, RaftIndex, format_of};
 use etcd_projections::{CheckpointItem, Position, Redaction, RestoreError, SnapshotHeader, State};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::items::{self, Encoding, ItemError, ParseError};
+use super::preamble;
 use crate::storage::disk_space::DiskSpace;
 
 /// The newest format of checkpoints.
@@ -104,6 +106,9 @@ struct Meta {
     membership_at: Option<LogId>,
     /// The totals that the following items are checked against.
     summary: SnapshotHeader,
+    /// The item that is in the preamble.
+    #[serde(skip)]
+    auth_disabled: Option<EventNumber>,
 }
 
 /// The reason why a checkpoint cannot be written or read.
@@ -172,7 +177,8 @@ pub(super) fn write(file: &File, mut checkpoint: Checkpoint, disk: &DiskSpace) -
     let summary = checkpoint.state.snapshot_header();
     let applied = checkpoint.applied;
     let format = if checkpoint.state.format() >= LogFormat::BYTES { FORMAT } else { FIRST_FORMAT };
-    let meta = Meta { format, applied, membership, membership_at, summary };
+    let auth_disabled = checkpoint.state.access().last_disabled();
+    let meta = Meta { format, applied, membership, membership_at, summary, auth_disabled };
     write_items(file, &meta, disk, |sink| checkpoint.state.drain_checkpoint_items(sink))
 }
 
@@ -201,13 +207,17 @@ fn write_items(
 ) -> io::Result<()> {
     let out = Syncing { file, disk, unsynced: 0 };
     out.check_reserve()?;
-    let hashing = Hashing { out, hash: Xxh3::new() };
+    let mut hashing = Hashing { out, hash: Xxh3::new() };
+    preamble::write(&mut hashing, meta.auth_disabled)?;
     let compressed = zstd::Encoder::new(BufWriter::with_capacity(BUFFER_BYTES, hashing), LEVEL)?;
     let mut out = BufWriter::with_capacity(BUFFER_BYTES, compressed);
     serde_json::to_writer(&mut out, meta)?;
     out.write_all(b"\n")?;
     let mut bytes = Vec::new();
     items(&mut |item| {
+        if let CheckpointItem::AuthDisabled(_) = item {
+            return Ok(());
+        }
         bytes.clear();
         encoding_of(meta.format).write(&mut bytes, &item)?;
         out.write_all(&bytes)
@@ -235,6 +245,8 @@ pub(super) fn read<S>(
     let (meta, text) = open(file, path)?;
     let (entry, header) = (meta.applied.map(|id| id.index), &meta.summary);
     let state = items::read(text, encoding_of(meta.format), |items| {
+        let items =
+            &mut meta.auth_disabled.map(CheckpointItem::AuthDisabled).into_iter().chain(items);
         build(Contents { entry, header, items })
     });
     let state = state.map_err(|error| item_error(path, error))?;
@@ -252,7 +264,9 @@ fn open(
     file.rewind().map_err(IoError::at("read", path))?;
     let length = check(&mut file, path)?;
     file.rewind().map_err(IoError::at("read", path))?;
-    read_meta(file.take(length), path)
+    let auth_disabled = preamble::read(&file).map_err(IoError::at("read", path))?;
+    let (meta, text) = read_meta(file.take(length), path)?;
+    Ok((Meta { auth_disabled, ..meta }, text))
 }
 
 /// Returns the last entry and the position of a checkpoint, without verifying it.
