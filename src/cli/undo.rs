@@ -82,14 +82,15 @@ impl UndoArgs {
             skip(&mut query.keys, pattern)?;
         }
         let basis = self.plan.map_or(Basis::Fresh, Basis::Exactly);
-        let line = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
+        let line = || std::env::args_os().map(|word| word.to_string_lossy().into_owned());
         let command = UndoCommand {
             query: query.into_undo(Undo { included: self.include.into_iter().collect(), basis }),
             shown,
             write_to,
             consent,
             settle: self.settle,
-            connection: connection_in(line),
+            connection: words_of(&[CONNECTION, MIRROR], line()),
+            connection_to_etcd: words_of(&[MIRROR], line()),
         };
         run(async |out| {
             check_names(&mut client, &names, &command.query).await?;
@@ -124,10 +125,10 @@ fn skip(keys: &mut KeySelection, written: KeyPattern) -> Result<(), clap::Error>
     Ok(())
 }
 
-/// Returns the words of a command line that say how to reach the machines and etcd, without passwords.
-fn connection_in(line: impl Iterator<Item = String>) -> Vec<String> {
+/// Returns the words of a command line for the flags under some headings of the help, without passwords.
+fn words_of(headings: &[&str], line: impl Iterator<Item = String>) -> Vec<String> {
     let command = UndoArgs::augment_args(Command::new("undo"));
-    let connects = |arg: &&Arg| matches!(arg.get_help_heading(), Some(CONNECTION | MIRROR));
+    let connects = |arg: &&Arg| arg.get_help_heading().is_some_and(|it| headings.contains(&it));
     let mut line = line.take_while(|word| word != "--");
     let mut words = Vec::new();
     while let Some(word) = line.next() {
@@ -175,7 +176,7 @@ mod tests {
     #[test]
     fn way_back_keeps_the_connection_and_no_password() {
         let line = "etcd undo /a -yua:1 --at -1h --user=bob:secret --in-parts --write-user eve:secret -- -d";
-        let words = connection_in(line.split(' ').map(String::from));
+        let words = words_of(&[CONNECTION, MIRROR], line.split(' ').map(String::from));
         assert_eq!(words.join(" "), "-u a:1 --user bob --in-parts --write-user eve");
     }
 }

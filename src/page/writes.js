@@ -171,11 +171,12 @@ export class Writes {
     }
   }
 
-  /** Shows a message with a button that reverts a command, unless the keys have changed since. */
+  /** Shows a message with a button that reverts a command, unless the keys have changed since. A hazard leads to a plan. */
   undo(key, index, message, instead = null) {
+    const restore = (more = {}) => ask("POST", restorePath(key), { at: index - 1, leases: true, if_index: index, ...more });
     const revert = async () => {
       try {
-        if (index) return await (await ask("POST", restorePath(key), { at: index - 1, leases: true, if_index: index })).json();
+        if (index) return await (await restore()).json();
       } catch (error) {
         if (!instead || ![403, 410, 503].includes(error.status)) throw error;
       }
@@ -183,11 +184,22 @@ export class Writes {
       return instead();
     };
     const back = async () => {
+      // Without a preview, the revert itself reports the cause.
+      if (index && (await restore({ dry_run: true }).then(hasHazards, () => false))) {
+        await this.revert(key, index - 1);
+        return;
+      }
       notify(await revert().then((result) => (result?.changed === 0 ? "Nothing to undo." : "Undone."), (error) => error.message));
       this.go({ key });
     };
     notify(message, button({ id: "undo", onclick: back }, "Undo"));
   }
+}
+
+/** Whether a preview has hazards. A lease is none if the user takes back their own write. */
+async function hasHazards(preview) {
+  await preview.body.cancel();
+  return (preview.headers.get("x-etcd-hazards") ?? "").split(",").some((hazard) => hazard && !hazard.startsWith("lease="));
 }
 
 /** Asks whether a value should be saved although it is broken JSON, unless that before it was broken too. */

@@ -119,7 +119,7 @@ impl Snapshot<'_> {
                 return Err(SnapshotError::WouldBeOpen { is_certain: knows_end });
             }
             tracing::warn!(
-                "authentication is disabled in those accounts, so only client certificates or a private socket protect the restored etcd"
+                "authentication is disabled in those accounts, so the restored etcd is open unless it requires client certificates or has a private socket; if the source has users, take the accounts from a newer snapshot"
             );
         }
         if let (None, Some(since)) = (at, hindsight.behind_since) {

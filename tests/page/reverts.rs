@@ -160,3 +160,40 @@ fn default_span_leaves_the_takeover_alone_and_the_button_counts_deletions() {
     window.until("document.querySelector('#undo')");
     assert_eq!(["a", "b", "new"].map(|key| crate::page::value(&server, key)), ["new", "old", ""]);
 }
+
+#[test]
+#[ignore = "needs Chromium"]
+fn undo_of_a_deletion_shows_a_hazard_and_names_what_did_not_stay() {
+    const NAMESPACE: &str = "/registry/namespaces/shop";
+    const POD: &str = "/registry/pods/shop/web";
+    let browser = Browser::take();
+    let dir = TempDir::new().unwrap();
+    let server = Server::start(dir.path());
+    for key in [NAMESPACE, POD] {
+        let object = json!({"apiVersion": "v1", "kind": "Thing", "metadata": {"uid": key}});
+        server.post(&format!("/v1/keys{key}"), &[("value", &object.to_string())]);
+    }
+    let delete = |key| server.delete(&format!("/v1/keys{key}")).status;
+    let window = browser.open(&format!("{}/?key={POD}", server.url), WIDE);
+    let shows = |what: &str, text: &str| {
+        window.until(&format!("document.querySelector('{what}').textContent.includes('{text}')"));
+    };
+    window.click("#delete");
+    window.click("dialog .main");
+    shows("#message", "Deleted");
+    delete(NAMESPACE);
+
+    window.click("#undo");
+    shows("dialog", "will be left alone: its namespace");
+    window.click("#include-orphan");
+    shows("dialog", "1 key to revert");
+
+    // The page reads the keys again when this test lets it.
+    window.run("const real = setTimeout; window.held = [];
+        window.setTimeout = (later, delay) => (delay === 3000 ? held.push(later) : real(later, delay))");
+    window.click("dialog .main");
+    shows("#message", "Reverted 1 key");
+    assert_eq!(delete(POD), 200);
+    window.run("held.forEach((later) => later())");
+    shows("#message", "did not stay: /registry/pods/shop/web was deleted again");
+}

@@ -107,6 +107,9 @@ impl<'a> ConflictLine<'a> {
             ConflictReason::Changed { index, by } => {
                 Self { index: Some(index.0), by: by.as_ref(), ..line("changed") }
             }
+            ConflictReason::ChangedInSource => {
+                Self { reason: Some("changed after the first plan"), ..line("changed") }
+            }
             ConflictReason::Expired => line("expired"),
             ConflictReason::Erased => line("erased"),
             ConflictReason::Held => {

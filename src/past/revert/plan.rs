@@ -4,7 +4,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use etcd_log::{
-    Command, EventNumber, KeyPath, LogFormat, LogId, Restore, RestoreChange, RevertGuard, Revision,
+    Command, EventNumber, KeyPath, KeyRange, LogFormat, LogId, Restore, RestoreChange, RevertGuard,
+    Revision,
 };
 use etcd_projections::Position;
 use xxhash_rust::xxh3::Xxh3;
@@ -18,6 +19,7 @@ use super::source::SourcePlan;
 use crate::past::diff::NetChange;
 use crate::past::error::PastError;
 use crate::replica::ReadPermit;
+use crate::storage::events::EventSpan;
 
 /// The command of a revert, and its net changes.
 pub(in crate::past) struct Plan {
@@ -56,7 +58,8 @@ pub struct Preview {
 
 /// Returns whether a revert fits into one command. From log format 9 on, a larger one is staged.
 fn fits(revert: &Restore, format: LogFormat) -> Result<bool, PastError> {
-    let (changes, can_stage) = (revert.changes.len(), format >= LogFormat::BYTES);
+    let changes = revert.changes.len();
+    let can_stage = format >= LogFormat::BYTES;
     let max = if can_stage { Command::MAX_CHANGES } else { Restore::MAX_CHANGES };
     if changes > max {
         return Err(PastError::TooLarge { what: "Changes", found: changes, max });
@@ -97,10 +100,27 @@ impl<'a> Planner<'a> {
         }
         let before = self.targets.len();
         match KeyTarget::of(key, earlier, scene) {
+            Ok(Some(_)) if self.is_changed_in_source(key)? => {
+                self.conflicts
+                    .push(Conflict { key: key.clone(), reason: ConflictReason::ChangedInSource });
+            }
             Ok(target) => self.targets.extend(target),
             Err(reason) => self.conflicts.push(Conflict { key: key.clone(), reason }),
         }
         Ok(self.targets.len() > before)
+    }
+
+    /// Returns whether the source of a mirror is known to have changed a key since the earlier plan.
+    fn is_changed_in_source(&self, key: &KeyPath) -> Result<bool, PastError> {
+        let Scene { query, present, reader, base, .. } = self.scene;
+        let Some(seen) = query.earlier_plan().filter(|_| present.tree.mirror().is_some()) else {
+            return Ok(false);
+        };
+        if let Some(now) = present.get(key) {
+            return Ok(now.revisions.modified > seen.revision);
+        }
+        let since = EventSpan { after: seen.event.min(base.event), upto: base.event };
+        Ok(reader.first_change(&KeyRange::of(key), since)?.is_some())
     }
 
     /// Adds a key that the earlier plan had, and that this event has changed since. It is left alone.
@@ -137,7 +157,9 @@ impl<'a> Planner<'a> {
         let hash = hash_of(&targets, &review);
         let id = match query.earlier_plan() {
             Some(earlier) => PlanId { hash, ..earlier },
-            None => PlanId { event: base.event, time: scene.now, hash },
+            None => {
+                PlanId { event: base.event, revision: present.revision(), time: scene.now, hash }
+            }
         };
 
         let mut guard = None;

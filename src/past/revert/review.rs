@@ -19,7 +19,7 @@ pub struct Review {
     pub hazards: HazardCounts,
     /// What they need outside the store.
     pub steps: BTreeSet<OutsideStep>,
-    /// The directories of Kubernetes that were read for this. The review tells of their other keys too.
+    /// The directories of Kubernetes that were read for this. The review covers their other keys too.
     pub registries: Vec<KeyPath>,
 }
 

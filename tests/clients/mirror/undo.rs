@@ -126,7 +126,15 @@ fn lost_writes_return(flags: &[&str], has_new_id: bool) {
     assert!(after(&out, "! /both is left alone").ends_with("(--include rewritten)"), "{out}");
     let rest = "/changed=lost /created=lost /later-changed=later /later-created=later";
     assert_eq!(contents(&source), format!("/both=later {rest}"), "{out}");
-    undo(&pair, &format!("/both {words} --include rewritten"), 0);
+
+    let words = format!("/both {words} --include rewritten");
+    let line = format!("undo {words} --write-to {} -u {}", pair.source.url, pair.server().url);
+    let asking = etcd(&line.split_whitespace().collect::<Vec<_>>());
+    let (status, out) = interrupted(asking, "1 key to undo", || drop(source.put("/both", "fix")));
+    assert_eq!((status, contents(&source)), (5, format!("/both=fix {rest}")), "{out}");
+
+    let out = undo(&pair, &words, 0);
+    assert!(after(&out, "to undo this").contains("--write-to"), "{out}");
     assert_eq!(contents(&source), format!("/both=lost {rest}"));
 }
 

@@ -35,6 +35,8 @@ pub enum ConflictReason {
         /// Its user.
         by: Option<UserName>,
     },
+    /// The source of a mirror has set or deleted it since an earlier plan.
+    ChangedInSource,
     /// It has expired since, by itself or with its lease.
     Expired,
     /// Its earlier value is erased.
@@ -169,7 +171,8 @@ impl KeyTarget {
     }
 
     pub(in crate::past) fn change(&self) -> RestoreChange {
-        let (key, ttl) = (self.net.key.clone(), self.ttl);
+        let key = self.net.key.clone();
+        let ttl = self.ttl;
         match (self.value().cloned(), self.lease) {
             (Some(value), Some(lease)) => RestoreChange::SetLeased { key, value, ttl, lease },
             (Some(value), None) => RestoreChange::set(key, value, ttl),

@@ -6,7 +6,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use etcd_log::{EventNumber, LogTime};
+use etcd_log::{EventNumber, LogTime, Revision};
 use itertools::Itertools as _;
 use serde::{Deserialize, Serialize};
 
@@ -16,6 +16,8 @@ use serde::{Deserialize, Serialize};
 pub struct PlanId {
     /// The last event that the plan has seen.
     pub(in crate::past) event: EventNumber,
+    /// The revision of the keys that it has seen. A diverged mirror has no events for those of its source.
+    pub(in crate::past) revision: Revision,
     /// The time to which its relative points in time refer.
     pub(in crate::past) time: LogTime,
     pub(in crate::past) hash: u64,
@@ -28,7 +30,7 @@ pub struct InvalidPlanId;
 
 impl fmt::Display for PlanId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:x}-{:x}-{:016x}", self.event.0, self.time.0, self.hash)
+        write!(f, "{:x}-{:x}-{:x}-{:016x}", self.event.0, self.revision.0, self.time.0, self.hash)
     }
 }
 
@@ -37,10 +39,15 @@ impl FromStr for PlanId {
 
     fn from_str(text: &str) -> Result<Self, InvalidPlanId> {
         let numbers = text.trim().split('-').map(|word| u64::from_str_radix(word, 16));
-        let Some([Ok(event), Ok(time), Ok(hash)]) = numbers.collect_array() else {
+        let Some([Ok(event), Ok(revision), Ok(time), Ok(hash)]) = numbers.collect_array() else {
             return Err(InvalidPlanId);
         };
-        Ok(Self { event: EventNumber(event), time: LogTime(time), hash })
+        Ok(Self {
+            event: EventNumber(event),
+            revision: Revision(revision),
+            time: LogTime(time),
+            hash,
+        })
     }
 }
 

@@ -45,6 +45,10 @@ impl<'a> Present<'a> {
         }
     }
 
+    pub(in crate::past) fn revision(self) -> Revision {
+        self.source.map_or(self.tree.revision(), |keys| keys.source.revision)
+    }
+
     /// Returns whether a key is not as the mirror has recorded it.
     pub(in crate::past) fn differs(self, key: &KeyPath) -> bool {
         self.source.is_some_and(|source| source.differing.contains_key(key.as_bytes()))

@@ -81,12 +81,12 @@ impl Dialogue<'_> {
 
 impl UndoCommand {
     /// Completes the command that undoes the changes of a plan.
-    pub(super) fn way_back(&self, command: &str, plan: &Plan) -> String {
+    pub(super) fn way_back(command: &str, plan: &Plan, connection: &[String]) -> String {
         let mut words = vec![command.to_owned()];
         if !plan.hazards.is_empty() {
             words.push(format!("--include {}", itertools::join(plan.hazards.keys(), ",")));
         }
-        words.extend(self.connection.iter().map(|word| shell_word(word)));
+        words.extend(connection.iter().map(|word| shell_word(word)));
         words.join(" ")
     }
 

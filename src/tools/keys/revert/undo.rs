@@ -40,8 +40,10 @@ pub struct UndoCommand {
     pub consent: Consent,
     /// The time after which the keys are read again.
     pub settle: Duration,
-    /// The words with which another command reaches the same machines.
+    /// The words with which another command reaches the same machines, and the same etcd.
     pub connection: Vec<String>,
+    /// Those of them that concern the etcd.
+    pub connection_to_etcd: Vec<String>,
 }
 
 /// Whether a plan is applied.
@@ -175,7 +177,7 @@ impl UndoCommand {
 
         let response = send(client, &query, Mode::Revert).await?;
         let Reverted { index, changed, .. } = serde_json::from_slice(&response.body)?;
-        let back = self.way_back(&format!("etcd undo --command {index}"), plan);
+        let back = Self::way_back(&format!("etcd undo --command {index}"), plan, &self.connection);
         out.json(&json!({"action": "UNDO", "changed": changed, "index": index, "undo": [back]}));
         out.text(&format!("undid {} in command {index}", keys(changed)));
         out.text(&format!("to undo this: {back}"));
@@ -195,11 +197,13 @@ impl UndoCommand {
                 self.same_keys()
             )
         });
-        let (back, place): (Vec<_>, _) = if writer.is_diverged {
-            (selections.collect(), ", run on a mirror that follows this etcd")
+        let (connection, place) = if writer.is_diverged {
+            (&self.connection_to_etcd, ", run on a mirror that follows this etcd")
         } else {
-            (selections.map(|command| self.way_back(&command, plan)).collect(), "")
+            (&self.connection, "")
         };
+        let back: Vec<_> =
+            selections.map(|command| Self::way_back(&command, plan, connection)).collect();
 
         let changed = writer.changed;
         out.json(&json!({"action": "UNDO", "changed": changed, "revision": last, "undo": back}));

@@ -177,7 +177,8 @@ impl Writer {
             }
             Err(error) => error,
         };
-        let (url, again) = (&self.endpoint.url, &self.again);
+        let url = &self.endpoint.url;
+        let again = &self.again;
         let done = format!("; reverted {} of {}", self.changed, keys(self.total));
         let name = |key: &[u8]| Printable(KeyPath::from_bytes(key).unwrap_or_else(KeyPath::top));
         Err(match error {
@@ -202,7 +203,8 @@ impl Writer {
 
 /// Returns the first writes within the limits, at least one, and their bytes.
 fn first_part(writes: &[GuardedWrite], max: PartLimits) -> (&[GuardedWrite], usize) {
-    let (mut count, mut bytes) = (0, 0);
+    let mut count = 0;
+    let mut bytes = 0;
     for write in writes.iter().take(max.keys) {
         if count > 0 && bytes + write.size() > max.bytes {
             break;
