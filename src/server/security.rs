@@ -13,6 +13,7 @@ use crate::peers::Sockets;
 use crate::storage::data_dir::DataDir;
 use crate::tls::{FlagNames, PeerCheck, PortKind, Purpose, ReloadableTls, TlsFileError, TlsFiles};
 use crate::util::blocking::blocking;
+use crate::util::error_chain::ErrorChain;
 use crate::util::task;
 
 /// The TLS configuration of the ports.
@@ -62,6 +63,10 @@ impl Security {
             );
         }
         let peers = peers.or_else(|| own.as_ref().map(|own| own.live.clone()));
+        // A machine must also start on a full disk.
+        if let Err(error) = data_dir.note_tls_only(peers.is_some() && !tls.plain_too) {
+            tracing::warn!("{}", ErrorChain(&error));
+        }
         let (has_auto_for_clients, plain_too) = (tls.auto, tls.plain_too);
         Ok(Self { clients, auto, has_auto_for_clients, peers, own, plain_too })
     }

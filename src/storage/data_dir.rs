@@ -47,6 +47,7 @@ pub fn admin_socket_path(dir: &Path) -> PathBuf {
 
 /// The file that makes a machine use TLS between machines, whatever its flags are.
 const TLS_REQUIRED: &str = "tls-required";
+const TLS_ONLY: &str = "was-tls-only";
 const MIRROR: &str = "is-mirror";
 const PROTECTED: &str = "is-protected";
 
@@ -222,6 +223,16 @@ impl DataDir {
         Ok(())
     }
 
+    /// Records whether the peer port is closed to machines without TLS, so that an outdated URL does not open it.
+    pub(crate) fn note_tls_only(&self, is_tls_only: bool) -> Result<(), IoError> {
+        let path = self.path.join(TLS_ONLY);
+        match (path.exists(), is_tls_only) {
+            (false, true) => write_durably(&path, |_: &File| Ok(())),
+            (true, false) => fs::remove_file(&path).map_err(IoError::at("remove", &path)),
+            _ => Ok(()),
+        }
+    }
+
     /// Returns the path of the file that [`Self::require_peer_tls`] writes.
     pub fn tls_required(&self) -> PathBuf {
         self.path.join(TLS_REQUIRED)
@@ -323,7 +334,7 @@ pub fn identity_of(dir: &Path) -> Result<Option<Identity>, DataDirError> {
 
 /// Returns whether a directory has a machine, and no mark that it needs TLS between machines.
 pub(crate) fn may_have_plain_peers(dir: &Path) -> bool {
-    let is_marked = [TLS_REQUIRED, PROTECTED].iter().any(|mark| dir.join(mark).exists());
+    let is_marked = [TLS_REQUIRED, TLS_ONLY, PROTECTED].iter().any(|mark| dir.join(mark).exists());
     !is_marked && matches!(identity_of(dir), Ok(Some(_)))
 }
 

@@ -65,7 +65,9 @@ fn plain_url_opens_neither_a_port_with_tls_nor_a_new_cluster() {
     let ca = Party::authority(VALID);
     let dir = ca.issue(VALID).files(&[&ca]);
     Server::start(&dir.path().join("known")).stop("-TERM");
-    for rest in [",https://127.0.0.1:0 -d known", " -d known -i", " -d new"] {
+    Server::start_command(&mut command(&dir, &format!("-c 0 -s 0 {FOR_PEERS} -d closed")))
+        .stop("-TERM");
+    for rest in [" -d closed", ",https://127.0.0.1:0 -d known", " -d known -i", " -d new"] {
         let line = format!("-c 0 {FOR_PEERS} --listen-peer-urls http://127.0.0.1:0{rest}");
         Server::launch(&mut command(&dir, &line)).wait_for_log("has none; use https://");
     }
