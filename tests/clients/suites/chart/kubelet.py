@@ -27,8 +27,6 @@ class Pod:
         for claim in owner["spec"].get("volumeClaimTemplates", []):
             (self.directory / claim["metadata"]["name"]).mkdir(parents=True, exist_ok=True)
         self.write_volumes()
-        if not (self.directory / "etcd").exists():
-            (self.directory / "etcd").symlink_to(PROGRAM)
 
     def write_volumes(self) -> None:
         for volume in self.spec["volumes"]:
@@ -88,7 +86,9 @@ class Pod:
         command = [self.localize(container, word) for word in words]
         self.process = processes.start(self.name, command, self.environment(container))
 
-    def start(self) -> None:
+    def start(self, program: Path = PROGRAM) -> None:
+        (self.directory / "etcd").unlink(missing_ok=True)
+        (self.directory / "etcd").symlink_to(program)
         self.waiting = [*self.spec.get("initContainers", []), self.container]
         self.launch(self.waiting.pop(0))
 
