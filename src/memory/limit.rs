@@ -79,7 +79,7 @@ fn of_system(total: Option<u64>, read: impl Fn(&Path) -> String) -> Option<u64> 
     of_groups.chain(total).min()
 }
 
-/// Reads a file with one number, or the statistics of version 1. Only these tell of the groups above a container.
+/// Reads a file with one number, or the statistics of version 1. Only these have the limits of the groups above a container.
 fn limit_in(text: &str) -> Option<u64> {
     let inherited = text.lines().find_map(|line| line.strip_prefix("hierarchical_memory_limit "));
     inherited.unwrap_or(text).trim().parse().ok()

@@ -61,7 +61,8 @@ impl Session<'_> {
             .recorder
             .read(|tree| Some(tree.mirror().and_then(Mirror::open_gap)?.start.revision));
         let (start, next) = (start.ok_or(Halt::Overtaken)?, pages.next_key().map(Vec::from));
-        let (waiting, amount) = Default::default();
+        let waiting = Vec::new();
+        let amount = Amount::default();
         let mut listing =
             Listing { session: self, gap, start, watch, revision, next, waiting, amount };
         while listing.next.is_some() {

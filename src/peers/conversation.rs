@@ -11,9 +11,9 @@ use etcd_log::NodeId;
 use super::encoding;
 use super::error::CallError;
 use super::frame::{self, Envelope, Frame, FrameError, FrameKind};
-use super::message::Response;
 use super::network::Stream;
 use super::refusal::PeerRefusal;
+use super::response::Response;
 
 /// One request on one connection, with its response.
 pub struct Conversation {

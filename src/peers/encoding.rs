@@ -12,7 +12,7 @@ use std::sync::Arc;
 use etcd_log::{Entry, LaterWord, WRITE_ENTRIES, is_packed, pack, unpack};
 use serde::{Deserialize, Serialize};
 
-use super::message::Request;
+use super::request::Request;
 
 /// The initial capacity of the buffer for a message, sufficient for most.
 const FIRST_BYTES: usize = 512;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::message::LeaderHint;
+use super::response::LeaderHint;
 use crate::util::lock::lock;
 
 /// The maximum length of a hinted address: the longest host name, and a port.

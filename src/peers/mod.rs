@@ -21,12 +21,13 @@ mod encoding;
 mod error;
 mod frame;
 mod hints;
-mod message;
 mod mirror;
 mod network;
 mod progress;
 mod protocol;
 mod refusal;
+mod request;
+mod response;
 mod server;
 mod signals;
 #[cfg(test)]
@@ -41,10 +42,6 @@ pub use details::{Details, ErasureStatus, history_lost_with};
 pub use encoding::{decode_entries, encode_entries, split_entries};
 pub use error::CallError;
 pub use frame::{Frame, FrameError, MAX_BYTES, VERSION as PROTOCOL_VERSION};
-pub use message::{
-    Acknowledgement, Appended, HistoryPart, HistoryRequest, LeaderHint, LogPosition, MemberAction,
-    Request, Response, Secret, Status,
-};
 pub use mirror::{
     GapStart, GapStatus, KnownState, LastComparison, MirrorState, MirrorStatus, Recording,
 };
@@ -52,4 +49,6 @@ pub use network::{Connect, Connecting, Sockets, Stream, transfer_time};
 pub use progress::ProgressTimeout;
 pub(crate) use protocol::SAME_PROTOCOL;
 pub use refusal::{MemberRefusal, PeerRefusal, ProposalError};
+pub use request::{HistoryPart, HistoryRequest, MemberAction, Request, Secret};
+pub use response::{Acknowledgement, Appended, LeaderHint, LogPosition, Response, Status};
 pub use server::{Handler, Incoming, serve, serve_at};

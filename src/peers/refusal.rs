@@ -5,7 +5,7 @@ use std::sync::Arc;
 use etcd_log::{ClusterId, Index, LogId, NodeId};
 use serde::{Deserialize, Serialize};
 
-use super::message::LeaderHint;
+use super::response::LeaderHint;
 
 /// Why proposed commands were not accepted, or may not have been.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]

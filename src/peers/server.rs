@@ -10,10 +10,11 @@ use etcd_log::{ClusterId, NodeId};
 use super::connection_slots::{ConnectionSlot, ConnectionSlots};
 use super::encoding;
 use super::frame::{self, Envelope, Frame, FrameError, FrameKind, MAX_BYTES, MAX_NON_MEMBER_BYTES};
-use super::message::{Request, Response};
 use super::network::{self, Stream};
 use super::protocol;
 use super::refusal::PeerRefusal;
+use super::request::Request;
+use super::response::Response;
 use crate::util::blocking::{LONG_BYTES, busy};
 
 /// How long a connection may be idle before a member has used it.

@@ -54,7 +54,8 @@ impl Ballast {
             Err(error) if error.kind() == io::ErrorKind::Unsupported => true,
             Err(error) => {
                 if self.restore_warning.is_due() {
-                    let (path, error) = (self.path.display(), ErrorChain(&error));
+                    let path = self.path.display();
+                    let error = ErrorChain(&error);
                     tracing::warn!(
                         "cannot create the ballast file of {} bytes at {path}, refusing writes until it can be: {error}",
                         self.bytes

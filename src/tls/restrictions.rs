@@ -35,7 +35,8 @@ pub(super) fn check_restrictions(
                 .all(|(it, below)| parse(&it).is_ok_and(|it| may_issue_for_clients(&it, below)));
             is_permitted.then_some(()).ok_or(webpki::Error::UnknownIssuer)
         };
-        let (anchors, usage) = ([anchor], KeyUsage::client_auth());
+        let anchors = [anchor];
+        let usage = KeyUsage::client_auth();
         if own
             .verify_for_usage(algorithms, &anchors, between, now, usage, None, Some(&check))
             .is_ok()

@@ -69,7 +69,8 @@ fn store_in_the_directory_of_the_service_wins() {
 
 #[test]
 fn store_ignores_the_variable_of_a_mirror_but_not_its_flag() {
-    let (root, source) = (TempDir::new().unwrap(), kept_address());
+    let root = TempDir::new().unwrap();
+    let source = kept_address();
     store(&root, "var/lib/etcd").stop("-TERM");
     for mut command in [service(&root), command(&root, "-c 0 -s 0")] {
         command.env("ETCD_DATA_DIR", "var/lib/etcd").env("ETCD_MIRROR", &source);

@@ -7,7 +7,8 @@ use crate::support::require::{ETCD_3_4, require};
 #[test]
 #[ignore = "needs etcd 3.4"]
 fn keys_of_v2_are_an_obstacle() {
-    let (folder, peer) = (require(&ETCD_3_4), free_url());
+    let folder = require(&ETCD_3_4);
+    let peer = free_url();
     let flags = format!("--enable-v2 --initial-cluster a={peer}");
     let member = Member::launch(folder, ("a", &peer), free_url(), &flags);
     eventually("etcd serves", || member.serves());
