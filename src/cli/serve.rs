@@ -277,6 +277,13 @@ pub(super) struct ServeArgs {
     #[arg(help_heading = "Limits")]
     rate_limit: Option<NonZeroU32>,
 
+    /// Serve requests on this many threads
+    /// [default: half of the cores]
+    #[arg(long, value_name = "N", verbatim_doc_comment,
+          value_parser = clap::value_parser!(u16).range(1..=1024))]
+    #[arg(help_heading = "Limits")]
+    workers: Option<u16>,
+
     /// Log slower requests
     #[arg(long, value_name = "TIME", default_value = "1s", value_parser = parse_wait)]
     #[arg(help_heading = "Monitoring")]

@@ -55,6 +55,11 @@ pub struct Reservation {
 struct Waiting<'l>(&'l AtomicUsize);
 
 impl Memory {
+    /// Returns the memory of this process, which wants so many workers, or the default number.
+    pub(crate) fn with_workers(workers: Option<usize>) -> Self {
+        Self::with_plan(MemoryPlan::with_cores(limit(), cores(), workers))
+    }
+
     /// Returns the memory of a machine that has so much.
     pub fn of(total: u64) -> Self {
         Self::with_plan(MemoryPlan::of(total))
@@ -213,7 +218,7 @@ impl Memory {
 /// The memory of this process.
 impl Default for Memory {
     fn default() -> Self {
-        Self::with_plan(MemoryPlan::with_cores(limit(), cores()))
+        Self::with_workers(None)
     }
 }
 

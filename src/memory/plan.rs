@@ -120,8 +120,8 @@ impl MemoryPlan {
     }
 
     /// Divides the memory of a machine with any number of cores. Further threads of each kind get at most a 32nd
-    /// of it, at the cost of [`Pool::Copies`]. So the data limit does not depend on the cores.
-    pub fn with_cores(total: u64, cores: usize) -> Self {
+    /// of it, at the cost of [`Pool::Copies`]. So the data limit does not depend on the cores. `workers` replaces their default number.
+    pub fn with_cores(total: u64, cores: usize, workers: Option<usize>) -> Self {
         let mut plan = Self::of(total);
         let mut add_threads = |wanted: usize, bytes_of_each: u64| {
             let fitting = usize::try_from(total / 32 / bytes_of_each).unwrap_or(usize::MAX);
@@ -130,12 +130,12 @@ impl MemoryPlan {
             plan.shares[Pool::Copies as usize] -= further as u64 * bytes_of_each;
             1 + further
         };
-        plan.workers = add_threads(cores.div_ceil(2), WORKER_BYTES);
+        plan.workers = add_threads(workers.unwrap_or(cores.div_ceil(2)), WORKER_BYTES);
         plan.hashers = add_threads(cores / 2, HASHER_BYTES);
         plan
     }
 
-    /// Returns how many threads serve requests: one for two cores, at most. The rest is for the writer of the log, the
+    /// Returns how many threads serve requests: by default one for two cores. The rest is for the writer of the log, the
     /// network stack of the kernel, and replays. With a worker for each core, requests move between cores, which costs
     /// a fifth of the write throughput on two cores.
     pub fn workers(&self) -> usize {

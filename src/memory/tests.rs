@@ -67,7 +67,7 @@ fn pools_add_up_to_the_memory() {
 fn threads_follow_the_cores_as_far_as_the_memory_allows() {
     let threads = |mebibytes: u64, cores| {
         let total = mebibytes << 20;
-        let plan = MemoryPlan::with_cores(total, cores);
+        let plan = MemoryPlan::with_cores(total, cores, None);
         assert_eq!(Pool::ALL.iter().map(|(pool, _)| plan.share(*pool)).sum::<u64>(), total);
         assert_eq!(plan.share(Pool::Data), MemoryPlan::of(total).share(Pool::Data));
         assert!(plan.share(Pool::Copies) >= plan.share(Pool::Data) / 3 * 2, "{plan:?}");

@@ -115,7 +115,10 @@ pub fn run(mut options: Options, tools: StartTools) -> Result<(), ServeError> {
     if let Err(error) = rlimit::increase_nofile_limit(u64::MAX) {
         tracing::warn!("cannot raise the limit of open files: {error}");
     }
-    let plan = *Memory::default().plan();
+    let plan = *Memory::with_workers(options.workers).plan();
+    if let Some(wanted) = options.workers.filter(|wanted| *wanted > plan.workers()) {
+        tracing::warn!("--workers is {wanted}, but the memory allows only {}", plan.workers());
+    }
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(plan.workers())
         .max_blocking_threads(plan.blocking_threads())
@@ -230,7 +233,8 @@ impl Server {
         let (position, applied) = (checkpoint.state.position(), checkpoint.applied);
         let events = block_in_place(|| open_events(data_dir, &identity, position));
         let (from, has_list) = (position.index, !options.join.is_empty() || !options.may_found);
-        let (filled, reader, memory) = (wal.clone(), wal.reader(), Memory::default());
+        let (filled, reader) = (wal.clone(), wal.reader());
+        let memory = Memory::with_workers(options.workers);
         let starts_after = applied.min(reader.last_archived().max(reader.state().purged));
         let disk = DiskSpace::watch(data_dir.path().to_owned(), options.reserve);
         let checkpoints = checkpoints.with_disk(disk.clone());

@@ -201,6 +201,8 @@ pub struct Options {
     pub role: MemberRole,
     /// The number of events in the watch ring.
     pub ring_capacity: usize,
+    /// The number of threads that serve requests; `None` for the default.
+    pub workers: Option<usize>,
     /// The amount of log between two checkpoints. It limits the replay at a start.
     pub checkpoint_distance: CheckpointDistance,
     /// The allocated size of a segment of the log.

@@ -48,3 +48,4 @@ mod unusual_certificates;
 mod used_hosts;
 mod values;
 mod watch;
+mod workers;

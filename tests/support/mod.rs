@@ -68,7 +68,9 @@ pub struct Server {
 
 /// The current program with these arguments.
 pub fn etcd(args: &[&str]) -> Command {
-    program(Path::new(env!("CARGO_BIN_EXE_etcd")), args)
+    let mut command = program(Path::new(env!("CARGO_BIN_EXE_etcd")), args);
+    command.envs(std::env::var_os("TEST_WORKERS").map(|count| ("ETCD_WORKERS", count)));
+    command
 }
 
 /// The current program with these arguments, and so many MiB for its data (`ulimit -d`).

@@ -82,6 +82,7 @@ impl ServeArgs {
             origin: None,
             role: if self.replica { MemberRole::Replica } else { MemberRole::Voter },
             ring_capacity: self.ring_size as usize,
+            workers: self.workers.map(usize::from),
             checkpoint_distance: self.checkpoint_bytes.map_or(
                 CheckpointDistance::growing(retain.unwrap_or(Retain::DEFAULT)),
                 CheckpointDistance::Fixed,

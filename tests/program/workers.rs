@@ -1,0 +1,22 @@
+//! `--workers`: the number of threads that serve requests.
+
+use tempfile::TempDir;
+
+use crate::support::process::process_number;
+use crate::support::{Server, etcd_with_memory};
+
+#[test]
+fn workers_follow_their_setting_as_far_as_the_memory_allows() {
+    let dir = TempDir::new().unwrap();
+    let flags = ["-c", "0", "-s", "0", "--workers", "40", "-d", dir.path().to_str().unwrap()];
+    let threads = |server: &Server| process_number(server.pid(), "status", "Threads:");
+
+    let mut small = Server::launch(&mut etcd_with_memory(512, &flags));
+    small.wait_for_log("--workers is 40, but the memory allows only 3");
+    drop(small);
+
+    let flags = flags.map(|word| if word == "40" { "18" } else { word });
+    let large = Server::start_command(&mut etcd_with_memory(4096, &flags));
+    assert!(threads(&large) > 18);
+    assert_eq!(large.post("/v1/keys/a", &[("value", "1")]).status, 200);
+}
