@@ -133,6 +133,7 @@ async fn main() {
             with_one_busy_key(&mut column, &member.client).await;
             drop(member);
             with_many_keys(&mut column, &program, dir.path()).await;
+            with_short_lived_keys(&mut column, &program, &dir.path().join("short")).await;
             if matches!(program, Program::This) {
                 with_retention(&mut column, &dir.path().join("retained")).await;
             }
@@ -244,6 +245,18 @@ async fn with_many_keys(column: &mut Column, program: &Program, dir: &Path) {
         column.time("their revert", async { member.revert("/d", before) }).await;
         column.add("elections meanwhile", (client.term().await - term).to_string());
     }
+}
+
+/// Creates and deletes 1.5 million small keys, which takes little log and leaves no data.
+async fn with_short_lived_keys(column: &mut Column, program: &Program, dir: &Path) {
+    let mut member = Member::start(program, dir, &[]).await;
+    let pair = |number: u64| (format!("/s/{number}"), b"v".to_vec());
+    for _ in 0..30 {
+        member.client.put_all(500, |at| (at * 100..at * 100 + 100).map(pair).collect()).await;
+        member.client.delete(Query::prefix("/s/")).await.unwrap();
+    }
+    member.kill_and_start(&[]).await;
+    column.add("start after 1.5 million deleted keys: processor time", milliseconds(member.time()));
 }
 
 async fn with_retention(column: &mut Column, dir: &Path) {

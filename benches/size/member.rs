@@ -125,6 +125,11 @@ impl Member {
         memory
     }
 
+    /// Returns the processor time of the process.
+    pub(crate) fn time(&self) -> Duration {
+        cpu_time(self.process.0.id())
+    }
+
     /// Returns the bytes that the process has caused to be written to the disk.
     pub(crate) fn bytes_written(&self) -> u64 {
         process_number(self.process.0.id(), "io", "write_bytes:")

@@ -130,11 +130,12 @@ impl StateMachine {
             }
             now.state.changes_of(batch, LONG) > LONG || batch.size() > LARGE_BYTES
         };
-        self.writer.add(id.index, batch);
+        let before = self.publisher.now().state.position().event;
         // In a blocking section, so that a slow machine still responds to heartbeats.
         busy(takes_long, || {
             self.publisher.apply(id, Some(batch), takes_long);
         });
+        self.writer.add(id.index, batch, self.publisher.now().state.position().event.0 - before.0);
         Ok(self.check_placeholders(batch.indexes())?)
     }
 

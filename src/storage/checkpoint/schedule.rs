@@ -9,6 +9,8 @@
 //! A checkpoint has the whole state. With a distance in proportion to that, each byte of log causes the
 //! same writes in a store of any size. A longer distance would write less, and a start would replay more.
 //!
+//! A replay takes time for each change, however few bytes its command has. So changes count, too.
+//!
 //! After a large deletion, a checkpoint is due at once: a start or a new machine would still need the memory
 //! for what was deleted.
 //!
@@ -18,6 +20,9 @@ use etcd_log::{Batch, LogTime, Retain};
 
 /// The largest distance between checkpoints, in commands: about ten seconds of replay.
 pub(crate) const MAX_REPLAY: u64 = 5_000_000;
+
+/// A change takes about as long to replay as this much of the footprint takes to write and to read.
+const BYTES_PER_CHANGE: u64 = 256;
 
 /// The amount of log between two checkpoints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,6 +62,8 @@ pub(super) struct Schedule {
     distance: CheckpointDistance,
     bytes: u64,
     commands: u64,
+    /// The events. A command without one counts as well.
+    changes: u64,
     /// The logged times of the first and the last batch.
     times: Option<(LogTime, LogTime)>,
     /// How many of the bytes may be sealed.
@@ -73,6 +80,7 @@ impl Schedule {
             distance,
             bytes: 0,
             commands: 0,
+            changes: 0,
             times: None,
             sealable_bytes: 0,
             peak_bytes: 0,
@@ -85,7 +93,10 @@ impl Schedule {
     }
 
     /// Counts an applied batch.
-    pub(super) fn add(&mut self, batch: &Batch) {
+    pub(super) fn add(&mut self, batch: &Batch, events: u64) {
+        if !batch.is_skip() {
+            self.changes += events.max(batch.commands.len() as u64);
+        }
         self.bytes += batch.size() as u64;
         self.commands += batch.commands.len() as u64;
         self.times.get_or_insert((batch.time, batch.time)).1 = batch.time;
@@ -108,6 +119,16 @@ impl Schedule {
             }
         };
         is_overdue || self.bytes >= self.distance.bytes(data_bytes).min(self.max_bytes)
+    }
+
+    /// Returns whether the changes take longer to replay than a checkpoint with this footprint costs.
+    pub(super) fn is_replay_long(&self, footprint: u64) -> bool {
+        match self.distance {
+            CheckpointDistance::Fixed(_) => false,
+            CheckpointDistance::Growing { min_bytes, .. } => {
+                self.changes * BYTES_PER_CHANGE >= footprint.max(min_bytes)
+            }
+        }
     }
 
     /// Returns whether the batches span a quarter of the retained age.
@@ -160,7 +181,7 @@ mod tests {
         let (mut schedule, mut sealings) = (Schedule::new(distance), 0);
         let is_due = |_: &u64| {
             batch.time = batch.time.plus_seconds(60);
-            schedule.add(&batch);
+            schedule.add(&batch, 0);
             let is_due = schedule.is_due(data_bytes);
             sealings += u64::from(!is_due && schedule.take_sealing());
             is_due
@@ -187,6 +208,19 @@ mod tests {
             [due(1000, 500), due(1000, 501), due(64, 0), due(63, 0)],
             [true, false, true, false]
         );
+    }
+
+    #[test]
+    fn changes_count_in_proportion_to_the_state() {
+        let is_long = |command: &Command, events, footprint| {
+            let mut schedule = Schedule::new(CheckpointDistance::growing(Retain::Forever));
+            schedule.add(&Batch::new(LogTime(0), vec![command.clone()]), events);
+            schedule.is_replay_long(footprint)
+        };
+        let delete = Command::DeleteTree { key: KeyPath::root() };
+        assert!(is_long(&delete, 300_000, 0) && !is_long(&delete, 200_000, 0));
+        assert!(is_long(&delete, 5_000_000, 1024 * MIB) && !is_long(&delete, 300_000, 1024 * MIB));
+        assert!(!is_long(&Command::Skip {}, Command::SKIPPED, 0));
     }
 
     #[test]

@@ -110,10 +110,10 @@ impl CheckpointWriter {
         self.schedule.distance()
     }
 
-    /// Counts an applied batch.
-    pub fn add(&mut self, entry: RaftIndex, batch: &Batch) {
+    /// Counts an applied batch, which has taken so many numbers of events.
+    pub fn add(&mut self, entry: RaftIndex, batch: &Batch, events: u64) {
         self.first_uncovered.get_or_insert(entry);
-        self.schedule.add(batch);
+        self.schedule.add(batch, events);
     }
 
     /// Notes that a checkpoint contains all applied entries, and has this state.
@@ -130,7 +130,9 @@ impl CheckpointWriter {
         checkpoint: impl FnOnce() -> Checkpoint,
     ) {
         self.schedule.max_bytes = self.store.max_distance();
-        let is_due = self.schedule.is_due(state.quotas().total()) || self.is_replay_damaged();
+        let is_due = self.schedule.is_due(state.quotas().total())
+            || self.schedule.is_replay_long(state.footprint())
+            || self.is_replay_damaged();
         if is_due
             && self.store.disk().has_space_for_checkpoint(self.space_needed(state))
             && self.offer(checkpoint)
