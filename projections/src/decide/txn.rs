@@ -39,9 +39,11 @@ pub(crate) struct TxnPlan {
 pub(crate) fn decide_txn(tree: &KeyTree, txn: &Txn) -> Result<TxnPlan, Refusal> {
     let (changes, mut visited) = (Vec::new(), 0);
     let succeeded = holds_within(tree, txn, &mut visited)?;
+    let steps = if succeeded { &txn.then } else { &txn.otherwise };
+    let has_one_step = matches!(&steps[..], [step] if !matches!(step, TxnStep::Txn(_)));
     let mut planner = Planner {
         tree,
-        changed: BTreeSet::new(),
+        changed: (!has_one_step).then(BTreeSet::new),
         changes,
         emptied: 0,
         leases: BTreeMap::new(),
@@ -165,7 +167,8 @@ pub(crate) fn compact(
 /// Collects the changes of a transaction.
 struct Planner<'t> {
     tree: &'t KeyTree,
-    changed: BTreeSet<KeyPath>,
+    /// The keys of the changes; `None` for a single step, which changes no key twice.
+    changed: Option<BTreeSet<KeyPath>>,
     changes: Vec<(KeyPath, TreeChange)>,
     /// How many directories can become empty at most, and how often a key was deleted again.
     emptied: usize,
@@ -246,7 +249,8 @@ impl Planner<'_> {
         let prev = found.map(|found| found.value.clone());
         let value = value.or_else(|| prev.clone()).ok_or(Refusal::KeyNotFound)?;
         let change = TreeChange::Set { value, prev, deadline };
-        if let Some(lease) = lease.filter(|_| !self.changed.contains(key)) {
+        let is_first = self.changed.as_ref().is_none_or(|keys| !keys.contains(key));
+        if let Some(lease) = lease.filter(|_| is_first) {
             self.leases.insert(key.clone(), lease);
         }
         self.push(key, change)
@@ -275,7 +279,7 @@ impl Planner<'_> {
     }
 
     fn push(&mut self, key: &KeyPath, change: TreeChange) -> Result<(), Refusal> {
-        if self.changed.insert(key.clone()) {
+        if self.changed.as_mut().is_none_or(|keys| keys.insert(key.clone())) {
             self.changes.push((key.clone(), change));
         } else {
             // Overlapping deletions take time, too.
