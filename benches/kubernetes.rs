@@ -14,18 +14,18 @@
 
 #[path = "kubernetes/cluster.rs"]
 mod cluster;
+#[path = "kubernetes/loaded.rs"]
+mod loaded;
 #[path = "kubernetes/rows.rs"]
 mod rows;
 mod support;
 
-use std::io::{BufRead as _, BufReader, Lines, Write as _};
 use std::path::Path;
-use std::process::{ChildStdout, Command, Stdio};
 use std::time::Duration;
 
 use cluster::{Cluster, Layout};
+use loaded::{Loaded, Sample};
 use rows::{MANY_PUTS, ROWS, Row, STEADY};
-use support::kit::KillOnDrop;
 use support::table::{Better, Figure, Table};
 use support::{go, program, runs_and_seconds};
 use tempfile::TempDir;
@@ -101,16 +101,9 @@ fn measure(layout: Layout, load: &Path, name: &str) -> Vec<Vec<Sample>> {
     let seconds = if name == STEADY.0 { seconds * STEADY_LENGTH } else { seconds };
     let dir = TempDir::new().unwrap();
     let this = Cluster::of_this_store(&program(), &dir.path().join("this"), layout);
-    let mut stores = [this, start_other(&dir.path().join("other"), layout)]
+    let mut stores = [this, Cluster::of_other(&dir.path().join("other"), layout)]
         .map(|cluster| Loaded::new(cluster, load, name, seconds));
     (0..rounds).map(|round| Vec::from(run_both(&mut stores, round))).collect()
-}
-
-fn start_other(dir: &Path, layout: Layout) -> Cluster {
-    match std::env::var_os("ETCD_OTHER") {
-        Some(other) => Cluster::of_this_store(&other, dir, layout),
-        None => Cluster::of_etcd(&go::etcd(), dir, layout),
-    }
 }
 
 /// Runs a round on both stores. They take turns at being first.
@@ -126,67 +119,4 @@ fn run_both([this, other]: &mut [Loaded; 2], round: usize) -> [Sample; 2] {
 fn is_selected(choice: &str, all: &[&str]) -> bool {
     let is_named = |name: &str| std::env::args().any(|argument| argument == name);
     is_named(choice) || !all.iter().copied().any(is_named)
-}
-
-/// What one round of a load has measured on one store.
-struct Sample {
-    /// Operations a second.
-    rate: f64,
-    /// Their latency: the median, the 99th and the 99.9th percentile, and the maximum.
-    median_ms: f64,
-    p99_ms: f64,
-    p999_ms: f64,
-    max_ms: f64,
-    /// The processor time of all members for one of them, with the work that follows it.
-    micros: f64,
-    /// The peak memory of the largest member, up to the end of the round.
-    peak_mib: f64,
-}
-
-/// A cluster with the keys of a load, and the program that sends it.
-struct Loaded {
-    load: KillOnDrop,
-    output: Lines<BufReader<ChildStdout>>,
-    cluster: Cluster,
-}
-
-impl Loaded {
-    fn new(cluster: Cluster, program: &Path, name: &str, seconds: usize) -> Self {
-        let mut load = Command::new(program);
-        load.args([name, &seconds.to_string()]).args(&cluster.urls);
-        let mut load =
-            KillOnDrop(load.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap());
-        let mut output = BufReader::new(load.0.stdout.take().unwrap()).lines();
-        assert_eq!(output.next().expect("the load starts").unwrap(), "ready");
-        cluster.time_when_idle();
-        Self { load, output, cluster }
-    }
-
-    fn run(&mut self) -> Sample {
-        assert_eq!(self.ask("prepare"), "ready");
-        // What the other store has left in the page cache must not delay this one.
-        rustix::fs::sync();
-        let before = self.cluster.time_when_idle();
-        let line = self.ask("");
-        let time = self.cluster.time_when_idle().saturating_sub(before).as_secs_f64();
-        let figures: Vec<f64> = line.split(' ').map(|word| word.parse().unwrap()).collect();
-        let [operations, seconds, median, p99, p999, max] = figures[..] else {
-            panic!("unexpected output: {line}")
-        };
-        Sample {
-            rate: operations / seconds,
-            median_ms: median * 1e3,
-            p99_ms: p99 * 1e3,
-            p999_ms: p999 * 1e3,
-            max_ms: max * 1e3,
-            micros: time * 1e6 / operations,
-            peak_mib: u32::try_from(self.cluster.peak_mib()).unwrap().into(),
-        }
-    }
-
-    /// Sends a line to the program, and returns its response.
-    fn ask(&mut self, line: &str) -> String {
-        writeln!(self.load.0.stdin.as_ref().unwrap(), "{line}").unwrap();
-        self.output.next().expect("the load has no error").unwrap()
-    }
 }

@@ -10,6 +10,7 @@ use std::time::Duration;
 use rustix::fs::{major, minor};
 
 use crate::support::delay::start_proxy;
+use crate::support::go;
 use crate::support::kit::certs::{Ca, CertSpec};
 use crate::support::kit::port::kept_address;
 use crate::support::kit::process::{
@@ -67,6 +68,8 @@ pub(crate) struct Cluster {
     agent: ureq::Agent,
     /// Their URLs for clients.
     pub(crate) urls: Vec<String>,
+    /// Their addresses for each other.
+    pub(crate) peers: Vec<String>,
 }
 
 impl Cluster {
@@ -88,6 +91,14 @@ impl Cluster {
         Self::start(program, dir, &all, "http", agent(WAIT_TIMEOUT), |number, command| {
             command.args(etcd_flags("http", &all[number], &all));
         })
+    }
+
+    /// Starts the build of this store that `ETCD_OTHER` names, or else etcd.
+    pub(crate) fn of_other(dir: &Path, layout: Layout) -> Self {
+        match std::env::var_os("ETCD_OTHER") {
+            Some(other) => Self::of_this_store(&other, dir, layout),
+            None => Self::of_etcd(&go::etcd(), dir, layout),
+        }
     }
 
     /// Starts three members of either store with etcd's flags, and mutual TLS for clients and peers.
@@ -136,7 +147,8 @@ impl Cluster {
         };
         let members = (0..all.len()).map(start).collect();
         let urls = all.iter().map(|it| format!("{scheme}://{}", it.client)).collect();
-        let cluster = Self { members, agent, urls };
+        let peers = all.iter().map(|it| it.peer.clone()).collect();
+        let cluster = Self { members, agent, urls, peers };
         cluster.wait_until_ready();
         cluster
     }

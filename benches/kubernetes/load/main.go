@@ -89,6 +89,14 @@ var loads = map[string]func() load{
 	"hash":     func() load { pods.create(); return hashes() },
 	"status":   func() load { small.create(); return statuses(16) },
 	"members":  func() load { return memberLists(16) },
+
+	// For ../../counts.rs.
+	"idle":               idle,
+	"paced-put":          func() load { return paced(atLeader, few.put) },
+	"paced-put-follower": func() load { return paced(atFollower, few.put) },
+	"paced-get":          func() load { few.create(); return paced(atLeader, few.get) },
+	"paced-get-follower": func() load { few.create(); return paced(atFollower, few.get) },
+	"renewals":           func() load { return grant(3000).renewals(10 * time.Second) },
 }
 
 func main() {

@@ -1,0 +1,74 @@
+//! A cluster under one of the loads in `load/`.
+#![allow(dead_code, reason = "each benchmark uses only a part")]
+
+use std::io::{BufRead as _, BufReader, Lines, Write as _};
+use std::path::Path;
+use std::process::{ChildStdout, Command, Stdio};
+
+use crate::cluster::Cluster;
+use crate::support::kit::KillOnDrop;
+
+/// What one round of a load has measured on one store.
+pub(crate) struct Sample {
+    /// Operations a second.
+    pub(crate) rate: f64,
+    /// Their latency: the median, the 99th and the 99.9th percentile, and the maximum.
+    pub(crate) median_ms: f64,
+    pub(crate) p99_ms: f64,
+    pub(crate) p999_ms: f64,
+    pub(crate) max_ms: f64,
+    /// The processor time of all members for one of them, with the work that follows it.
+    pub(crate) micros: f64,
+    /// The peak memory of the largest member, up to the end of the round.
+    pub(crate) peak_mib: f64,
+}
+
+/// A cluster with the keys of a load, and the program that sends it.
+pub(crate) struct Loaded {
+    load: KillOnDrop,
+    output: Lines<BufReader<ChildStdout>>,
+    pub(crate) cluster: Cluster,
+}
+
+impl Loaded {
+    pub(crate) fn new(cluster: Cluster, program: &Path, name: &str, seconds: usize) -> Self {
+        let mut load = Command::new(program);
+        load.args([name, &seconds.to_string()]).args(&cluster.urls);
+        let mut load =
+            KillOnDrop(load.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap());
+        let mut output = BufReader::new(load.0.stdout.take().unwrap()).lines();
+        assert_eq!(output.next().expect("the load starts").unwrap(), "ready");
+        cluster.time_when_idle();
+        Self { load, output, cluster }
+    }
+
+    pub(crate) fn run(&mut self) -> Sample {
+        assert_eq!(self.ask("prepare"), "ready");
+        // What the other store has left in the page cache must not delay this one.
+        rustix::fs::sync();
+        let before = self.cluster.time_when_idle();
+        let [operations, seconds, median, p99, p999, max] = self.send();
+        let time = self.cluster.time_when_idle().saturating_sub(before).as_secs_f64();
+        Sample {
+            rate: operations / seconds,
+            median_ms: median * 1e3,
+            p99_ms: p99 * 1e3,
+            p999_ms: p999 * 1e3,
+            max_ms: max * 1e3,
+            micros: time * 1e6 / operations,
+            peak_mib: u32::try_from(self.cluster.peak_mib()).unwrap().into(),
+        }
+    }
+
+    /// Sends the requests of a round. Returns the figures that the program prints, of which the first is their number.
+    pub(crate) fn send(&mut self) -> [f64; 6] {
+        let figures: Vec<f64> = self.ask("").split(' ').map(|word| word.parse().unwrap()).collect();
+        figures.try_into().unwrap()
+    }
+
+    /// Sends a line to the program, and returns its response.
+    fn ask(&mut self, line: &str) -> String {
+        writeln!(self.load.0.stdin.as_ref().unwrap(), "{line}").unwrap();
+        self.output.next().expect("the load has no error").unwrap()
+    }
+}
