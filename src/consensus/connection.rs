@@ -20,6 +20,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::acknowledged::Acknowledged;
+use super::commit_notices::CommitNotices;
 use super::delivery::Deliveries;
 use super::liveness::Liveness;
 use super::message_validation::check_response_vote;
@@ -56,6 +57,7 @@ pub(super) struct Network {
     /// The first entry that is not to be purged.
     pub(super) first_kept: AtomicU64,
     pub(super) acknowledged: Acknowledged,
+    pub(super) commit_notices: CommitNotices,
     pub(super) deliveries: Deliveries,
     pub(super) sent_checkpoints: SentCheckpoints,
     /// Notified after a transfer that may have failed because of its file.
@@ -84,6 +86,7 @@ impl Network {
             encoded: Mutex::default(),
             first_kept: AtomicU64::default(),
             acknowledged: Acknowledged::default(),
+            commit_notices: CommitNotices::default(),
             deliveries: Deliveries::default(),
             sent_checkpoints: SentCheckpoints::default(),
             suspect_checkpoint: Notify::new(),

@@ -1,4 +1,4 @@
-//! The handle of the consensus engine: proposing batches, read barriers, failure and shutdown.
+//! The handle of the consensus engine: proposing batches, failure and shutdown.
 
 use std::fmt;
 use std::ops::Deref;
@@ -22,7 +22,9 @@ use super::incoming_checkpoints::IncomingCheckpoints;
 use super::leader_validation::LeaderValidation;
 use super::liveness::Liveness;
 use super::message_validation::MessageValidator;
+use super::patience::Patience;
 use super::permanent_failure::PermanentFailure;
+use super::read_index::Witnesses;
 use super::state_machine::StateMachine;
 use super::timing::Timing;
 use super::types::{RaftBatch, TypeConfig};
@@ -76,6 +78,8 @@ pub struct ConsensusParts {
     pub(super) conflict_check: Arc<Semaphore>,
     /// Shared by all that adds entries to the log of a leader, and exclusive during a handover.
     pub(super) proposing: RwLock<()>,
+    pub(super) witnesses: Witnesses,
+    pub(super) patience: Patience,
     pub(super) disk: DiskSpace,
     pub(super) unsynced: Unsynced,
     pub(crate) leader_validation: LeaderValidation,
@@ -134,24 +138,11 @@ impl Consensus {
             Err(RaftError::APIError(ClientWriteError::ForwardToLeader(refusal))) => {
                 if refusal.reason == ForwardReason::LeaseExpired {
                     // After a pause, a round of heartbeats renews the lease for the next attempt.
-                    self.read_barrier().await?;
+                    drop(self.raft.get_read_linearizer(ReadPolicy::ReadIndex).boxed().await);
                 }
                 Err(ProposalError::NotLeader)
             }
             Err(_) => Err(ProposalError::Unknown),
-        }
-    }
-
-    /// Confirms that this machine leads, and returns the entry that must be applied before a read
-    /// that arrived earlier may be answered.
-    ///
-    /// # Errors
-    ///
-    /// If this machine does not lead, or cannot confirm it.
-    pub async fn read_barrier(&self) -> Result<Option<RaftIndex>, ProposalError> {
-        match self.raft.get_read_linearizer(ReadPolicy::ReadIndex).boxed().await {
-            Ok(read) => Ok(Some(RaftIndex(read.read_log_id().index()))),
-            Err(_) => Err(ProposalError::NotLeader),
         }
     }
 

@@ -44,7 +44,7 @@ const COOLDOWN: Duration = Duration::from_secs(10);
 #[derive(Default)]
 struct HeartbeatState {
     /// Heartbeats that have not been answered yet.
-    without_response: BTreeMap<NodeId, JoinHandle<bool>>,
+    without_response: BTreeMap<NodeId, JoinHandle<Option<Vote>>>,
     /// The number of consecutive heartbeats without a majority.
     missed: u32,
     /// Since when this machine leads.
@@ -161,20 +161,23 @@ impl HeartbeatState {
 }
 
 impl Consensus {
-    /// Sends a heartbeat to a machine, and notes its response. Returns whether it has accepted it.
-    pub(super) async fn send_heartbeat(&self, node: NodeId, vote: Vote, timeout: Duration) -> bool {
+    /// Sends a heartbeat to a machine, and notes its response. Returns its vote, if it has accepted the heartbeat.
+    pub(super) async fn send_heartbeat(
+        &self,
+        node: NodeId,
+        vote: Vote,
+        timeout: Duration,
+    ) -> Option<Vote> {
         let sent = Instant::now();
         let request = Request::Pulse { vote, time: self.network.clock.now() };
         let response = self.peers.ask(node, &request, &[], timeout).await;
+        let Ok(Response::Pulse { vote: known }) = response else { return None };
         // A machine that follows another leader tells openraft so in its response to the next
         // entries.
-        let is_accepted = matches!(
-            response,
-            Ok(Response::Pulse { vote: known }) if (known.term, known.node) <= (vote.term, vote.node)
-        );
-        if is_accepted {
-            self.liveness.note_response(node, sent);
+        if (known.term, known.node) > (vote.term, vote.node) {
+            return None;
         }
-        is_accepted
+        self.liveness.note_response(node, sent);
+        Some(known)
     }
 }

@@ -19,7 +19,7 @@ impl Consensus {
     /// Returns whether a member responds to this leader within `timeout`.
     pub(crate) async fn probe(&self, node: NodeId, timeout: Duration) -> bool {
         let Some(vote) = self.leads_by() else { return false };
-        node == self.me || self.send_heartbeat(node, vote, timeout).await
+        node == self.me || self.send_heartbeat(node, vote, timeout).await.is_some()
     }
 
     /// Returns whether a majority of the voters that remain after a removal responds within `timeout`.

@@ -62,7 +62,10 @@ impl Consensus {
         if let Some(entry) = self.leader_validation.needs_applied(committed, &entries) {
             self.apply_committed_first(&append, entry).await?;
         }
-        self.append_validated(&append, permit).await.map(Response::Appended)
+        Ok(Response::Appended(match self.append_validated(&append, permit).await? {
+            Appended::All => self.acknowledge(&entries),
+            appended => appended,
+        }))
     }
 
     async fn until_backlog_is_small(&self) {

@@ -23,7 +23,9 @@ use super::incoming_checkpoints::IncomingCheckpoints;
 use super::leader_validation::LeaderValidation;
 use super::log_store::{LogStart, LogStore};
 use super::message_validation::{MessageValidator, check_stored_vote};
+use super::patience::Patience;
 use super::purge::Unreadable;
+use super::read_index::Witnesses;
 use super::snapshot::Checkpoints;
 use super::state_machine::StateMachine;
 use super::timing::Timing;
@@ -82,12 +84,8 @@ impl Consensus {
         applied.map_err(|error| failed("start", error, &permanent_failure))?;
         let raft = Raft::new(me.0, config, connections, store, state_machine).boxed().await;
         let raft = raft.map_err(|error| failed("start", error, &permanent_failure))?;
-        let compared = log.clone();
         let watched = log.clone();
-        // Entries that cannot be read are not compared. Their readers report the error.
-        let validator = MessageValidator::new(move |range, max| {
-            compared.entries(range, max).unwrap_or_default()
-        });
+        let validator = validator_of(log.clone());
         let parts = ConsensusParts {
             server_metrics: raft.server_metrics(),
             raft,
@@ -107,6 +105,8 @@ impl Consensus {
             is_checked: watch::Sender::new(false),
             conflict_check: Arc::new(Semaphore::new(1)),
             proposing: RwLock::default(),
+            witnesses: Witnesses::default(),
+            patience: Patience::default(),
             disk,
             unsynced,
             leader_validation: options.leader_validation,
@@ -173,14 +173,22 @@ impl Consensus {
     }
 }
 
+fn validator_of(log: impl LogStorage) -> MessageValidator {
+    // Entries that cannot be read are not compared. Their readers report the error.
+    MessageValidator::new(move |range, max| log.entries(range, max).unwrap_or_default())
+}
+
 fn config(timing: &Timing) -> Arc<Config> {
     let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     // openraft's election timer is off. It uses these times only as the lease of a leader: for so
     // long after a heartbeat, it may propose, and the follower refuses its vote to others.
     let lease = millis(timing.election.0);
+    let heartbeat = millis(timing.heartbeat);
     let config = Config {
         cluster_name: "etcd".to_owned(),
-        heartbeat_interval: millis(timing.heartbeat),
+        heartbeat_interval: heartbeat,
+        // Recent entries make a heartbeat needless. Both intervals together have to stay well below the lease.
+        heartbeat_min_interval: Some(heartbeat.min(lease.saturating_sub(heartbeat)) / 4),
         election_timeout_min: lease.saturating_sub(1),
         election_timeout_max: lease,
         // Checkpoints are triggered by bytes of log, and no entry is purged before history can be

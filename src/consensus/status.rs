@@ -160,6 +160,13 @@ impl Consensus {
         to_membership(self.server_metrics.borrow_watched().membership_config.membership())
     }
 
+    /// Returns its voters: two sets during a change.
+    pub(super) fn voters(&self) -> Vec<BTreeSet<NodeId>> {
+        let metrics = self.server_metrics.borrow_watched();
+        let sets = metrics.membership_config.membership().get_joint_config();
+        sets.iter().map(|voters| voters.iter().copied().map(NodeId).collect()).collect()
+    }
+
     /// Returns the members of the group without a change that is not committed yet.
     pub(crate) fn committed_membership(&self) -> Membership {
         to_membership(self.server_metrics.borrow_watched().committed_membership_config.membership())

@@ -220,7 +220,7 @@ impl Client {
         start: Start,
         timeout: Duration,
     ) -> Result<Watch, ReadError> {
-        self.node.inner.reads.startup_gate.wait_until_open(timeout).await?;
+        self.node.inner.reads.until_servable(timeout).await?;
         let filter = Filter { prefix: scope.directory(), ..filter };
         Ok(self.node.inner.past.watch(filter, start, self.permit_scope(scope)?))
     }

@@ -7,6 +7,7 @@ use tokio::time::Instant;
 
 use super::leader_clock::{self, LeaderClock};
 use super::startup_gate::StartupGate;
+use crate::consensus::Consensus;
 use crate::replica::error::Unavailable;
 use crate::replica::proposer::ProposerContext;
 use crate::replica::read_barrier::Barrier;
@@ -33,6 +34,7 @@ pub(super) struct Reads {
     pub(super) barrier: Barrier,
     pub(super) views: Views,
     pub(super) startup_gate: StartupGate,
+    consensus: Consensus,
     leader_clock: LeaderClock,
     log_clock: LogClock,
     published: StateReader,
@@ -43,10 +45,10 @@ impl Reads {
     pub(super) fn start(context: ProposerContext) -> Self {
         let ProposerContext { consensus, peers, published, clock: log_clock, .. } = context.clone();
         let barrier = Barrier::start(consensus.clone(), peers, published.clone());
-        let startup_gate = StartupGate::start(consensus, barrier.clone());
+        let startup_gate = StartupGate::start(consensus.clone(), barrier.clone());
         let views = Views::new(published.clone(), log_clock.clone());
         let leader_clock = leader_clock::start(context);
-        Self { barrier, views, startup_gate, leader_clock, log_clock, published }
+        Self { barrier, views, startup_gate, consensus, leader_clock, log_clock, published }
     }
 
     /// Returns a state that is fresh enough, waiting for it up to `timeout`.
@@ -58,10 +60,17 @@ impl Reads {
         match freshness {
             Freshness::Linearizable if self.barrier.is_state_current() => {}
             Freshness::Linearizable => self.barrier.pass(timeout).await?,
-            Freshness::Stale => self.startup_gate.wait_until_open(timeout).await?,
+            Freshness::Stale => self.until_servable(timeout).await?,
             Freshness::AtLeast(index) => return self.state_at_least(index, timeout).await,
         }
         Ok(self.published.now())
+    }
+
+    /// Waits until the local state may be read or watched without asking the leader.
+    pub(super) async fn until_servable(&self, timeout: Duration) -> Result<(), Unavailable> {
+        self.startup_gate.wait_until_open(timeout).await?;
+        self.consensus.await_delayed_notice(timeout).await;
+        Ok(())
     }
 
     /// Returns a state that contains a command, waiting for it up to `timeout`.
@@ -71,7 +80,7 @@ impl Reads {
         timeout: Duration,
     ) -> Result<StateGuard, Unavailable> {
         let deadline = Instant::now() + timeout;
-        self.startup_gate.wait_until_open(timeout).await?;
+        self.until_servable(timeout).await?;
         let reached = |published: &Published| published.state.position().index >= index;
         let waiting = self.published.wait_for(reached);
         let reached = tokio::time::timeout_at(deadline, waiting).await;

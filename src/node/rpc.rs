@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_log::{Check, ClusterId, Command, LogId, LogTime, MemberRole, NodeId, RaftIndex};
+use etcd_log::{Check, ClusterId, Command, LogId, LogTime, MemberRole, NodeId, RaftIndex, Vote};
 
 use super::handle::{Inner, Node};
 use crate::consensus::{CheckpointHeader, Role};
-use crate::peers::{Handler, Incoming, PeerRefusal, ProposalError, Request, Response};
+use crate::peers::{Handler, Incoming, PeerRefusal, ProposalError, Request, Response, decode_vote};
 use crate::replica::precedence::has_space;
 use crate::replica::proposer;
 use crate::state::published::Published;
@@ -58,7 +58,7 @@ impl Handler for Node {
                 consensus.install(&mut incoming, vote, offer).await
             }
             Request::Propose { commands } => self.propose_for(sender, commands).await,
-            Request::Barrier => self.pass_barrier().await,
+            Request::Barrier => self.pass_barrier(sender, decode_vote(&incoming.payload)).await,
             Request::Join { machine, log_format } => {
                 members.handle_join(machine, log_format, MemberRole::Voter).await
             }
@@ -179,9 +179,18 @@ impl Node {
         response.map_err(PeerRefusal::Proposal)
     }
 
-    async fn pass_barrier(&self) -> Result<Response, PeerRefusal> {
-        if !matches!(self.inner.consensus.role(), Role::Leader) {
+    async fn pass_barrier(
+        &self,
+        from: NodeId,
+        vote: Option<Vote>,
+    ) -> Result<Response, PeerRefusal> {
+        let consensus = &self.inner.consensus;
+        if !matches!(consensus.role(), Role::Leader) {
             return Err(PeerRefusal::NotLeader(None));
+        }
+        consensus.hurry_commit_notice(from);
+        if let Some(index) = vote.and_then(|vote| consensus.read_index_with(from, vote)) {
+            return Ok(Response::Barrier { upto: Some(index) });
         }
         let passed = self.inner.reads.barrier.rounds.next().await;
         passed.map(|upto| Response::Barrier { upto }).map_err(|_| PeerRefusal::NotReady)

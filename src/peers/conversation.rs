@@ -54,7 +54,7 @@ impl Conversation {
         let instead = || self.invalid(&format!("machine {} responded instead", envelope.from));
         match kind {
             FrameKind::PeerRefusal => {
-                let refusal = self.decoded(&body)?;
+                let (refusal, _) = encoding::decode(&body).map_err(|what| self.invalid(&what))?;
                 // Another machine at this address may state its own identity, but not refuse on
                 // behalf of the machine that was asked.
                 let is_identity =
@@ -68,7 +68,9 @@ impl Conversation {
             FrameKind::Piece => Ok(Part::Piece(body)),
             FrameKind::Response => {
                 self.envelope.to = envelope.from;
-                self.decoded(&body).map(Part::Response)
+                encoding::decode_response(&body)
+                    .map(Part::Response)
+                    .map_err(|what| self.invalid(&what))
             }
             FrameKind::Request | FrameKind::End => {
                 Err(self.invalid("received a request instead of a response"))
@@ -113,10 +115,6 @@ impl Conversation {
     async fn receive(&mut self) -> Result<Frame, CallError> {
         let lost = |source: FrameError| CallError::Lost { to: Arc::clone(&self.to), source };
         frame::read_within(self.timeout, &mut self.stream).await.map_err(lost)
-    }
-
-    fn decoded<T: for<'de> serde::Deserialize<'de>>(&self, body: &[u8]) -> Result<T, CallError> {
-        encoding::decode(body).map(|(message, _)| message).map_err(|what| self.invalid(&what))
     }
 
     fn invalid(&self, what: &str) -> CallError {

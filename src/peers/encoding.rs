@@ -6,13 +6,19 @@
 //! ```text
 //!  │ length │ message … │ length │ entry … │ length │ entry … │
 //! ```
+//!
+//! Release 0.7.0 refuses unknown fields, but ignores what follows other messages. So that is the place of hints.
 
 use std::sync::Arc;
 
-use etcd_log::{Entry, LaterWord, WRITE_ENTRIES, is_packed, pack, unpack};
+use etcd_log::{Entry, LaterWord, Vote, WRITE_ENTRIES, is_packed, pack, unpack};
 use serde::{Deserialize, Serialize};
 
 use super::request::Request;
+use super::response::{Appended, Response};
+
+/// The mark of [`Appended::AllUnawaited`].
+const UNAWAITED: &[u8] = b"u";
 
 /// The initial capacity of the buffer for a message, sufficient for most.
 const FIRST_BYTES: usize = 512;
@@ -29,6 +35,29 @@ pub(super) fn encode_request(request: &Request, payload: &[u8]) -> Vec<u8> {
     } else {
         encode(request, payload)
     }
+}
+
+pub(super) fn encode_response(response: &Response) -> Vec<u8> {
+    let is_marked = matches!(response, Response::Appended(Appended::AllUnawaited));
+    encode(response, if is_marked { UNAWAITED } else { &[] })
+}
+
+pub(super) fn decode_response(body: &[u8]) -> Result<Response, String> {
+    Ok(match decode(body)? {
+        (Response::Appended(Appended::All), UNAWAITED) => {
+            Response::Appended(Appended::AllUnawaited)
+        }
+        (response, _) => response,
+    })
+}
+
+/// Encodes the vote that follows [`Request::Barrier`].
+pub(crate) fn encode_vote(vote: Option<Vote>) -> Vec<u8> {
+    vote.map(|vote| encode(&vote, &[])).unwrap_or_default()
+}
+
+pub(crate) fn decode_vote(payload: &[u8]) -> Option<Vote> {
+    decode(payload).ok().map(|(vote, _)| vote)
 }
 
 fn body(payload: &[u8], message: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
@@ -118,7 +147,7 @@ mod tests {
     };
 
     use super::*;
-    use crate::peers::{PeerRefusal, Response};
+    use crate::peers::PeerRefusal;
     use crate::util::fuzz::fuzz;
 
     fn entry(index: u64) -> Arc<Entry> {
@@ -140,6 +169,13 @@ mod tests {
         let request = Request::Leave { name: Arc::from("node1"), by: None };
         let body = encode(&request, b"payload");
         assert_eq!(decode(&body), Ok((request, &b"payload"[..])));
+    }
+
+    #[test]
+    fn mark_of_an_append_is_invisible_to_earlier_releases() {
+        let body = encode_response(&Response::Appended(Appended::AllUnawaited));
+        assert_eq!(decode_response(&body), Ok(Response::Appended(Appended::AllUnawaited)));
+        assert_eq!(decode(&body), Ok((serde_json::json!({"appended": "all"}), UNAWAITED)));
     }
 
     #[test]
@@ -205,7 +241,7 @@ mod tests {
                     assert!(again.into_iter().map(Arc::new).eq(entries));
                 }
             }
-            let _response = decode::<Response>(bytes);
+            let _response = decode_response(bytes);
             let _refusal = decode::<PeerRefusal>(bytes);
         });
     }

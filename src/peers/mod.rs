@@ -40,6 +40,7 @@ pub use connection_slots::{ConnectionSlot, ConnectionSlots};
 pub use conversation::{Conversation, Part};
 pub use details::{Details, ErasureStatus, history_lost_with};
 pub use encoding::{decode_entries, encode_entries, split_entries};
+pub(crate) use encoding::{decode_vote, encode_vote};
 pub use error::CallError;
 pub use frame::{Frame, FrameError, MAX_BYTES, VERSION as PROTOCOL_VERSION};
 pub use mirror::{

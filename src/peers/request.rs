@@ -93,7 +93,8 @@ pub enum Request {
         /// The commands, in the order in which they are proposed.
         commands: Vec<Command>,
     },
-    /// Ask the leader for a read barrier: the entry to apply before a linearizable read.
+    /// Ask the leader for a read barrier: the entry to apply before a linearizable read. The vote of the sender may follow
+    /// the message.
     Barrier,
     /// Add a machine to the cluster.
     Join {

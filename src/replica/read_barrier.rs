@@ -12,14 +12,14 @@
 
 use std::time::Duration;
 
-use etcd_log::{LogId, NodeId, RaftIndex, Term};
+use etcd_log::{LogId, NodeId, RaftIndex, Term, Vote};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 use super::error::{Unavailable, unavailable};
 use super::proposer::RETRY;
 use crate::consensus::{Consensus, Role};
-use crate::peers::{Peers, Request, Response};
+use crate::peers::{Peers, Request, Response, encode_vote};
 use crate::state::published::{Published, StateReader};
 use crate::util::task;
 
@@ -144,13 +144,16 @@ impl Barrier {
 
 async fn round(consensus: Consensus, peers: Peers) -> Passed {
     let (metrics, begun) = (&peers.metrics().raft, Instant::now());
+    consensus.note_read();
     let passed = match consensus.role() {
         Role::Leader => {
             let timeout = consensus.timing.for_links(ROUND_TIMEOUT);
-            let confirmed = tokio::time::timeout(timeout, consensus.read_barrier()).await;
-            confirmed.ok().and_then(Result::ok).ok_or(Unavailable::NoMajority)
+            let confirmed = tokio::time::timeout(timeout, consensus.read_index()).await;
+            confirmed.ok().flatten().map(Some).ok_or(Unavailable::NoMajority)
         }
-        Role::Follower(leader) => consensus.suspecting_leader(ask(&peers, leader)).await,
+        Role::Follower(leader) => {
+            consensus.suspecting_leader(ask(&peers, leader, consensus.vote_as_witness())).await
+        }
         Role::LeaderWithoutQuorum => Err(Unavailable::NoMajority),
         Role::NoLeader => Err(Unavailable::NoLeader),
     };
@@ -159,9 +162,9 @@ async fn round(consensus: Consensus, peers: Peers) -> Passed {
     passed
 }
 
-/// Uses the leader's barrier, together with the reads that wait there.
-async fn ask(peers: &Peers, leader: NodeId) -> Passed {
-    match peers.ask(leader, &Request::Barrier, &[], ROUND_TIMEOUT).await {
+/// Asks the leader, whom the vote of this machine may spare a round of its own.
+async fn ask(peers: &Peers, leader: NodeId, vote: Option<Vote>) -> Passed {
+    match peers.ask(leader, &Request::Barrier, &encode_vote(vote), ROUND_TIMEOUT).await {
         Ok(Response::Barrier { upto }) => Ok(upto),
         Ok(_) | Err(_) => Err(Unavailable::NoLeader),
     }
