@@ -100,6 +100,7 @@ impl LocalParts {
         let (identity, is_known) = identify(data_dir, options, &listeners, network).await?;
         *aside = None;
         forced::record(data_dir.path(), options.force_new_cluster).map_err(DataDirError::from)?;
+        security.record(data_dir);
         startup.reach(Stage::Recovering);
         announce(&identity, &describe(&identity, &listeners.addresses), data_dir);
         if !is_joining {

@@ -63,12 +63,15 @@ impl Security {
             );
         }
         let peers = peers.or_else(|| own.as_ref().map(|own| own.live.clone()));
-        // A machine must also start on a full disk.
-        if let Err(error) = data_dir.note_tls_only(peers.is_some() && !tls.plain_too) {
-            tracing::warn!("{}", ErrorChain(&error));
-        }
         let (has_auto_for_clients, plain_too) = (tls.auto, tls.plain_too);
         Ok(Self { clients, auto, has_auto_for_clients, peers, own, plain_too })
+    }
+
+    /// Records whether the peer port needs TLS. A failure is only logged: a machine must also start on a full disk.
+    pub(super) fn record(&self, data_dir: &DataDir) {
+        if let Err(error) = data_dir.note_tls_only(self.peers.is_some() && !self.plain_too) {
+            tracing::warn!("{}", ErrorChain(&error));
+        }
     }
 
     /// Watches the TLS files and renews certificates until the process ends.

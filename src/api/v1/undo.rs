@@ -4,7 +4,7 @@
 //! POST /v1/undo/P?at=3&dry_run=true    {"plan":"9-18…-5e…","before":[],"after":[],"harms":{…}}
 //!                                      {"key":"/p/a","from":"2","to":"1"}
 //!                                      {"key":"/p/b","conflict":"hazard","hazard":"lease","reason":"…"}
-//! POST /v1/undo/P?at=3&plan=9-7-18…-5…  {"action":"RESTORE","key":"/p","at":3,"changed":1,"index":42,…}
+//! POST /v1/undo/P?at=3&plan=9-7-1…-5…  {"action":"RESTORE","key":"/p","at":3,"changed":1,"index":42,…}
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
