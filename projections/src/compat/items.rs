@@ -148,6 +148,8 @@ impl State {
     #[deprecated(note = "use `State::checkpoint_items`")]
     pub fn items(&self) -> impl Iterator<Item = StateItem> {
         let mut items: Vec<_> = self.checkpoint_items().collect();
+        // Its callers get the same items as from release 0.7.0.
+        items.retain(|item| !matches!(item, CheckpointItem::AuthDisabled(_)));
         items.sort_by_cached_key(|item| match item {
             CheckpointItem::Revision(_) => (0, None),
             CheckpointItem::Directory { key } | CheckpointItem::File { key, .. } => {
