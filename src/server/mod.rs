@@ -233,7 +233,8 @@ impl Server {
         let (position, applied) = (checkpoint.state.position(), checkpoint.applied);
         let events = block_in_place(|| open_events(data_dir, &identity, position));
         let (from, has_list) = (position.index, !options.join.is_empty() || !options.may_found);
-        let (filled, reader) = (wal.clone(), wal.reader());
+        let filled = wal.clone();
+        let reader = wal.reader();
         let memory = Memory::with_workers(options.workers);
         let starts_after = applied.min(reader.last_archived().max(reader.state().purged));
         let disk = DiskSpace::watch(data_dir.path().to_owned(), options.reserve);
