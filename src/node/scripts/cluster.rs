@@ -12,11 +12,14 @@
 //! lose NAME OTHER              loses the messages from the first to the second
 //! cut NAME [OTHER]             … in both directions; without OTHER, to all machines
 //! disconnect NAME [OTHER]      breaks and refuses connections instead, which the machines notice
+//! refuse NAME OTHER            … only those that the first opens
 //! heal                         repairs all links
 //! latency MS                   of each message from here on
 //! appends true                 records appends and heartbeats from here on
 //! hang NAME   wake NAME        the syncs of its disk hang; continue
 //! step NAME                    its hanging disk completes the writes so far
+//! miss_commits NAME            its log hears of no further commit
+//! copy NAME   set_back NAME    copies its disk; puts that copy back after a kill
 //! keep_from NAME N             drops its history before entry N
 //! jump NAME MS                 its clock jumps forward
 //! sleep MS                     lets time pass
@@ -89,12 +92,16 @@ impl Cluster {
                     self.network.links().disconnect(link);
                 }
             }
+            "refuse" => self.network.links().disconnect([args.machine()?, args.machine()?]),
             "heal" => self.network.links().heal(),
             "latency" => self.network.links().latency = args.millis()?,
             "appends" => self.network.links().shows_appends = args.word()?.parse()?,
             "hang" => self.host(args.machine()?).disk.hang(),
             "wake" => self.host(args.machine()?).disk.wake(),
             "step" => self.host(args.machine()?).disk.step(),
+            "miss_commits" => self.host(args.machine()?).disk.miss_commits(),
+            "copy" => self.host(args.machine()?).disk.copy(),
+            "set_back" => self.host(args.machine()?).disk.set_back(),
             "keep_from" => {
                 self.host(args.machine()?).disk.keep_from(RaftIndex(args.word()?.parse()?));
             }

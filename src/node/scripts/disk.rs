@@ -25,6 +25,10 @@ pub(super) struct Disk {
 
 #[derive(Default)]
 struct Contents {
+    /// Whether the log does not hear of further commits.
+    misses_commits: bool,
+    /// How many writes the last copy of the disk has.
+    copied: usize,
     /// The writes, each with the last entry that was known to be committed at that time.
     written: Vec<(Write, Option<LogId>)>,
     committed: Option<LogId>,
@@ -74,6 +78,23 @@ impl Disk {
     /// Drops the history before an entry.
     pub(super) fn keep_from(&self, first: RaftIndex) {
         lock(&self.contents).first = first;
+    }
+
+    /// Prolongs the moment in which openraft has declared a commit to the followers, and not to the log.
+    pub(super) fn miss_commits(&self) {
+        lock(&self.contents).misses_commits = true;
+    }
+
+    pub(super) fn copy(&self) {
+        let contents = &mut *lock(&self.contents);
+        contents.copied = contents.synced;
+    }
+
+    /// Puts the last copy back, while no process runs.
+    pub(super) fn set_back(&self) {
+        let copied = lock(&self.contents).copied;
+        lock(&self.contents).synced = copied;
+        self.kill();
     }
 
     /// Loses the unsynced writes.
@@ -191,6 +212,9 @@ impl LogStorage for ScriptLog {
     }
 
     fn note_committed(&self, upto: LogId) {
+        if lock(&self.disk.contents).misses_commits {
+            return;
+        }
         self.memory.note_committed(upto);
         self.unless_killed(|contents| contents.committed = Some(upto));
     }

@@ -4,6 +4,7 @@
 //! state                        the role, term, last entry and applied index of each machine
 //! members                      the members, as the machine lists them
 //! get KEY…   ring   log        applied values; the events in memory; the entries not shown yet
+//! witness                      the vote that it would send with a read
 //! expired                      how many keys have expired at which logged time
 //! checkpoint                   writes a checkpoint of the applied state, and shows its index
 //! ```
@@ -73,4 +74,13 @@ pub(super) fn checkpoint(cluster: &Cluster, me: NodeId) -> Fallible<Vec<String>>
     let checkpoint = Checkpoint { applied: now.applied, membership, state: now.state.clone() };
     cluster.host(me).checkpoints().write(&checkpoint)?;
     Ok(vec![format!("at {}", now.state.position().index)])
+}
+
+pub(super) fn witness(node: &Node) -> Vec<String> {
+    let vote = node.inner.consensus.vote_as_witness();
+    vec![
+        vote.map_or("no witness".to_owned(), |it| {
+            format!("witness of n{} in {}", it.node.0, it.term)
+        }),
+    ]
 }
