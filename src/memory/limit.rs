@@ -21,7 +21,7 @@ const OTHER_THREADS: u64 = 16;
 
 /// Returns the memory limit of this process, in bytes: the lowest of the memory of the computer, the
 /// limits of its control group and the groups above it, `ulimit -d`, and what `ulimit -v` leaves.
-pub(super) fn limit() -> u64 {
+pub fn limit() -> u64 {
     let of_system = of_system(total_memory(), |path| fs::read_to_string(path).unwrap_or_default());
     let of_data = getrlimit(Resource::Data).current;
     let of_addresses = getrlimit(Resource::As).current.map(|bytes| usable(bytes, arenas()));

@@ -5,8 +5,11 @@ const MIB: u64 = 1 << 20;
 /// A smaller machine has the pools of this size, except for its data.
 pub(super) const MIN_MEMORY: u64 = 256 * MIB;
 
-/// What a worker takes: its stack, and its cache of the allocator.
-const WORKER_BYTES: u64 = 7 * MIB;
+/// What a worker takes besides its cache of the allocator: mostly its stack.
+const WORKER_BYTES: u64 = 3 * MIB;
+
+/// About what that cache takes with one block of each size.
+const CACHE_ROW_BYTES: u64 = 32 << 10;
 
 /// What a thread takes while it hashes a password. Half of it stays unused, but `ulimit` counts all.
 const HASHER_BYTES: u64 = 42 * MIB;
@@ -22,6 +25,12 @@ pub const COMMAND_COPIES: u64 = 12;
 /// copies of that data. No request within the default limits takes more than the minimum.
 pub fn room_for_write(capacity: u64) -> u64 {
     capacity.max(128 * MIB)
+}
+
+/// Returns how many small blocks of each size a thread keeps for itself, on a machine with this memory. What a batch
+/// frees beyond them passes through the lock of the allocator.
+pub fn cached_blocks(total: u64) -> u64 {
+    (total / (16 * MIB)).clamp(128, 1024)
 }
 
 /// A use of memory.
@@ -130,7 +139,8 @@ impl MemoryPlan {
             plan.shares[Pool::Copies as usize] -= further as u64 * bytes_of_each;
             1 + further
         };
-        plan.workers = add_threads(workers.unwrap_or(cores.div_ceil(2)), WORKER_BYTES);
+        let worker_bytes = WORKER_BYTES + cached_blocks(total) * CACHE_ROW_BYTES;
+        plan.workers = add_threads(workers.unwrap_or(cores.div_ceil(2)), worker_bytes);
         plan.hashers = add_threads(cores / 2, HASHER_BYTES);
         plan
     }

@@ -20,13 +20,11 @@ use rustix::param::linux_execfn;
 use tokio::signal::unix::SignalKind;
 
 use super::signals::survive;
+use crate::memory::{cached_blocks, limit};
 
 const ARENAS: &str = "MALLOC_ARENA_MAX";
 
 const TUNABLES: &str = "GLIBC_TUNABLES";
-
-/// With that, a thread keeps at most 4.2 MiB.
-const THREAD_CACHE: &str = "glibc.malloc.tcache_count=128";
 
 /// Set along with [`ARENAS`], which the loader removes for a program with capabilities.
 const EXECUTED_AGAIN: &str = "_ETCD_EXECUTED_AGAIN";
@@ -41,7 +39,7 @@ pub fn configure_allocator() {
     let (Some(program), Some(name)) = (invoked_path(), arguments.next()) else { return };
     let mut again = Command::new(program);
     if env::var_os(TUNABLES).is_none() {
-        again.env(TUNABLES, THREAD_CACHE);
+        again.env(TUNABLES, format!("glibc.malloc.tcache_count={}", cached_blocks(limit())));
     }
     let _failed =
         again.arg0(name).args(arguments).envs([(ARENAS, "1"), (EXECUTED_AGAIN, "1")]).exec();
