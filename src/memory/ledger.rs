@@ -175,6 +175,11 @@ impl Memory {
         }
     }
 
+    /// Returns whether nothing is left, or reads wait for memory.
+    pub(crate) fn is_short(&self) -> bool {
+        self.is_overdrawn() || self.is_exhausted(Pool::Reads)
+    }
+
     /// Returns what can still be borrowed; less than nothing if too much was taken.
     pub(super) fn spare(&self) -> i64 {
         let borrowed = Pool::ALL.iter().map(|&(pool, _)| match pool {

@@ -42,6 +42,8 @@ pub(crate) struct FullSegments {
 #[derive(Debug, Default)]
 struct State {
     full: VecDeque<FullSegment>,
+    /// How many segments have become full.
+    filled: u64,
     covered: Covered,
     /// The last entry that may be sealed without a checkpoint.
     allowed: Option<RaftIndex>,
@@ -69,6 +71,7 @@ impl FullSegments {
             assert!(before < segment.first_commit, "{segment:?} does not follow commit {before}");
             assert!(segment.first_commit <= segment.last_commit, "{segment:?} is empty");
             state.full.push_back(segment);
+            state.filled += 1;
         });
     }
 
@@ -128,6 +131,18 @@ impl FullSegments {
         let waits = |state: &mut State| state.released < last_commit && !state.closed;
         let state = changed.wait_while(self.lock(), waits);
         state.unwrap_or_else(PoisonError::into_inner).released >= last_commit
+    }
+
+    /// Returns how many segments have become full.
+    pub(crate) fn filled(&self) -> u64 {
+        self.lock().filled
+    }
+
+    /// Blocks until so many have, at most for `timeout`.
+    pub(crate) fn wait_until_filled(&self, count: u64, timeout: Duration) {
+        let (_, changed) = &*self.shared;
+        let waits = |state: &mut State| state.filled < count && !state.stopped;
+        drop(changed.wait_timeout_while(self.lock(), timeout, waits));
     }
 
     /// Blocks until something changes, at most for `timeout`.

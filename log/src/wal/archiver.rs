@@ -31,6 +31,9 @@ use crate::wal::pruner::Pruner;
 /// The maximum time between two checks for work.
 const INTERVAL: Duration = Duration::from_secs(1);
 
+/// The longest pause between two segments that are sealed while the log is written.
+const SEALING_PAUSE: Duration = Duration::from_millis(300);
+
 /// The pause after the whole archive has been verified.
 const REST: Duration = Duration::from_hours(1);
 
@@ -150,12 +153,22 @@ impl Archiver {
     }
 
     /// Does all pending work, starting with what frees disk space.
+    ///
+    /// Segments are settled several at a time, and sealing them in a row would delay the syncs of the log. So while that
+    /// is written, this pauses, as long as it seals two segments for each that becomes full.
     fn work(&self) -> Result<(), LogError> {
         self.drop_oldest()?;
+        let filled_before = self.full_segments.filled();
+        let mut sealed: u64 = 0;
         while let Some(settled) = self.next_settled() {
+            let last = self.reader.state().last;
             self.seal(&settled)?;
             self.release_segment(settled.segment);
             self.drop_oldest()?;
+            sealed += 1;
+            if self.reader.state().last != last && self.next_settled().is_some() {
+                self.full_segments.wait_until_filled(filled_before + sealed / 2 + 1, SEALING_PAUSE);
+            }
         }
         Ok(())
     }

@@ -31,6 +31,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::items::{self, Encoding, ItemError, ParseError};
+use super::pace::Pace;
 use super::preamble;
 use crate::storage::disk_space::DiskSpace;
 
@@ -171,7 +172,12 @@ pub enum CheckpointError {
 }
 
 /// Writes a checkpoint, and frees its keys on the way.
-pub(super) fn write(file: &File, mut checkpoint: Checkpoint, disk: &DiskSpace) -> io::Result<()> {
+pub(super) fn write(
+    file: &File,
+    mut checkpoint: Checkpoint,
+    disk: &DiskSpace,
+    pace: Pace,
+) -> io::Result<()> {
     checkpoint.state.shorten_ring(RING_BYTES);
     let (membership_at, membership) = checkpoint.membership;
     let summary = checkpoint.state.snapshot_header();
@@ -179,7 +185,7 @@ pub(super) fn write(file: &File, mut checkpoint: Checkpoint, disk: &DiskSpace) -
     let format = if checkpoint.state.format() >= LogFormat::BYTES { FORMAT } else { FIRST_FORMAT };
     let auth_disabled = checkpoint.state.access().last_disabled();
     let meta = Meta { format, applied, membership, membership_at, summary, auth_disabled };
-    write_items(file, &meta, disk, |sink| checkpoint.state.drain_checkpoint_items(sink))
+    write_items(file, &meta, disk, pace, |sink| checkpoint.state.drain_checkpoint_items(sink))
 }
 
 /// Writes what an erasure leaves of a checkpoint, item by item.
@@ -191,7 +197,7 @@ pub(super) fn write_redacted(
 ) -> io::Result<()> {
     let (mut meta, text) = open(old, path).map_err(io::Error::other)?;
     meta.summary = redaction.header(&meta.summary);
-    write_items(file, &meta, disk, |sink| {
+    write_items(file, &meta, disk, Pace::default(), |sink| {
         let copied = items::read(text, encoding_of(meta.format), |items| {
             items.filter_map(|item| redaction.item(item)).try_for_each(sink)
         });
@@ -203,6 +209,7 @@ fn write_items(
     file: &File,
     meta: &Meta,
     disk: &DiskSpace,
+    mut pace: Pace,
     items: impl FnOnce(&mut dyn FnMut(CheckpointItem) -> io::Result<()>) -> io::Result<()>,
 ) -> io::Result<()> {
     let out = Syncing { file, disk, unsynced: 0 };
@@ -220,6 +227,7 @@ fn write_items(
         }
         bytes.clear();
         encoding_of(meta.format).write(&mut bytes, &item)?;
+        pace.after_item(bytes.len());
         out.write_all(&bytes)
     })?;
     let compressed = out.into_inner().map_err(io::IntoInnerError::into_error)?;

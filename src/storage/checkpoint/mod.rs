@@ -4,6 +4,7 @@
 mod file;
 mod items;
 mod name;
+mod pace;
 mod preamble;
 mod schedule;
 mod store;

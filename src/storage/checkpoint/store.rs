@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use etcd_log::{EventNumber, Index, IoError, RaftIndex, Value, sync_dir, write_durably};
 use etcd_projections::{CheckpointItem, Position, Redaction, RestoreError, State, is_reserved};
@@ -15,6 +15,7 @@ use tokio::sync::Notify;
 
 use super::file::{self, Checkpoint, CheckpointError, Contents};
 use super::name::{CheckpointFile, parse_name};
+use super::pace::Pace;
 use crate::storage::disk_space::DiskSpace;
 use crate::storage::identity::RequiredFormat;
 use crate::storage::value_file::ValueFile;
@@ -39,6 +40,8 @@ pub struct CheckpointStore {
     pinned: Option<Arc<BTreeMap<PathBuf, File>>>,
     /// The command before which no state is written any more. The lock is held during a write.
     erased: Arc<Mutex<Index>>,
+    /// How many threads wait for that lock.
+    waiting: Arc<AtomicU64>,
     added: Arc<Notify>,
     /// The most log between two checkpoints that the disk allows, in bytes.
     max_distance: Arc<AtomicU64>,
@@ -55,6 +58,7 @@ impl CheckpointStore {
             required_format: RequiredFormat::default(),
             pinned: None,
             erased: Arc::default(),
+            waiting: Arc::default(),
             added: Arc::default(),
             max_distance: Arc::new(u64::MAX.into()),
         }
@@ -303,31 +307,45 @@ impl CheckpointStore {
     ///
     /// If it cannot be written, or would use the disk space reserved for the log.
     pub fn write(&self, checkpoint: &Checkpoint) -> Result<CheckpointFile, CheckpointError> {
-        self.write_owned(checkpoint.clone())
+        self.write_owned(checkpoint.clone(), Pace::default())
     }
 
     /// As [`Self::write`], and frees each replaced value as soon as it is written.
     pub(super) fn write_owned(
         &self,
         checkpoint: Checkpoint,
+        pace: Pace,
     ) -> Result<CheckpointFile, CheckpointError> {
         self.make()?;
         let raft_index = checkpoint.applied.map(|id| id.index).unwrap_or_default();
         let Position { index, event, .. } = checkpoint.state.position();
         let file = CheckpointFile::at(&self.dir, raft_index, index, event);
-        let erased = lock(&self.erased);
+        let erased = self.take_turn();
         if index < *erased {
             return Err(CheckpointError::Outdated);
         }
-        write_durably(&file.path, |out| file::write(out, checkpoint, &self.disk))?;
+        write_durably(&file.path, |out| file::write(out, checkpoint, &self.disk, pace))?;
         self.added.notify_one();
         Ok(file)
+    }
+
+    /// Waits for the checkpoint that is being written.
+    fn take_turn(&self) -> MutexGuard<'_, Index> {
+        self.waiting.fetch_add(1, Ordering::Relaxed);
+        let erased = lock(&self.erased);
+        self.waiting.fetch_sub(1, Ordering::Relaxed);
+        erased
+    }
+
+    /// Returns whether an erasure or another checkpoint waits for the one that is being written.
+    pub(super) fn is_awaited(&self) -> bool {
+        self.waiting.load(Ordering::Relaxed) > 0
     }
 
     /// Ensures that no further checkpoint from before an erasure appears: waits for the one that is being
     /// written, and removes those that were received in vain.
     pub(crate) fn refuse_before(&self, erasure: Index) -> Result<(), CheckpointError> {
-        *lock(&self.erased) = erasure;
+        *self.take_turn() = erasure;
         for path in
             paths_in(&self.dir)?.iter().filter(|it| it.extension().is_some_and(|it| it == RECEIVED))
         {

@@ -12,6 +12,7 @@ use etcd_projections::{Position, State};
 use tokio::sync::mpsc;
 
 use super::file::RING_BYTES;
+use super::pace::{LoggedBytes, Pace};
 use super::schedule::{CheckpointDistance, Schedule};
 use super::{Checkpoint, CheckpointError, CheckpointFile, CheckpointStore};
 use crate::memory::{Hold, Memory};
@@ -29,7 +30,7 @@ const MAX_WAITING_BYTES: u64 = 8 << 20;
 
 /// A handle to the writer's task, which ends when the handle is dropped.
 pub struct CheckpointWriter {
-    queue: mpsc::Sender<(Checkpoint, Hold)>,
+    queue: mpsc::Sender<(Checkpoint, Hold, Pace)>,
     /// Counts what a checkpoint keeps of the state; `None` if nothing else needs memory.
     memory: Option<Memory>,
     /// How many checkpoints wait, or are being written.
@@ -38,6 +39,7 @@ pub struct CheckpointWriter {
     /// The size of the last checkpoint; zero if there is none.
     last_bytes: Arc<AtomicU64>,
     schedule: Schedule,
+    logged: LoggedBytes,
     /// The first applied entry after the last checkpoint.
     first_uncovered: Option<RaftIndex>,
     log: LogSource,
@@ -57,7 +59,7 @@ impl CheckpointWriter {
         events: Option<Arc<EventWriter>>,
         written: impl Fn(&Checkpoint<Position>, &CheckpointFile, Duration) + Send + 'static,
     ) -> Self {
-        let (queue, mut waiting) = mpsc::channel::<(Checkpoint, Hold)>(1);
+        let (queue, mut waiting) = mpsc::channel::<(Checkpoint, Hold, Pace)>(1);
         let last_bytes = Arc::new(AtomicU64::new(newest_bytes(&stored)));
         let (bytes, log) = (Arc::clone(&last_bytes), stored.log.clone());
         let held = Arc::<AtomicU64>::default();
@@ -68,13 +70,14 @@ impl CheckpointWriter {
             store: stored.checkpoints.clone().with_disk(stored.disk.clone()),
             last_bytes,
             schedule: Schedule::new(distance),
+            logged: LoggedBytes::default(),
             first_uncovered: None,
             log: LogSource::new(log.clone()),
             allow_sealing: Box::new(move |upto| log.allow_sealing(upto)),
             events: events.clone(),
         };
         task::spawn(async move {
-            while let Some((checkpoint, _hold)) = waiting.recv().await {
+            while let Some((checkpoint, _hold, pace)) = waiting.recv().await {
                 if let Some(events) = &events {
                     // A start from this checkpoint does not record earlier events again.
                     events.until_stored(checkpoint.state.position()).await;
@@ -82,7 +85,7 @@ impl CheckpointWriter {
                 let (stored, described) =
                     (stored.clone(), checkpoint.with(checkpoint.state.position()));
                 let begun = Instant::now();
-                match blocking(move || write(&stored, checkpoint)).await {
+                match blocking(move || write(&stored, checkpoint, pace)).await {
                     Ok(None) | Err(CheckpointError::Outdated) => {}
                     Ok(Some((file, length))) => {
                         written(&described, &file, begun.elapsed());
@@ -114,6 +117,7 @@ impl CheckpointWriter {
     pub fn add(&mut self, entry: RaftIndex, batch: &Batch, events: u64) {
         self.first_uncovered.get_or_insert(entry);
         self.schedule.add(batch, events);
+        self.logged.fetch_add(batch.size() as u64, Ordering::Relaxed);
     }
 
     /// Notes that a checkpoint contains all applied entries, and has this state.
@@ -158,6 +162,14 @@ impl CheckpointWriter {
         self.last_bytes.load(Ordering::Relaxed).clamp(1, max_checkpoint_bytes(state))
     }
 
+    fn pace(&self) -> Pace {
+        let store = self.store.clone();
+        let memory = self.memory.clone();
+        Pace::beside(Arc::clone(&self.logged), move || {
+            store.is_awaited() || memory.as_ref().is_some_and(Memory::is_short)
+        })
+    }
+
     /// Passes a checkpoint to the writer. Returns `false` without waiting if the writer is busy.
     fn offer(&self, checkpoint: impl FnOnce() -> Checkpoint) -> bool {
         match self.queue.try_reserve() {
@@ -169,7 +181,7 @@ impl CheckpointWriter {
                 self.held.fetch_add(1, Ordering::Relaxed);
                 let hold =
                     self.memory.as_ref().map(|it| it.hold_for_checkpoint(checkpoint.state.tree()));
-                permit.send((checkpoint, hold.unwrap_or_default()));
+                permit.send((checkpoint, hold.unwrap_or_default(), self.pace()));
                 true
             }
             Err(_) => false,
@@ -206,8 +218,9 @@ fn newest_bytes<L>(stored: &MachineStorage<L>) -> u64 {
 fn write(
     stored: &MachineStorage<impl LogStorage>,
     checkpoint: Checkpoint,
+    pace: Pace,
 ) -> Result<Option<(CheckpointFile, u64)>, CheckpointError> {
-    let file = stored.checkpoints.write_owned(checkpoint)?;
+    let file = stored.checkpoints.write_owned(checkpoint, pace)?;
     if !super::leads_into(&file, stored.log.first()) {
         return Ok(None);
     }
@@ -270,6 +283,9 @@ mod tests {
         let upto = LogId { index: RaftIndex(9), ..LogId::default() };
         let install = Write::Install { upto, index: Index(9) };
         stored.log.write_and_wait(install, Duration::from_secs(10)).unwrap();
-        assert_eq!(write(&stored, Checkpoint::empty(State::new(10))).unwrap(), None);
+        assert_eq!(
+            write(&stored, Checkpoint::empty(State::new(10)), Pace::default()).unwrap(),
+            None
+        );
     }
 }

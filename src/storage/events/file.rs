@@ -19,9 +19,14 @@ use super::block::{
 use super::decoded::DecodedBlock;
 use super::filter::may_hold;
 use super::open_files::{NamedFile, OpenFiles};
+use crate::util::os::start_writeback;
 
 const MAGIC: &[u8; 8] = b"etcdevts";
 const END: &[u8; 8] = b"etcdends";
+
+/// The size of the stretches that go to the disk as soon as they are written. The system would collect the events of
+/// half a minute, and the syncs of the log would wait behind all of them.
+const WRITEBACK_BYTES: u64 = 2 << 20;
 
 /// The format in which event files are written.
 pub const FORMAT: u32 = 1;
@@ -151,8 +156,13 @@ impl EventFile {
     }
 
     pub(super) fn write(&self, bytes: &[u8], offset: u64) -> Result<(), IoError> {
-        let written = self.opened()?.write_all_at(bytes, offset);
-        written.map_err(IoError::at("write", self.path()))
+        let file = self.opened()?;
+        file.write_all_at(bytes, offset).map_err(IoError::at("write", self.path()))?;
+        let stretch = offset - offset % WRITEBACK_BYTES;
+        if offset + bytes.len() as u64 >= stretch + WRITEBACK_BYTES {
+            start_writeback(&file, stretch);
+        }
+        Ok(())
     }
 
     /// Writes the table after the blocks. No more blocks can be added then.

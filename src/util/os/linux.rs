@@ -6,7 +6,7 @@ use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use rustix::fs::{MemfdFlags, memfd_create};
+use rustix::fs::{Advice, MemfdFlags, fadvise, memfd_create};
 use rustix::process::Pid;
 use rustix::time::{
     Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create,
@@ -23,6 +23,11 @@ use super::FileSystemKind;
 /// Returns the host name of this computer; an empty text if it is unknown.
 pub(crate) fn host_name() -> String {
     fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default().trim().to_owned()
+}
+
+/// Begins to write a file to the disk from an offset on, and does not wait. Pages that are there already leave the cache.
+pub(crate) fn start_writeback(file: &File, offset: u64) {
+    let _only_advice = fadvise(file, offset, None, Advice::DontNeed);
 }
 
 /// Returns the memory of this computer, in bytes.

@@ -17,6 +17,9 @@ pub(crate) fn host_name() -> String {
     output_of("/bin/hostname", &[])
 }
 
+/// Does nothing: there is no such advice.
+pub(crate) fn start_writeback(_file: &File, _offset: u64) {}
+
 /// Returns the memory of this computer, in bytes.
 pub(crate) fn total_memory() -> Option<u64> {
     output_of("/usr/sbin/sysctl", &["-n", "hw.memsize"]).parse().ok()
