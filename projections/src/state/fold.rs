@@ -265,9 +265,20 @@ impl<'s> Fold<'s> {
         }
         // More would take too long, and remain as they do after deletions by the v1 API.
         let max = self.changes.len() + max_changes(&self.state.tree, Txn::MAX_CHANGES);
-        for directory in emptied {
-            if self.changes.len() < max {
-                self.prune(directory);
+        // The directory above several siblings cannot be empty before the last of them is removed.
+        for siblings in
+            emptied.chunk_by(|one, next| one.directories().next() == next.directories().next())
+        {
+            let before = self.changes.len();
+            for directory in siblings {
+                if self.changes.len() < max && self.state.tree.is_removable(directory) {
+                    self.apply_next((directory.clone(), TreeChange::DeleteDir), (None, None));
+                }
+            }
+            if self.changes.len() > before
+                && let Some(parent) = siblings[0].parent()
+            {
+                self.prune(parent);
             }
         }
     }

@@ -144,8 +144,10 @@ impl Pending {
             self.request_flush();
             return false;
         }
-        let weight = records.iter().map(weight).sum();
-        let bytes = records.iter().map(Record::size).sum();
+        // In one pass: millions of records do not stay in the processor's cache.
+        let (weight, bytes) = records.iter().fold((0, 0), |(weights, sizes), record| {
+            (weights + weight(record), sizes + record.size())
+        });
         if bytes > MAX_BYTES / 4 {
             // All of them stay in memory as long as the last few wait for a full block.
             self.request_flush();

@@ -81,7 +81,7 @@ impl NodeBuilder {
         if out.is_empty() {
             out.push(u8::from(matches!(item, Item::Entry(..))));
         }
-        let shared = self.key.iter().zip(key).take_while(|(last, next)| last == next).count();
+        let shared = shared_length(&self.key, key);
         let is_same_key = shared == key.len();
         number(out, shared as u64);
         number(out, (key.len() - shared) as u64);
@@ -127,6 +127,14 @@ impl NodeBuilder {
         let place = NodePlace { offset, length: self.bytes.len() as u64 };
         Some((self.bytes, self.key, Item::Child(place, summary)))
     }
+}
+
+/// Returns the length of the common beginning. It is most of a key, so eight bytes are compared at a time.
+fn shared_length(one: &[u8], other: &[u8]) -> usize {
+    let words = one.as_chunks::<8>().0.iter().zip(other.as_chunks::<8>().0);
+    let known = 8 * words.take_while(|(one, other)| one == other).count();
+    let bytes = one[known..].iter().zip(&other[known..]);
+    known + bytes.take_while(|(one, other)| one == other).count()
 }
 
 /// A decoder of the items of a node.
