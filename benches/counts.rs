@@ -19,20 +19,21 @@ mod support;
 
 use std::path::Path;
 
-use cluster::{Cluster, Layout};
+use cluster::Layout;
 use counters::{Counters, Counts};
-use loaded::Loaded;
+use loaded::{Loaded, store_names};
 use support::table::{Better, Figure, Table};
-use support::{go, program, runs_and_seconds};
+use support::{go, runs_and_seconds};
 use tempfile::TempDir;
 
 /// The names of the loads in `kubernetes/load/main.go`, and their titles.
-const ROWS: [(&str, &str); 6] = [
+const ROWS: [(&str, &str); 7] = [
     ("paced-put", "put at the leader"),
     ("paced-put-follower", "put at a follower"),
     ("paced-get", "get at the leader"),
     ("paced-get-follower", "get at a follower"),
     ("renewals", "renew one of 3,000 leases"),
+    ("renewals-shared", "… over four streams in all"),
     ("idle", "an idle second"),
 ];
 
@@ -48,10 +49,9 @@ const WORK: &[Figure<Counts>] = &[
 
 fn main() {
     let load = go::program_in("kubernetes/load");
-    let other = if std::env::var_os("ETCD_OTHER").is_some() { "the other" } else { "etcd" };
     let measured = ROWS.map(|(name, title)| (title, measure(&load, name)));
     for figures in [TRAFFIC, WORK] {
-        let table = Table { stores: &["this store", other], figures };
+        let table = Table { stores: &store_names(), figures };
         println!("\n{}", table.header("three members"));
         for (title, rounds) in &measured {
             println!("{}", table.row(title, rounds));
@@ -64,13 +64,12 @@ fn measure(load: &Path, name: &str) -> Vec<Vec<Counts>> {
     let (rounds, seconds) = runs_and_seconds();
     let dir = TempDir::new().unwrap();
     let layout = Layout { members: 3, delay: None };
-    let this = Cluster::of_this_store(&program(), &dir.path().join("this"), layout);
-    let other = Cluster::of_other(&dir.path().join("other"), layout);
-    let mut stores = [this, other].map(|cluster| Loaded::new(cluster, load, name, seconds));
+    let mut stores = Loaded::both(dir.path(), layout, load, name, seconds);
     (0..rounds).map(|_| stores.iter_mut().map(count).collect()).collect()
 }
 
 fn count(store: &mut Loaded) -> Counts {
+    store.prepare();
     let counters = Counters::start(&store.cluster);
     let [operations, ..] = store.send();
     counters.stop(&store.cluster, operations)

@@ -2,7 +2,7 @@
 //! official Go client sends them.
 //!
 //! ```text
-//! cargo bench --bench kubernetes -- 3 3                  3 rounds of 3 s for each row; of 30 s for `steady`
+//! cargo bench --bench kubernetes -- 3 3                  3 rounds of 3 s for each row; longer ones at a fixed rate
 //! cargo bench --bench kubernetes -- 3 3 one pods get     only one member (or `three`, `far`), and only these loads
 //! ```
 //!
@@ -23,11 +23,11 @@ mod support;
 use std::path::Path;
 use std::time::Duration;
 
-use cluster::{Cluster, Layout};
-use loaded::{Loaded, Sample};
-use rows::{MANY_PUTS, ROWS, Row, STEADY};
+use cluster::Layout;
+use loaded::{Loaded, Sample, run_both, store_names};
+use rows::{MANY_PUTS, ROWS, Row, STEADY, STEADY_RANDOM};
 use support::table::{Better, Figure, Table};
-use support::{go, program, runs_and_seconds};
+use support::{go, runs_and_seconds};
 use tempfile::TempDir;
 
 /// The clusters: the name on the command line, the title, the members, and the loads that they get.
@@ -39,10 +39,10 @@ const CLUSTERS: [(&str, &str, Layout, &[Row]); 3] = [
 
 const FAR: Duration = Duration::from_millis(10);
 
-/// A round of `STEADY` is this many times as long as the others, to include compactions and rare stalls.
-const STEADY_LENGTH: usize = 10;
+/// The loads with a fixed rate, and how many times as long their rounds are, to include checkpoints and rare stalls.
+const FIXED_RATE: [(Row, usize); 2] = [(STEADY, 10), (STEADY_RANDOM, 30)];
 
-/// The figures of the three tables. Only `STEADY` has a row in the last one.
+/// The figures of the three tables. Only the loads with a fixed rate have rows in the last one.
 const SPEED: &[Figure<Sample>] = &[
     Figure { name: "rate", unit: "1/s", better: Better::Higher, read: |it| it.rate },
     Figure { name: "99 % latency", unit: "ms", better: Better::Lower, read: |it| it.p99_ms },
@@ -68,8 +68,7 @@ fn main() {
         );
     }
     let load = go::program_in("kubernetes/load");
-    let other = if std::env::var_os("ETCD_OTHER").is_some() { "the other" } else { "etcd" };
-    let stores = ["this store", other];
+    let stores = store_names();
     let [speed, cost, latency] =
         [SPEED, COST, LATENCY].map(|figures| Table { stores: &stores, figures });
     for (cluster, corner, layout, rows) in CLUSTERS {
@@ -79,18 +78,19 @@ fn main() {
         }
         // The first table shows the progress. The others follow it.
         println!("\n{}", speed.header(corner));
-        let (mut costs, mut latencies) = (vec![cost.header(corner)], None);
+        let mut costs = vec![cost.header(corner)];
+        let mut latencies = Vec::new();
         for (name, title) in rows {
             let rounds = measure(layout, &load, name);
             println!("{}", speed.row(title, &rounds));
             costs.push(cost.row(title, &rounds));
-            if name == STEADY.0 {
-                latencies = Some(latency.row(title, &rounds));
+            if length_at_fixed_rate(name).is_some() {
+                latencies.push(latency.row(title, &rounds));
             }
         }
         println!("\n{}", costs.join("\n"));
-        if let Some(row) = latencies {
-            println!("\n{}\n{row}", latency.header(corner));
+        if !latencies.is_empty() {
+            println!("\n{}\n{}", latency.header(corner), latencies.join("\n"));
         }
     }
 }
@@ -98,21 +98,14 @@ fn main() {
 /// Runs all rounds of a load on new clusters of both stores.
 fn measure(layout: Layout, load: &Path, name: &str) -> Vec<Vec<Sample>> {
     let (rounds, seconds) = runs_and_seconds();
-    let seconds = if name == STEADY.0 { seconds * STEADY_LENGTH } else { seconds };
+    let seconds = seconds * length_at_fixed_rate(name).unwrap_or(1);
     let dir = TempDir::new().unwrap();
-    let this = Cluster::of_this_store(&program(), &dir.path().join("this"), layout);
-    let mut stores = [this, Cluster::of_other(&dir.path().join("other"), layout)]
-        .map(|cluster| Loaded::new(cluster, load, name, seconds));
+    let mut stores = Loaded::both(dir.path(), layout, load, name, seconds);
     (0..rounds).map(|round| Vec::from(run_both(&mut stores, round))).collect()
 }
 
-/// Runs a round on both stores. They take turns at being first.
-fn run_both([this, other]: &mut [Loaded; 2], round: usize) -> [Sample; 2] {
-    if round.is_multiple_of(2) {
-        return [this.run(), other.run()];
-    }
-    let other = other.run();
-    [this.run(), other]
+fn length_at_fixed_rate(name: &str) -> Option<usize> {
+    FIXED_RATE.iter().find(|(row, _)| row.0 == name).map(|(_, length)| *length)
 }
 
 /// Returns whether the command line names this choice, or none of its kind.

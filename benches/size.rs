@@ -31,8 +31,6 @@ use tempfile::TempDir;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 const DEFAULT_BYTES: u64 = 300_000_000;
-/// Beyond this size, no second member shares the memory and the disk of the computer.
-const MAX_BYTES_FOR_TWO: u64 = 4 << 30;
 const PODS: &str = "/registry/pods/";
 const NAMESPACES: u64 = 100;
 const PAGE: u64 = 500;
@@ -53,6 +51,15 @@ impl Column {
         let begun = Instant::now();
         let result = requests.await.map(|_| milliseconds(begun.elapsed()));
         self.add(name, result.unwrap_or_else(|error| error));
+    }
+
+    /// Adds the time since a moment, for each GiB of data.
+    fn time_by_size(&mut self, name: &str, begun: Instant, pods: Pods) {
+        let gibibytes = pods.bytes as f64 / f64::from(1 << 30);
+        self.add(
+            &format!("s/GiB: {name}"),
+            format!("{:.2}", begun.elapsed().as_secs_f64() / gibibytes),
+        );
     }
 
     /// Adds the memory of a member once it is idle, and its peak since the last such row.
@@ -135,6 +142,7 @@ async fn main() {
             with_many_keys(&mut column, &program, dir.path()).await;
             with_short_lived_keys(&mut column, &program, &dir.path().join("short")).await;
             if matches!(program, Program::This) {
+                with_copies(&mut column, &dir.path().join("copies"), pods).await;
                 with_retention(&mut column, &dir.path().join("retained")).await;
             }
         }
@@ -151,10 +159,14 @@ async fn main() {
 async fn with_pods(column: &mut Column, program: &Program, dir: &Path, pods: Pods) {
     let mut member = Member::start(program, &dir.join("first"), &[]).await;
     let empty = member.client.revision().await;
+    let begun = Instant::now();
     member.client.put_all(pods.count, |number| vec![Pods::pair(number, 0)]).await;
+    column.time_by_size("load", begun, pods);
     column.memory("load", &member, pods).await;
     let (loaded, before) = (member.client.revision().await, member.bytes_written());
+    let begun = Instant::now();
     let overwritten = pods.overwrite(&member.client, 6).await;
+    column.time_by_size("overwrite, with checkpoints", begun, pods);
     column.memory("overwrite, with checkpoints", &member, pods).await;
     let written = 143 * (member.bytes_written() - before) / overwritten;
     column.add("written for 143 MiB of overwrites", format!("{written} MiB"));
@@ -163,30 +175,26 @@ async fn with_pods(column: &mut Column, program: &Program, dir: &Path, pods: Pod
     let (client, early) = (&member.client, empty + pods.count.min(1000));
     column.time("first page, before the overwrites", client.range(page(loaded))).await;
     column.time("first page, after the first 1,000 keys", client.range(page(early))).await;
-    column.time("paged list with its count", client.list(page(0))).await;
+    let begun = Instant::now();
+    client.list(page(0)).await.unwrap();
+    column.time_by_size("paged list with its count", begun, pods);
 
     // The first revision is readable once a gap in the event store is filled.
     let oldest = Query { revision: empty + 1, ..Query::key(&Pods::key(0)) };
-    let took = member.kill_and_start(&[]).await;
-    column.add("start after SIGKILL", milliseconds(took));
+    let begun = Instant::now();
+    member.kill_and_start(&[]).await;
+    column.time_by_size("SIGKILL and start", begun, pods);
     member.client.until_readable(&oldest).await;
     column.memory("SIGKILL and start", &member, pods).await;
-    pods.overwrite(&member.client, 3).await;
-    column.memory("overwrite after the start", &member, pods).await;
-    member.client.snapshot().await;
-    member.back_up(&dir.join("backup"));
-    column.memory("backup", &member, pods).await;
-    if matches!(program, Program::This) {
-        member.kill_and_start(&["events"]).await;
-        member.client.until_readable(&oldest).await;
-        column.memory("start without `events/`", &member, pods).await;
-    }
     // It gets a vote, so it has to stay.
     let mut second = None;
-    if matches!(program, Program::This) && pods.bytes < MAX_BYTES_FOR_TWO {
+    if matches!(program, Program::This) {
+        back_up_and_restore(column, &member, dir, pods).await;
+        let begun = Instant::now();
         let second = second.insert(member.add(&dir.join("second")).await);
         second.client.until_readable(&oldest).await;
         second.client.until_readable(&page(member.client.revision().await)).await;
+        column.time_by_size("a new member, with its history", begun, pods);
         column.memory("a new member", second, pods).await;
     }
 
@@ -196,6 +204,37 @@ async fn with_pods(column: &mut Column, program: &Program, dir: &Path, pods: Pod
     let before = client.revision().await;
     column.time(&format!("DeleteRange of {}", size.display().si()), client.delete(range)).await;
     column.time("first page, before that deletion", client.range(page(before))).await;
+}
+
+async fn back_up_and_restore(column: &mut Column, member: &Member, dir: &Path, pods: Pods) {
+    let dir = TempDir::new_in(dir).unwrap();
+    let backup = dir.path().join("backup");
+    let begun = Instant::now();
+    member.back_up(&backup);
+    column.time_by_size("backup", begun, pods);
+    column.memory("backup", member, pods).await;
+
+    let begun = Instant::now();
+    let restored = Member::restore(&backup, &dir.path().join("restored")).await;
+    column.time_by_size("restore of the state, and start", begun, pods);
+    let all = restored.client.range(Query { limit: 1, ..Query::prefix(PODS) }).await.unwrap();
+    assert_eq!(all.count, pods.count.cast_signed());
+    column.memory("restored member", &restored, pods).await;
+}
+
+/// Measures what could need the memory for a second copy of the data.
+async fn with_copies(column: &mut Column, dir: &Path, pods: Pods) {
+    let mut member = Member::start(&Program::This, dir, &[]).await;
+    let oldest =
+        Query { revision: member.client.revision().await + 1, ..Query::key(&Pods::key(0)) };
+    member.client.put_all(pods.count, |number| vec![Pods::pair(number, 0)]).await;
+    member.kill_and_start(&["events"]).await;
+    member.client.until_readable(&oldest).await;
+    column.memory("start without `events/`", &member, pods).await;
+    pods.overwrite(&member.client, 3).await;
+    column.memory("overwrite after the start", &member, pods).await;
+    member.client.snapshot().await;
+    column.memory("snapshot", &member, pods).await;
 }
 
 async fn with_watches(column: &mut Column, client: &Client) {
@@ -224,7 +263,7 @@ async fn with_one_busy_key(column: &mut Column, client: &Client) {
     }
 }
 
-/// Deletes a million keys in a cluster of three, and brings them back.
+/// Deletes a million keys, and brings them back in a cluster of three.
 async fn with_many_keys(column: &mut Column, program: &Program, dir: &Path) {
     let member = Member::start(program, &dir.join("many"), &[]).await;
     let (client, is_this) = (&member.client, matches!(program, Program::This));
@@ -232,19 +271,21 @@ async fn with_many_keys(column: &mut Column, program: &Program, dir: &Path) {
     client.put_all(MILLION / 100, |at| (at * 100..at * 100 + 100).map(pair).collect()).await;
     let [resident, _] = member.memory().await;
     column.add("memory: a million keys of 100 bytes", format!("{} MiB", resident >> 20));
+    let before = Utc::now();
+    column.time("DeleteRange of these", client.delete(Query::prefix("/d/"))).await;
+    if !is_this {
+        return;
+    }
     let mut others = Vec::new();
-    for name in ["many-2", "many-3"].into_iter().filter(|_| is_this) {
+    for name in ["many-2", "many-3"] {
         let other = member.add(&dir.join(name)).await;
         other.until_ready().await;
         other.memory().await;
         others.push(other);
     }
-    let (term, before) = (client.term().await, Utc::now());
-    column.time("DeleteRange of these", client.delete(Query::prefix("/d/"))).await;
-    if is_this {
-        column.time("their revert", async { member.revert("/d", before) }).await;
-        column.add("elections meanwhile", (client.term().await - term).to_string());
-    }
+    let term = client.term().await;
+    column.time("their revert", async { member.revert("/d", before) }).await;
+    column.add("elections meanwhile", (client.term().await - term).to_string());
 }
 
 /// Creates and deletes 1.5 million small keys, which takes little log and leaves no data.

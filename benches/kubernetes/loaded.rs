@@ -5,8 +5,9 @@ use std::io::{BufRead as _, BufReader, Lines, Write as _};
 use std::path::Path;
 use std::process::{ChildStdout, Command, Stdio};
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Layout};
 use crate::support::kit::KillOnDrop;
+use crate::support::program;
 
 /// What one round of a load has measured on one store.
 pub(crate) struct Sample {
@@ -31,7 +32,20 @@ pub(crate) struct Loaded {
 }
 
 impl Loaded {
-    pub(crate) fn new(cluster: Cluster, program: &Path, name: &str, seconds: usize) -> Self {
+    /// Starts a load on this store and on the other one.
+    pub(crate) fn both(
+        dir: &Path,
+        layout: Layout,
+        load: &Path,
+        name: &str,
+        seconds: usize,
+    ) -> [Self; 2] {
+        let this = Cluster::of_this_store(&program(), &dir.join("this"), layout);
+        let other = Cluster::of_other(&dir.join("other"), layout);
+        [this, other].map(|cluster| Self::new(cluster, load, name, seconds))
+    }
+
+    fn new(cluster: Cluster, program: &Path, name: &str, seconds: usize) -> Self {
         let mut load = Command::new(program);
         load.args([name, &seconds.to_string()]).args(&cluster.urls);
         let mut load =
@@ -42,8 +56,13 @@ impl Loaded {
         Self { load, output, cluster }
     }
 
-    pub(crate) fn run(&mut self) -> Sample {
+    /// Restores what the last round has used up.
+    pub(crate) fn prepare(&mut self) {
         assert_eq!(self.ask("prepare"), "ready");
+    }
+
+    fn run(&mut self) -> Sample {
+        self.prepare();
         // What the other store has left in the page cache must not delay this one.
         rustix::fs::sync();
         let before = self.cluster.time_when_idle();
@@ -71,4 +90,18 @@ impl Loaded {
         writeln!(self.load.0.stdin.as_ref().unwrap(), "{line}").unwrap();
         self.output.next().expect("the load has no error").unwrap()
     }
+}
+
+/// Runs a round on both stores. They take turns at being first.
+pub(crate) fn run_both([this, other]: &mut [Loaded; 2], round: usize) -> [Sample; 2] {
+    if round.is_multiple_of(2) {
+        return [this.run(), other.run()];
+    }
+    let other = other.run();
+    [this.run(), other]
+}
+
+/// Returns the names of both stores, for a table.
+pub(crate) fn store_names() -> [&'static str; 2] {
+    ["this store", if std::env::var_os("ETCD_OTHER").is_some() { "the other" } else { "etcd" }]
 }

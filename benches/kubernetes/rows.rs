@@ -3,9 +3,11 @@
 /// The name of a load on the command line and in `load/main.go`, and its title in the tables.
 pub(crate) type Row = (&'static str, &'static str);
 
-/// The load with a fixed rate. Only its latency and its cost differ between stores.
+/// The loads with a fixed rate. Only their latency and their cost differ between stores.
 pub(crate) const STEADY: Row =
     ("steady", "put 8 KiB 500 times a second, with watches and compaction");
+pub(crate) const STEADY_RANDOM: Row =
+    ("steady-random", "put 8 KiB of random bytes 500 times a second");
 
 /// The load for members that are far apart.
 pub(crate) const MANY_PUTS: Row = ("put-256", "put 256 B, 256 clients");
@@ -17,14 +19,17 @@ pub(crate) const ROWS: &[Row] = &[
     ("put-large", "put 64 KiB of random bytes, 8 clients"),
     ("put-with-lists", "put pods beside lists, 16 clients"),
     STEADY,
+    STEADY_RANDOM,
     ("leases", "update node leases, 100 clients"),
     ("pods", "update pods, 100 clients"),
     ("delete", "delete a key, 64 clients"),
     ("delete-prefix", "delete a prefix with 100 keys, one client"),
+    ("delete-million", "delete a prefix with a million keys"),
     ("get-1", "get 4 KiB, one client"),
     ("get", "get 4 KiB, 64 clients"),
     ("get-serializable", "get 4 KiB, serializable, 64 clients"),
     ("get-old", "get 4 KiB at an old revision, 16 clients"),
+    ("get-earlier", "get 1 KiB from before 20,000 overwrites, 16 clients"),
     ("txn-read", "read 4 keys in a transaction, 64 clients"),
     ("list", "list a page of 500 pods, 2 clients"),
     ("list-keys", "list a page of 500 keys without values, 2 clients"),

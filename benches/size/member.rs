@@ -22,7 +22,6 @@ pub(crate) enum Program {
 
 /// A running member of a cluster.
 pub(crate) struct Member {
-    program: Program,
     dir: PathBuf,
     /// The address for other members.
     peer: String,
@@ -61,8 +60,8 @@ impl Member {
             }
         };
         command.arg("--data-dir").arg(dir).args(flags).stderr(Stdio::null());
-        let (program, (process, client)) = (kind.clone(), spawn(&mut command, &url).await);
-        Self { program, dir: dir.to_owned(), peer, url, command, process, client }
+        let (process, client) = spawn(&mut command, &url).await;
+        Self { dir: dir.to_owned(), peer, url, command, process, client }
     }
 
     /// Waits for a linearizable read.
@@ -85,13 +84,19 @@ impl Member {
         begun.elapsed()
     }
 
-    /// Backs up the log of this store. etcd has only snapshots.
+    /// Backs up a member of this store.
     pub(crate) fn back_up(&self, to: &Path) {
-        if matches!(self.program, Program::This) {
-            let mut backup = command(program());
-            backup.args(["backup", "make"]).arg(to).arg("-d").arg(&self.dir);
-            assert!(backup.stdout(Stdio::null()).status().unwrap().success());
-        }
+        let mut backup = command(program());
+        backup.args(["backup", "make"]).arg(to).arg("-d").arg(&self.dir);
+        assert!(backup.stdout(Stdio::null()).status().unwrap().success());
+    }
+
+    /// Starts a new cluster with the state in such a backup.
+    pub(crate) async fn restore(backup: &Path, dir: &Path) -> Self {
+        let mut restore = command(program());
+        restore.args(["restore", "--history", "0"]).arg(backup).arg("-d").arg(dir);
+        assert!(restore.stdout(Stdio::null()).status().unwrap().success());
+        Self::start(&Program::This, dir, &[]).await
     }
 
     /// Restores a directory of this store as it was at a time.

@@ -23,8 +23,7 @@ impl Clients {
         is_counted: bool,
     ) -> Result<Client, NotAdmitted> {
         let (Port { node, rates, .. }, visitor) = (&*self.port, &self.visitor);
-        if visitor.awaits_authentication && !is_open && !node.current().state.access().is_enabled()
-        {
+        if visitor.awaits_authentication && !is_open && !node.summary().access.is_enabled() {
             return Err(NotAdmitted::OtherHost);
         }
         if !is_open && !visitor.is_trusted() && node.is_closed_mirror() {
@@ -43,7 +42,7 @@ impl Clients {
         let is_counted = is_counted && principal != Principal::Owner;
         if let Some(rates) = rates.as_ref().filter(|_| is_counted) {
             let key = principal
-                .claimed_user(node.current().state.access())
+                .claimed_user(&node.summary().access)
                 .map_or(RateKey::Address(network(visitor.address)), RateKey::User);
             if let Err(wait) = rates.count(&key) {
                 node.metrics().shed(ShedReason::Rate);

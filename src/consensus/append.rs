@@ -14,7 +14,7 @@ use super::connection::{Connection, RpcResult, rpc_error, unexpected};
 use super::message_validation::check_response_vote;
 use super::types::{TypeConfig, from_log_id, from_vote, to_entry, to_log_id, to_vote};
 use crate::peers::{Appended, CallError, Request, Response, encode_entries, transfer_time};
-use crate::util::blocking::{LONG_BYTES, busy};
+use crate::util::blocking::{LONG_COMMAND_BYTES, busy};
 use crate::util::lock::lock;
 
 /// How long a machine may take to respond to entries, or to signal that it is working on them,
@@ -39,7 +39,7 @@ impl Connection {
         let entries: Vec<Arc<Entry>> = entries.collect();
         let (vote, previous) = (to_vote(request.vote), request.prev_log_id.map(to_log_id));
         let last = entries.last().map(|entry| entry.id).or(previous);
-        let is_long = entries.iter().map(|entry| entry.size()).sum::<usize>() > LONG_BYTES;
+        let is_long = entries.iter().map(|entry| entry.size()).sum::<usize>() > LONG_COMMAND_BYTES;
         let entries = busy(is_long, || {
             let [entry] = &entries[..] else { return encode_entries(&entries).into() };
             let mut cached = lock(&self.network.encoded);

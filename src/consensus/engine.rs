@@ -128,7 +128,8 @@ impl Consensus {
     ///
     /// If this machine does not lead, or the engine stops meanwhile.
     pub async fn propose(&self, batch: Arc<Batch>) -> Result<Applied, ProposalError> {
-        let (ticket, count) = (self.published.take_ticket(), batch.commands.len());
+        let ticket = self.published.take_ticket().for_proposal();
+        let count = batch.commands.len();
         match self.raft.client_write(RaftBatch(batch)).await {
             Ok(response) => {
                 let entry = RaftIndex(response.log_id.index);

@@ -32,8 +32,8 @@ impl Consensus {
         *lock(&self.network.round_trip)
     }
 
-    /// Returns how many batches this leader may have in flight.
-    pub(crate) fn max_batches(&self) -> usize {
+    /// Returns how many appends this leader may have in flight to a follower: several on a long link.
+    pub(crate) fn max_appends(&self) -> usize {
         self.network.window()
     }
 }

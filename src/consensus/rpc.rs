@@ -16,7 +16,7 @@ use super::message_validation::{Append, LocalState, check_last_entry};
 use super::snapshot::{Snapshot, meta_of};
 use super::types::{SnapshotData, from_entry, from_log_id, from_vote, to_log_id, to_vote};
 use crate::peers::{Appended, Incoming, PeerRefusal, Response, decode_entries};
-use crate::util::blocking::{LONG_BYTES, blocking};
+use crate::util::blocking::{LONG_COMMAND_BYTES, blocking};
 use crate::util::error_chain::ErrorChain;
 use crate::util::task;
 
@@ -48,7 +48,7 @@ impl Consensus {
         if !entries.is_empty() {
             self.until_backlog_is_small().await;
         }
-        let entries = if entries.len() > LONG_BYTES {
+        let entries = if entries.len() > LONG_COMMAND_BYTES {
             // In another thread, so that progress signals are sent meanwhile.
             let entries = Bytes::clone(entries);
             blocking(move || decode_entries(&entries)).await

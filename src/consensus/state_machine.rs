@@ -6,7 +6,7 @@
 use std::io;
 
 use etcd_log::{ClusterId, LogFormat, LogId, Membership, RaftIndex};
-use etcd_projections::{ComparedPlaceholder, Diverged};
+use etcd_projections::{ComparedPlaceholder, Diverged, State};
 use futures_util::{Stream, TryStreamExt as _};
 use openraft::EntryPayload;
 use openraft::storage::{EntryResponder, RaftStateMachine};
@@ -108,15 +108,19 @@ impl StateMachine {
         blocking(move || required.note(format)).await
     }
 
-    /// Applies an entry, which has to be on this machine's disk.
-    fn apply_entry(&mut self, entry: Synced<&EntryOf<TypeConfig>>) -> Result<(), ApplyError> {
+    /// Applies an entry, which has to be on this machine's disk. After a long one, returns the state before it: freeing
+    /// that takes long too, and no client has to wait for it.
+    fn apply_entry(
+        &mut self,
+        entry: Synced<&EntryOf<TypeConfig>>,
+    ) -> Result<Option<State>, ApplyError> {
         let id = to_log_id(entry.log_id);
         if let EntryPayload::Membership(membership) = &entry.payload {
             self.membership = (Some(id), to_membership(membership));
         }
         let EntryPayload::Normal(RaftBatch(batch)) = &entry.payload else {
             self.publisher.apply(id, None, false);
-            return Ok(());
+            return Ok(None);
         };
         let (found, reads) = (batch.format(), self.reads);
         if found > reads {
@@ -131,12 +135,14 @@ impl StateMachine {
             now.state.changes_of(batch, LONG) > LONG || batch.size() > LARGE_BYTES
         };
         let before = self.publisher.now().state.position().event;
+        let replaced = takes_long.then(|| self.publisher.now().state.clone());
         // In a blocking section, so that a slow machine still responds to heartbeats.
         busy(takes_long, || {
             self.publisher.apply(id, Some(batch), takes_long);
         });
         self.writer.add(id.index, batch, self.publisher.now().state.position().event.0 - before.0);
-        Ok(self.check_placeholders(batch.indexes())?)
+        self.check_placeholders(batch.indexes())?;
+        Ok(replaced)
     }
 
     /// Fails if one of the last `commands` has compared an erased value. In the history that a restore has
@@ -177,7 +183,13 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     where
         S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + Send,
     {
+        let mut has_responded = false;
         while let Some((entry, responder)) = entries.try_next().await? {
+            if has_responded {
+                // The clients of the last batch must not wait for those that overlap with it.
+                tokio::task::yield_now().await;
+            }
+            has_responded = responder.is_some();
             self.publisher.until_room().await;
             let entry = self.unsynced.wait_for(RaftIndex(entry.log_id.index), &entry).await;
             if let EntryPayload::Normal(RaftBatch(batch)) = &entry.payload
@@ -185,10 +197,13 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             {
                 self.note_format(format).await.map_err(fatal)?;
             }
-            self.apply_entry(entry).map_err(|error| fatal(self.permanent_failure.noted(error)))?;
+            let replaced = self
+                .apply_entry(entry)
+                .map_err(|error| fatal(self.permanent_failure.noted(error)))?;
             if let Some(responder) = responder {
                 responder.send(());
             }
+            busy(replaced.is_some(), || drop(replaced));
         }
         self.checkpoint_if_due();
         Ok(())

@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
+use arc_swap::Guard;
 use etcd_log::{
     ClusterId, Command, IdempotentCommand, LogFormat, LogStorage, LogTime, Machine, MemberRole,
     NodeId, RequestId,
@@ -31,6 +32,7 @@ use crate::security::Logins;
 use crate::state::log_clock::LogClock;
 use crate::state::published::{Published, StateGuard, StateReader};
 use crate::state::recent_commits::Receipt;
+use crate::state::summary::Summary;
 use crate::storage::disk_space::DiskSpace;
 use crate::storage::events::EventStore;
 use crate::storage::log_stream::LogSource;
@@ -172,7 +174,9 @@ impl Node {
         timeout: Duration,
         at: &Proposed,
     ) -> Result<Receipt, WriteError> {
-        self.current().state.tree().permit_on_mirror(&command).map_err(WriteError::Mirror)?;
+        if self.summary().is_mirror {
+            self.current().state.tree().permit_on_mirror(&command).map_err(WriteError::Mirror)?;
+        }
         self.inner.data_limits.admit(&command)?;
         if self.inner.log.vanished_file().is_some() {
             return Err(Unavailable::LostFiles.into());
@@ -217,6 +221,11 @@ impl Node {
     /// Returns the applied state. This crate uses this instead of [`Self::now`].
     pub(crate) fn current(&self) -> StateGuard {
         self.inner.published.now()
+    }
+
+    /// Returns the summary of the applied state, which does not wait while an entry is applied.
+    pub(crate) fn summary(&self) -> Guard<Arc<Summary>> {
+        self.inner.published.summary()
     }
 
     /// Returns the id of the cluster.

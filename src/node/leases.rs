@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_log::{Command, KeyPath, KeyRange, LeaseChange, LeaseId, LogTime, Revision, Ttl};
-use etcd_projections::{Denied, Lease, Permission, Refusal, State};
+use etcd_projections::{Access, Denied, Lease, Permission, Refusal};
 use tokio::time::Instant;
 
 use super::client::Client;
@@ -33,6 +33,12 @@ fn extension_delay(lease: Lease, count: usize, now: LogTime) -> Option<Duration>
     let has_time = left > URGENT.max(Duration::from_secs(lease.ttl.get()) / 2);
     let tick = u64::from(TICK.subsec_nanos());
     (count >= MANY_LEASES && has_time).then(|| Duration::from_nanos(tick - now.0 % tick))
+}
+
+/// Returns whether a lease has used up so much of its lifetime that a schedule would extend it.
+fn is_due(lease: Lease, now: LogTime) -> bool {
+    let left = Duration::from_nanos(lease.deadline.0.saturating_sub(now.0));
+    left <= Duration::from_secs(lease.ttl.get()) / 10 * 9
 }
 
 /// A lease, as it is at the moment.
@@ -97,9 +103,9 @@ impl Client {
             lease = now.state.tree().leases().get(id);
         }
         // The log does not check this: up to format 8, it lets every user extend every lease.
-        let permit = |state: &State| {
+        let permit = |_: &Access| {
             self.require_user()?;
-            state.permit_lease_write(self.author(state).as_ref(), id)
+            self.permit_lease_write(id)
         };
         self.permit_current(permit, timeout).await?;
         // A mirror knows only the leases that have keys, so it must not report that one has ended.
@@ -133,6 +139,12 @@ impl Client {
         let now = self.node.current();
         let tree = now.state.tree();
         extension_delay(tree.leases().get(id)?, tree.leases().len(), self.time(&now))
+    }
+
+    /// Returns whether a lease is old enough for an extension on a schedule.
+    pub(crate) fn is_lease_due(&self, id: LeaseId) -> bool {
+        let now = self.node.current();
+        now.state.tree().leases().get(id).is_some_and(|lease| is_due(lease, self.time(&now)))
     }
 
     fn lease_here(&self, id: LeaseId) -> Option<Lease> {
@@ -224,6 +236,13 @@ mod tests {
     fn extensions_of_many_leases_wait_for_the_same_moment() {
         assert_eq!([10_010, 10_070].map(|age| delay(30, age, 1000)), [Some(90), Some(30)]);
         assert_eq!(delay(30, 10_010, 999), None);
+    }
+
+    #[test]
+    fn lease_is_due_after_a_tenth_of_its_lifetime() {
+        let at = |seconds| LogTime(0).plus_seconds(seconds);
+        let lease = Lease { ttl: Ttl::new(30).unwrap(), deadline: at(30) };
+        assert_eq!([2, 3].map(|age| is_due(lease, at(age))), [false, true]);
     }
 
     #[test]

@@ -47,8 +47,8 @@ impl Node {
         let Some(shown) = shown.filter(|_| visitor.principal != Principal::Owner) else {
             return Some(visitor.principal.clone());
         };
-        let now = self.current();
-        let access = now.state.access();
+        let now = self.summary();
+        let access = &now.access;
         // This machine may not have applied yet that authentication is enabled.
         if access.is_enabled() { self.recall_in(access, shown) } else { None }
     }

@@ -75,9 +75,9 @@ impl Node {
     pub(crate) fn is_closed_mirror(&self) -> bool {
         let recorder = self.inner.recorder.get();
         if recorder.is_some_and(|it| it.options.is_protected) {
-            return !self.current().state.access().is_enabled();
+            return !self.summary().access.is_enabled();
         }
-        self.inner.published.is_closed_mirror()
+        self.inner.published.summary().is_closed_mirror
     }
 
     /// Returns whether the cluster is a mirror or can become one, once this machine has applied its own log.

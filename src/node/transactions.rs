@@ -10,7 +10,8 @@ use etcd_log::{
     ClusterId, Command, KeyPath, KeyRange, LeaseId, NodeId, PutLease, Revision, Term, Txn, TxnStep,
 };
 use etcd_projections::{
-    Commit, Denied, KeyChange, KeyTree, Permission, Refusal, State, Success, TxnResult, compacted,
+    Access, Commit, Denied, KeyChange, KeyTree, Permission, Refusal, StepResult, Success,
+    TxnResult, compacted,
 };
 
 use super::client::Client;
@@ -70,6 +71,11 @@ impl TxnReceipt {
     pub fn changes(&self) -> impl Iterator<Item = &KeyChange> + Clone {
         self.commit.iter().flat_map(|commit| commit.client_changes())
     }
+
+    /// Returns how many those are, without reading them, if the transaction has one write at most.
+    pub(crate) fn count_of_only_step(&self) -> usize {
+        if let [StepResult::Wrote(count)] = self.result.steps[..] { count } else { 0 }
+    }
 }
 
 /// Why a transaction or compaction was not executed.
@@ -120,7 +126,7 @@ impl Client {
 
     /// Returns whether the password or token of the client is no longer valid.
     pub(crate) fn has_outdated_credentials(&self) -> bool {
-        self.principal.is_outdated(self.node.current().state.access())
+        self.principal.is_outdated(&self.node.summary().access)
     }
 
     /// Returns a state that is fresh enough, if the client may read a range.
@@ -161,8 +167,7 @@ impl Client {
     /// If it may not.
     pub fn permit_range(&self, range: &KeyRange) -> Result<(), Denied> {
         self.require_open()?;
-        let now = self.node.current();
-        self.principal.permit(now.state.access(), &Permission::ReadRange(range.clone()))
+        self.principal.permit(&self.node.summary().access, &Permission::ReadRange(range.clone()))
     }
 
     /// Reads the keys of a range at an earlier revision. `read` may block, and may be called again.
@@ -178,6 +183,16 @@ impl Client {
         read: impl Fn(RangeView) -> Result<T, PastError>,
     ) -> Result<T, PastError> {
         self.node.inner.past.read_at_revision(revision, range, timeout, read).await
+    }
+
+    /// Returns whether the current keys can answer a read of a range at an earlier revision.
+    pub(crate) fn is_unchanged_since(
+        &self,
+        tree: &KeyTree,
+        range: &KeyRange,
+        revision: Revision,
+    ) -> bool {
+        self.node.inner.past.is_unchanged_since(tree, range, revision)
     }
 
     /// Watches a range from a revision on, or from the next change. `directory` must contain the range.
@@ -243,13 +258,14 @@ impl Client {
     /// through another machine, so the newest state is waited for before it is refused.
     pub(super) async fn permit_current(
         &self,
-        permit: impl Fn(&State) -> Result<(), Denied>,
+        permit: impl Fn(&Access) -> Result<(), Denied>,
         timeout: Duration,
     ) -> Result<(), ReadError> {
-        if permit(&self.node.current().state).is_ok() {
+        if permit(&self.node.summary().access).is_ok() {
             return Ok(());
         }
-        Ok(permit(&self.node.inner.reads.state(Freshness::Linearizable, timeout).await?.state)?)
+        let now = self.node.inner.reads.state(Freshness::Linearizable, timeout).await?;
+        Ok(permit(now.state.access())?)
     }
 
     /// Checks permissions that the log does not check, because no command contains their keys.
@@ -258,26 +274,33 @@ impl Client {
         permissions: &[Permission],
         timeout: Duration,
     ) -> Result<(), ReadError> {
-        let permit = |state: &State| {
+        let permit = |access: &Access| {
             self.require_open()?;
-            permissions.iter().try_for_each(|it| self.principal.permit(state.access(), it))
+            permissions.iter().try_for_each(|it| self.principal.permit(access, it))
         };
         self.permit_current(permit, timeout).await
     }
 
     /// Checks what the log leaves to this machine: the ranges that a response contains, and the leases
     /// of all branches. The log checks only those that a key gets.
-    fn permit_txn(&self, state: &State, txn: &Txn, reads: &[KeyRange]) -> Result<(), Denied> {
+    fn permit_txn(&self, access: &Access, txn: &Txn, reads: &[KeyRange]) -> Result<(), Denied> {
         self.require_open()?;
-        if !state.access().is_enabled() {
+        if !access.is_enabled() {
             return Ok(());
         }
-        let (by, mut leases) = (self.author(state), BTreeSet::new());
+        let by = self.principal.name(access);
         for range in reads {
-            state.access().permit(by.as_ref(), &Permission::ReadRange(range.clone()))?;
+            access.permit(by.as_ref(), &Permission::ReadRange(range.clone()))?;
         }
+        let mut leases = BTreeSet::new();
         collect_leases(txn, &mut leases);
-        leases.into_iter().try_for_each(|id| state.permit_lease_write(by.as_ref(), id))
+        leases.into_iter().try_for_each(|id| self.permit_lease_write(id))
+    }
+
+    /// Checks whether the client may write all keys of a lease.
+    pub(super) fn permit_lease_write(&self, id: LeaseId) -> Result<(), Denied> {
+        let state = &self.node.current().state;
+        state.permit_lease_write(self.author(state).as_ref(), id)
     }
 
     /// Evaluates a transaction that writes nothing, without the log.
@@ -301,7 +324,7 @@ impl Client {
         let by = self.author(&now.state);
         let result = busy(txn.conditions.len() + reads.len() > MANY_RANGES, || {
             now.state.access().permit_command(by.as_ref(), &Command::Txn(txn.clone()))?;
-            self.permit_txn(&now.state, txn, reads)?;
+            self.permit_txn(now.state.access(), txn, reads)?;
             Ok::<_, TxnError>(tree.evaluate(txn)?)
         })?;
         let keys_before = Some(Arc::new(tree.clone()));
@@ -320,7 +343,7 @@ impl Client {
         reads: &[KeyRange],
         timeout: Duration,
     ) -> Result<TxnReceipt, TxnError> {
-        self.permit_current(|state| self.permit_txn(state, &txn, reads), timeout).await?;
+        self.permit_current(|access| self.permit_txn(access, &txn, reads), timeout).await?;
         let Receipt { commit, keys_before } = self.propose(Command::Txn(txn), timeout).await?;
         let Success::Txn(result) = commit.result.clone()? else {
             unreachable!("a transaction is executed or refused")

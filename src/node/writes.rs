@@ -10,7 +10,7 @@ use etcd_log::{
     AddressedCommand, Command, KeyPath, LogFormat, RequestId, TokenChange, TokenId, TokenOf, Ttl,
     UserName,
 };
-use etcd_projections::{Denied, Permission, RequestRecord, State, TreeEvent};
+use etcd_projections::{Access, Denied, Permission, RequestRecord, State, TreeEvent};
 use tokio::time::Instant;
 
 use super::client::Client;
@@ -151,18 +151,23 @@ impl Client {
     /// user who is identified by the connection: the owner of the machine's directory, or a client
     /// with a certificate.
     pub(super) fn author(&self, state: &State) -> Option<UserName> {
-        if state.access().is_enabled() {
-            self.principal.name(state.access())
+        self.author_by(state.access(), state.format())
+    }
+
+    fn author_by(&self, access: &Access, format: LogFormat) -> Option<UserName> {
+        if access.is_enabled() {
+            self.principal.name(access)
         } else {
-            self.principal.claimed_user(state.access()).filter(|_| state.format() >= LogFormat(4))
+            self.principal.claimed_user(access).filter(|_| format >= LogFormat(4))
         }
     }
 
     /// Checks a command against the current permissions. Returns the user that it will name.
     fn permitted_author(&self, command: &Command) -> Result<Option<UserName>, Denied> {
         self.require_open()?;
-        let now = self.node.current();
-        let (by, access) = (self.author(&now.state), now.state.access());
+        let now = self.node.summary();
+        let access = &now.access;
+        let by = self.author_by(access, now.format);
         access.permit_command(by.as_ref(), command)?;
         let is_of_accounts = matches!(command, Command::User { .. } | Command::Token { .. });
         let is_logout = matches!(command, Command::Token { id, change: TokenChange::Remove }
@@ -179,8 +184,7 @@ impl Client {
     }
 
     fn may_read(&self, key: &KeyPath) -> bool {
-        let now = self.node.current();
-        self.principal.permit(now.state.access(), &Permission::Read(key.clone())).is_ok()
+        self.principal.permit(&self.node.summary().access, &Permission::Read(key.clone())).is_ok()
     }
 
     /// Adds the address of the client to a command without a user, if the log format has it.

@@ -1,10 +1,10 @@
 //! The handle of the past: the event store, and the limits of its readers.
 
 use std::ops::Deref;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use etcd_log::{Index, KeyPath, KeyRange};
+use etcd_log::{Index, KeyPath, KeyRange, RaftIndex, Revision};
 
 use super::deadline::Deadline;
 use super::error::PastError;
@@ -66,6 +66,15 @@ pub struct PastParts {
     pub(super) consensus: Consensus,
     pub(super) others: OtherMachines,
     pub(super) shutdown: Shutdown,
+    pub(super) readable: Mutex<Option<Readable>>,
+}
+
+/// The revisions that reads have found to be kept.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Readable {
+    pub(super) from: Revision,
+    /// That holds for as long as the log begins with this entry.
+    pub(super) first_entry: RaftIndex,
 }
 
 impl Past {
@@ -82,6 +91,7 @@ impl Past {
             published,
             consensus,
             shutdown,
+            readable: Mutex::default(),
         };
         Self { parts: Arc::new(parts) }
     }

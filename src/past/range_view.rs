@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use etcd_log::{EventNumber, KeyRange, Revision, Value};
-use etcd_projections::{KeyState, client_ranges};
+use etcd_projections::{KeyState, KeyTree, client_ranges};
 use itertools::{Either, Itertools as _};
 
 use super::deadline::Deadline;
@@ -50,8 +50,7 @@ impl RangeView {
             let changed = reader.changed(Subject::Range(&range), span)?;
             Since::Keys(Box::new(reader), changed)
         } else if client_ranges(&range).next().is_none()
-            // In a gap of a mirror, a key can return to an earlier revision.
-            || (view.tree.mirror().is_none() && view.tree.keys_in(&range).any(|now| now.revisions.modified <= revision))
+            || is_one_unchanged_key(&view.tree, &range, revision)
         {
             Since::Nothing
         } else {
@@ -140,6 +139,14 @@ impl RangeView {
         });
         Box::new(keys.flatten_ok())
     }
+}
+
+/// Returns whether a range is one key that exists, and has not changed since a revision.
+pub(super) fn is_one_unchanged_key(tree: &KeyTree, range: &KeyRange, revision: Revision) -> bool {
+    // In a gap of a mirror, a key can return to an earlier revision.
+    range.is_one_key()
+        && tree.mirror().is_none()
+        && tree.keys_in(range).any(|now| now.revisions.modified <= revision)
 }
 
 #[cfg(test)]

@@ -3,18 +3,19 @@
 use std::time::Duration;
 
 use etcd_log::{Index, KeyRange, Revision};
-use etcd_projections::Position;
+use etcd_projections::{KeyTree, Position};
 
 use super::deadline::Deadline;
 use super::error::PastError;
-use super::handle::Past;
+use super::handle::{Past, Readable};
 use super::mirror_gaps::{KnownGaps, end_of_listing};
 use super::moment::{PointInTime, last_missing};
-use super::range_view::RangeView;
+use super::range_view::{RangeView, is_one_unchanged_key};
 use super::reader::Reader;
 use crate::replica::View;
 use crate::storage::events::{EventStore, Interest};
 use crate::util::blocking::busy;
+use crate::util::lock::lock;
 
 /// The newest position, and its revision.
 type End = (Position, Revision);
@@ -46,7 +47,32 @@ impl Past {
             let keys = looking.await?;
             busy(!keys.is_at_hand(), || read(keys))
         };
-        self.once_stored(deadline, attempt).await
+        let first_entry = self.log.first();
+        let is_past = revision < self.published.now().state.tree().revision();
+        let found = self.once_stored(deadline, attempt).await?;
+        // The newest revision is readable without any history.
+        if is_past {
+            let mut known = lock(&self.readable);
+            let lowest = known
+                .filter(|it| it.first_entry == first_entry)
+                .map_or(revision, |it| it.from.min(revision));
+            *known = Some(Readable { from: lowest, first_entry });
+        }
+        Ok(found)
+    }
+
+    /// Returns whether a range is one key that has not changed since a revision that is known to be kept. The current
+    /// keys then answer a read, without a file or another thread.
+    pub(crate) fn is_unchanged_since(
+        &self,
+        tree: &KeyTree,
+        range: &KeyRange,
+        revision: Revision,
+    ) -> bool {
+        let is_kept =
+            |known: Readable| known.from <= revision && known.first_entry == self.log.first();
+        let known = *lock(&self.readable);
+        is_one_unchanged_key(tree, range, revision) && known.is_some_and(is_kept)
     }
 
     /// Returns the first revision whose changes are all kept, if they are stored. Blocks on disk reads.

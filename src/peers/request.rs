@@ -11,7 +11,7 @@ use etcd_log::{
 use serde::{Deserialize, Serialize};
 
 use crate::tls::Authorities;
-use crate::util::blocking::LONG_BYTES;
+use crate::util::blocking::LONG_COMMAND_BYTES;
 
 /// A request from one machine to another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -267,7 +267,7 @@ impl Request {
     /// Returns whether the request is so large that encoding it would block the event loop.
     pub(super) fn is_long(&self) -> bool {
         matches!(self, Self::Propose { commands }
-            if commands.iter().map(Command::size).sum::<usize>() > LONG_BYTES)
+            if commands.iter().map(Command::size).sum::<usize>() > LONG_COMMAND_BYTES)
     }
 
     /// Returns whether the receiver responds as a voter or a follower.

@@ -15,7 +15,7 @@ use super::protocol;
 use super::refusal::PeerRefusal;
 use super::request::Request;
 use super::response::Response;
-use crate::util::blocking::{LONG_BYTES, busy};
+use crate::util::blocking::{LONG_COMMAND_BYTES, busy};
 
 /// How long a connection may be idle before a member has used it.
 const NON_MEMBER_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -182,7 +182,7 @@ async fn respond(
 ) -> Result<bool, FrameError> {
     let (me, cluster) = handler.identity();
     let envelope = Envelope { cluster, from: me, to: frame.envelope.from };
-    let is_long = frame.body.len() > LONG_BYTES;
+    let is_long = frame.body.len() > LONG_COMMAND_BYTES;
     let response = match busy(is_long, || open(frame, me, cluster)) {
         Ok((request, payload)) => {
             let from = frame.envelope.from;

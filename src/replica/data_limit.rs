@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use bytesize::ByteSize;
 use etcd_log::{Command, LogFormat, MirrorStep, NodeId};
-use etcd_projections::{State, deletes_many, deletions};
+use etcd_projections::{deletes_many, deletions};
 use futures_util::future::join_all;
 
 use super::error::WriteError;
@@ -31,6 +31,7 @@ use crate::health::{Limit, LimitKind};
 use crate::memory::{CHANGE_BYTES, MemoryPlan, Pool};
 use crate::peers::{CallError, PeerRefusal, Peers, Request, Response};
 use crate::state::published::StateReader;
+use crate::state::summary::Summary;
 use crate::util::blocking::{LARGE_BYTES, busy};
 use crate::util::lock::lock;
 use crate::util::rate_limit::RateLimit;
@@ -50,7 +51,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How much data a machine takes, in bytes.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// The largest [footprint](State::footprint) that it accepts.
+    /// The largest [footprint](etcd_projections::State::footprint) that it accepts.
     pub footprint: u64,
     /// The largest that it has the memory for, if that is known. It is higher if the limit was lowered.
     pub capacity: Option<u64>,
@@ -73,8 +74,8 @@ impl Limits {
         Self { footprint, capacity: Some(footprint.max(default)), quota }
     }
 
-    fn applied_to(self, state: &State, machine: NodeId) -> DataLimit {
-        let (footprint, size) = (state.footprint(), state.quotas().total());
+    fn applied_to(self, state: &Summary, machine: NodeId) -> DataLimit {
+        let Summary { footprint, size, .. } = *state;
         let of_memory =
             DataLimit { bytes: self.footprint, machine, used: footprint, max: self.footprint };
         let Some(quota) = self.quota else { return of_memory };
@@ -123,7 +124,7 @@ impl DataLimits {
 
     /// Returns the limit of this machine.
     pub(crate) fn own(&self) -> DataLimit {
-        self.own.applied_to(&self.published.now().state, self.consensus.me())
+        self.own.applied_to(&self.published.summary(), self.consensus.me())
     }
 
     /// Returns that limit with the setting behind it, on a machine with this memory.
@@ -141,7 +142,7 @@ impl DataLimits {
 
     /// Returns the setting behind the limit of the cluster. This machine has this memory.
     pub(crate) fn kind_of_lowest(&self, plan: &MemoryPlan) -> LimitKind {
-        let state = &self.published.now().state;
+        let state = &self.published.summary();
         let me = self.consensus.me();
         let bytes_of =
             |&(machine, limits): &(NodeId, Limits)| limits.applied_to(state, machine).bytes;
@@ -173,8 +174,8 @@ impl DataLimits {
 
     /// Returns the limits of the voters.
     pub(crate) fn all(&self) -> impl Iterator<Item = DataLimit> + use<> {
-        let now = self.published.now();
-        self.of_voters().map(move |(machine, limits)| limits.applied_to(&now.state, machine))
+        let now = self.published.summary();
+        self.of_voters().map(move |(machine, limits)| limits.applied_to(&now, machine))
     }
 
     /// Until this machine knows another one, it counts as a voter.

@@ -48,20 +48,19 @@ impl Permit {
 
     /// Checks the permission again if any permission has changed.
     pub(crate) fn check(&mut self, published: &StateReader) -> Result<(), Denied> {
-        require_open(self.is_trusted, published)?;
         if published.access_changed() != self.checked_at {
             let access = published.access();
             self.principal.permit(&access, &self.required)?;
             self.checked_at = access.changed();
         }
-        Ok(())
+        require_open(self.is_trusted, published)
     }
 }
 
 /// Refuses a client that is not trusted while the cluster is a closed mirror. Without authentication, it would have
 /// every permission.
 pub(crate) fn require_open(is_trusted: bool, published: &StateReader) -> Result<(), Denied> {
-    if !is_trusted && published.is_closed_mirror() {
+    if !is_trusted && published.summary().is_closed_mirror {
         return Err(Denied { by: None, wanted: Permission::Read(KeyPath::root()) });
     }
     Ok(())

@@ -4,7 +4,8 @@
 //! entry ─▶ Publisher ─▶ commits ──┬─▶ commands that wait for them
 //!                                 ├─▶ the event store, in memory
 //!                                 └─▶ watches, which are woken
-//!                  └──▶ Published ──▶ reads
+//!                  ├──▶ Published ──▶ reads
+//!                  └──▶ Summary ────▶ writes
 //! ```
 //!
 //! A reader that sees a state can read the commits that led to it. Applying waits for none of their
@@ -15,21 +16,26 @@
 //! which takes half the time; new readers wait meanwhile. An entry that takes long is always
 //! applied to a copy.
 //!
+//! The summary is replaced just before a new state is released. So a reader that uses both never goes back in time.
+//!
 //! A watch that is woken reads its events from the ring.
 
 use std::marker::PhantomData;
 use std::ops::Deref;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::Duration;
 
+use arc_swap::{ArcSwap, Guard};
 use etcd_log::{
     Batch, Check, Command, EventNumber, GapCause, Index, LogFormat, LogId, LogTime, MirrorStep,
 };
 use etcd_projections::{Access, CheckpointItem, Diverged, Erasures, Machines, Position, State};
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use super::filter::Filter;
 use super::recent_commits::{Receipt, RecentCommits, Ticket};
+use super::summary::Summary;
 use super::watch_hub::{Listener, WatchHub};
 use crate::memory::{Memory, Pool, Reservation};
 use crate::metrics::CommitCounter;
@@ -78,6 +84,7 @@ impl Deref for StateGuard {
 #[derive(Debug)]
 pub struct Publisher {
     current: watch::Sender<Arc<Published>>,
+    summary: Arc<ArcSwap<Summary>>,
     erasures: watch::Sender<Arc<Erasures>>,
     commits: RecentCommits,
     hub: WatchHub,
@@ -90,6 +97,7 @@ pub struct Publisher {
 #[derive(Clone, Debug)]
 pub struct StateReader {
     current: watch::Receiver<Arc<Published>>,
+    summary: Arc<ArcSwap<Summary>>,
     erasures: watch::Receiver<Arc<Erasures>>,
     commits: RecentCommits,
     hub: WatchHub,
@@ -101,15 +109,19 @@ pub fn channel(state: State, applied: Option<LogId>, memory: Memory) -> (Publish
     memory.note_state(&state);
     let (hub, commits) = (WatchHub::new(state.position().event), RecentCommits::of(&memory));
     let erasures = watch::Sender::new(Arc::new(state.tree().erasures()));
+    let summary = Arc::new(ArcSwap::from_pointee(Summary::of(&state, applied, Duration::ZERO)));
     let (current, receiver) = watch::channel(Arc::new(Published { state, applied }));
     let reader = StateReader {
         current: receiver,
+        summary: Arc::clone(&summary),
         erasures: erasures.subscribe(),
         commits: commits.clone(),
         hub: hub.clone(),
         memory: memory.clone(),
     };
-    (Publisher { current, erasures, commits, hub, events: None, counter: None, memory }, reader)
+    let publisher =
+        Publisher { current, summary, erasures, commits, hub, events: None, counter: None, memory };
+    (publisher, reader)
 }
 
 impl Publisher {
@@ -171,9 +183,12 @@ impl Publisher {
         if takes_long {
             let mut next = Published::clone(&self.now());
             advance(&mut next);
-            self.current.send_replace(Arc::new(next));
+            self.replace(next, begun.elapsed());
         } else {
-            self.current.send_modify(|current| advance(Arc::make_mut(current)));
+            self.current.send_modify(|current| {
+                advance(Arc::make_mut(current));
+                self.summarize(current, begun.elapsed());
+            });
         }
         self.memory.note_commits(&receipts.iter().map(|receipt| &*receipt.commit));
         self.hub.wake(receipts.iter().map(|receipt| &*receipt.commit));
@@ -196,8 +211,22 @@ impl Publisher {
         self.note_erasures(&state);
         self.memory.note_state(&state);
         self.memory.note_other_state();
-        self.current.send_replace(Arc::new(Published { state, applied }));
+        self.replace(Published { state, applied }, Duration::ZERO);
         self.hub.wake_all(position.event);
+    }
+
+    /// Publishes another state. The last one is freed outside the lock, since that may take long.
+    fn replace(&self, next: Published, took: Duration) {
+        let mut other = Arc::new(next);
+        self.current.send_modify(|current| {
+            std::mem::swap(current, &mut other);
+            self.summarize(current, took);
+        });
+    }
+
+    fn summarize(&self, next: &Published, took: Duration) {
+        let apply_time = self.summary.load().apply_time + took;
+        self.summary.store(Arc::new(Summary::of(&next.state, next.applied, apply_time)));
     }
 
     /// Announces the erasures of a state, before a reader can see that.
@@ -234,6 +263,11 @@ impl StateReader {
         StateGuard::new(&self.current.borrow())
     }
 
+    /// Returns the summary of the current state. Never waits.
+    pub(crate) fn summary(&self) -> Guard<Arc<Summary>> {
+        self.summary.load()
+    }
+
     /// Returns the memory of the machine.
     pub fn memory(&self) -> &Memory {
         &self.memory
@@ -268,44 +302,38 @@ impl StateReader {
 
     /// Returns the logged time.
     pub fn logged(&self) -> LogTime {
-        self.current.borrow().state.position().time
+        self.summary().position.time
     }
 
     /// Returns the position of the state.
     pub fn position(&self) -> Position {
-        self.current.borrow().state.position()
+        self.summary().position
     }
 
     /// Returns the index of the last command.
     pub fn index(&self) -> Index {
-        self.current.borrow().state.position().index
+        self.summary().position.index
     }
 
     /// Returns the last entry applied; none before the first.
     pub fn applied(&self) -> Option<LogId> {
-        self.current.borrow().applied
+        self.summary().applied
     }
 
     /// Returns the log format in force.
     pub fn format(&self) -> LogFormat {
-        self.current.borrow().state.format()
+        self.summary().format
     }
 
     /// Returns the users and their permissions.
     pub fn access(&self) -> Access {
-        self.current.borrow().state.access().clone()
+        self.summary().access.clone()
     }
 
-    /// Returns the number of the last event that has changed users or permissions.
+    /// Returns the number of the last event that has changed users or permissions. Waits for an entry that is applied
+    /// in place, since the caller may have read its events from the event store already.
     pub fn access_changed(&self) -> EventNumber {
         self.current.borrow().state.access().changed()
-    }
-
-    /// Returns whether the cluster mirrors an etcd that needs credentials, and has no authentication of its own.
-    pub(crate) fn is_closed_mirror(&self) -> bool {
-        let now = self.current.borrow();
-        let is_protected = now.state.tree().mirror().is_some_and(|it| it.source.is_protected);
-        is_protected && !now.state.access().is_enabled()
     }
 
     /// Compares the state with a proposer's check.
@@ -375,7 +403,7 @@ impl StateReader {
 
 #[cfg(test)]
 mod tests {
-    use etcd_log::{ClusterId, Command, KeyPath, LogTime};
+    use etcd_log::{ClusterId, Command, KeyPath, LogTime, RaftIndex};
     use etcd_projections::KeyRevisions;
 
     use super::*;
@@ -410,6 +438,19 @@ mod tests {
             let CheckpointItem::File { value, .. } = &shared else { panic!("{shared:?}") };
             assert_eq!((&shared, value.as_bytes().as_ptr() == current), (&item, is_shared));
         }
+    }
+
+    #[test]
+    fn summary_follows_the_state_and_is_readable_while_that_is_locked() {
+        let (publisher, reader) = channel(State::new(10), None, Memory::default());
+        let batch = Batch::new(LogTime(1), vec![Command::Delete { key: KeyPath::root() }]);
+        for (index, takes_long) in [(1, false), (2, true)] {
+            let entry = LogId { index: RaftIndex(index), ..LogId::default() };
+            publisher.apply(entry, Some(&batch), takes_long);
+            publisher.current.send_modify(|_| assert_eq!(reader.index(), Index(index)));
+        }
+        publisher.install(State::new(10), None);
+        assert_eq!(reader.index(), Index(0));
     }
 
     #[test]

@@ -57,6 +57,8 @@ struct Buffer {
     memory: Memory,
     /// The number of tickets, by the value of `noted` from which on they need entries.
     waiting: BTreeMap<u64, usize>,
+    /// How many of them are for batches that this machine proposes. As many of the last entries are never evicted.
+    proposals: usize,
     /// The number of entries noted so far.
     noted: u64,
     bytes: usize,
@@ -77,12 +79,14 @@ struct AppliedEntry {
 pub struct Ticket {
     commits: RecentCommits,
     since: u64,
+    is_for_proposal: bool,
 }
 
 impl RecentCommits {
     pub(super) fn of(memory: &Memory) -> Self {
         let (waiting, entries) = Default::default();
-        let buffer = Buffer { memory: memory.clone(), waiting, noted: 0, bytes: 0, entries };
+        let buffer =
+            Buffer { memory: memory.clone(), waiting, proposals: 0, noted: 0, bytes: 0, entries };
         Self { buffer: Arc::new(buffer.into()) }
     }
 
@@ -91,7 +95,7 @@ impl RecentCommits {
         let mut buffer = lock(&self.buffer);
         let since = buffer.noted;
         *buffer.waiting.entry(since).or_default() += 1;
-        Ticket { commits: self.clone(), since }
+        Ticket { commits: self.clone(), since, is_for_proposal: false }
     }
 
     pub(super) fn has_tickets(&self) -> bool {
@@ -110,8 +114,8 @@ impl RecentCommits {
         buffer.bytes += bytes;
         buffer.entries.push_back(AppliedEntry { entry, before, receipts, bytes });
         // The last entry stays: its waiters have not read it yet.
-        let kept = if has_commands { 1 } else { FEW_ENTRIES };
-        let max = if buffer.bytes > MIN_BYTES && is_short(&buffer.memory) {
+        let kept = if has_commands { buffer.proposals.max(1) } else { FEW_ENTRIES };
+        let max = if buffer.bytes > MIN_BYTES && buffer.memory.is_short() {
             MIN_BYTES
         } else {
             MAX_BYTES
@@ -123,17 +127,14 @@ impl RecentCommits {
     pub(super) fn shorten(&self) {
         let buffer = lock(&self.buffer);
         let newest = buffer.entries.iter().rev().take(FEW_ENTRIES);
-        let kept = 1 + newest.take_while(|it| !has_commands(&it.receipts)).count();
+        let kept =
+            buffer.proposals.max(1) + newest.take_while(|it| !has_commands(&it.receipts)).count();
         evict(buffer, |buffer| buffer.bytes > MIN_BYTES && buffer.entries.len() > kept);
     }
 }
 
 fn has_commands(receipts: &[Receipt]) -> bool {
     receipts.last().is_some_and(|last| last.commit.is_of_command())
-}
-
-fn is_short(memory: &Memory) -> bool {
-    memory.is_overdrawn() || memory.is_exhausted(Pool::Reads)
 }
 
 /// Evicts the oldest entries while `is_full`. Freeing them can take long, so that needs no lock.
@@ -163,6 +164,14 @@ fn release(mut buffer: MutexGuard<'_, Buffer>, since: u64) {
 }
 
 impl Ticket {
+    /// Makes it the ticket of a batch that this machine proposes. The batches that overlap with it may be applied before
+    /// its commits are read, and must not evict them.
+    pub(crate) fn for_proposal(mut self) -> Self {
+        lock(&self.commits.buffer).proposals += 1;
+        self.is_for_proposal = true;
+        self
+    }
+
     /// Returns the receipts of `count` commands of an entry, after the first `skip`. Returns `None`
     /// if the entry was applied before the ticket was taken, was evicted, or was part of a received
     /// checkpoint.
@@ -200,7 +209,9 @@ impl Ticket {
 
 impl Drop for Ticket {
     fn drop(&mut self) {
-        release(lock(&self.commits.buffer), self.since);
+        let mut buffer = lock(&self.commits.buffer);
+        buffer.proposals -= usize::from(self.is_for_proposal);
+        release(buffer, self.since);
     }
 }
 
@@ -280,6 +291,19 @@ mod tests {
             assert!(noting.kept().1 <= MAX_BYTES);
         }
         assert!(indexes(&ticket, 3, 0, 1).is_none() && indexes(&ticket, 202, 0, 1).is_some());
+    }
+
+    #[test]
+    fn overlapping_batches_do_not_evict_each_other() {
+        let mut noting = Noting::new();
+        let value = Arc::from("x".repeat(1 << 20));
+        let tickets = [(); 2].map(|()| noting.0.take_ticket().for_proposal());
+        noting.apply(70, &value);
+        noting.apply(70, &value);
+        noting.0.shorten();
+        assert!(noting.kept().1 > MAX_BYTES && indexes(&tickets[0], 1, 0, 70).is_some());
+        drop(tickets);
+        assert_eq!(lock(&noting.0.buffer).proposals, 0);
     }
 
     #[test]

@@ -55,6 +55,10 @@ pub(crate) fn spawn_busy(work: impl Future<Output = ()> + Send + 'static) {
 /// milliseconds in others.
 pub(crate) const LONG_BYTES: usize = 64 << 10;
 
+/// The same for the commands of the write path. Most large ones are binary, and are copied in less time than another
+/// thread takes to wake up.
+pub(crate) const LONG_COMMAND_BYTES: usize = 512 << 10;
+
 /// The size from which data takes long to copy, to hash or to apply. Only raised limits permit such requests.
 pub(crate) const LARGE_BYTES: usize = 2 << 20;
 

@@ -63,3 +63,24 @@ fn old_revision_is_the_same_after_overwrites_a_deletion_and_a_crash() {
     let server = Server::start(dir.path());
     assert!(responses(&Caller::of(&server.url), then) == expected, "after a crash");
 }
+
+/// From the second read on, the current keys answer for a key that has not changed.
+#[test]
+fn unchanged_key_is_readable_for_as_long_as_a_changed_one() {
+    let dir = TempDir::new().unwrap();
+    let flags = "-c 0 -s 0 --segment-bytes 4096 --checkpoint-bytes 8000 --retain 1KiB";
+    let server = Server::start_with(dir.path(), &flags.split(' ').collect::<Vec<_>>());
+    let caller = Caller::of(&server.url);
+    caller.put("/unchanged", "old");
+    let then = revision(&caller.put("/changed", "old"));
+    caller.put("/changed", "new");
+    let read = |key| caller.call("kv/range", &json!({"key": bytes(key), "revision": then}));
+    for key in ["/unchanged", "/changed", "/unchanged"] {
+        assert_eq!(read(key).1["kvs"][0]["value"], bytes("old"), "{key}");
+    }
+
+    eventually("the revision is no longer kept", || {
+        caller.put("/changed", &"v".repeat(2000));
+        [read("/changed").0, read("/unchanged").0] == [400, 400]
+    });
+}

@@ -3,6 +3,7 @@
 package main
 
 import (
+	"sync"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -33,17 +34,35 @@ func (r resource) get(client *clientv3.Client, _ int) {
 	require(len(must(client.Get(ctx, r.anyKey())).Kvs) == 1, "a value is missing")
 }
 
-// renewals renews each lease over a stream of its own. They are spread evenly over the interval.
-func (l leases) renewals(interval time.Duration) load {
-	streams := make([]pb.Lease_LeaseKeepAliveClient, len(l))
-	renew := func(_ *clientv3.Client, number int) {
-		number %= len(l)
-		check(streams[number].Send(&pb.LeaseKeepAliveRequest{ID: int64(l[number])}))
-		require(must(streams[number].Recv()).TTL > 0, "a lease has ended")
-	}
+// renewals renews leases of a minute every ten seconds, spread evenly over that time and over some streams.
+func renewals(count, streamCount int) load {
+	const intervalSeconds = 10
+	granted := make(leases, count)
+	streams := make([]sharedStream, streamCount)
 	for number := range streams {
-		streams[number] = must(pb.NewLeaseClient(clientOf(number).ActiveConnection()).LeaseKeepAlive(ctx))
+		streams[number].stream = must(pb.NewLeaseClient(clientOf(number).ActiveConnection()).LeaseKeepAlive(ctx))
 	}
-	forEach(len(l), renew)
-	return schedule(len(l)/int(interval.Seconds()), renew)
+	renew := func(_ *clientv3.Client, number int) { streams[number%streamCount].renew(granted[number%count]) }
+	renewing := schedule(count/intervalSeconds, renew)
+	forEach(count, func(client *clientv3.Client, number int) { granted[number] = must(client.Grant(ctx, 60)).ID })
+	renewing.restore = func() {
+		forEach(count, renew)
+		time.Sleep(intervalSeconds * time.Second)
+	}
+	return renewing
+}
+
+// A sharedStream carries the keep-alives of several leases, none of which waits for another's response.
+type sharedStream struct {
+	stream             pb.Lease_LeaseKeepAliveClient
+	sending, receiving sync.Mutex
+}
+
+func (s *sharedStream) renew(id clientv3.LeaseID) {
+	s.sending.Lock()
+	check(s.stream.Send(&pb.LeaseKeepAliveRequest{ID: int64(id)}))
+	s.sending.Unlock()
+	s.receiving.Lock()
+	defer s.receiving.Unlock()
+	require(must(s.stream.Recv()).TTL > 0, "a lease has ended")
 }

@@ -33,13 +33,16 @@ var (
 )
 
 var (
-	small      = resource{prefix: "/registry/events/", keys: 10_000, bytes: 256}
-	few        = resource{prefix: "/registry/events/", keys: 1000, bytes: 256}
-	many       = resource{prefix: "/registry/events/", keys: 50_000, bytes: 256}
-	nodeLeases = resource{prefix: "/registry/leases/", keys: 130_000, bytes: 500}
-	pods       = resource{prefix: "/registry/pods/", keys: 20_000, bytes: 4 << 10}
-	largePods  = resource{prefix: "/registry/pods/", keys: 20_000, bytes: 8 << 10}
-	secrets    = resource{prefix: "/registry/secrets/", keys: 1000, bytes: 64 << 10, encrypted: true}
+	small        = resource{prefix: "/registry/events/", keys: 10_000, bytes: 256}
+	few          = resource{prefix: "/registry/events/", keys: 1000, bytes: 256}
+	many         = resource{prefix: "/registry/events/", keys: 50_000, bytes: 256}
+	compared     = resource{prefix: "/registry/events/", keys: 5000, bytes: 256}
+	nodeLeases   = resource{prefix: "/registry/leases/", keys: 130_000, bytes: 500}
+	pods         = resource{prefix: "/registry/pods/", keys: 20_000, bytes: 4 << 10}
+	largePods    = resource{prefix: "/registry/pods/", keys: 20_000, bytes: 8 << 10}
+	configs      = resource{prefix: "/registry/configmaps/", keys: 20_000, bytes: 1 << 10, encrypted: true}
+	largeSecrets = resource{prefix: "/registry/secrets/", keys: 20_000, bytes: 8 << 10, encrypted: true}
+	secrets      = resource{prefix: "/registry/secrets/", keys: 1000, bytes: 64 << 10, encrypted: true}
 )
 
 // Each function writes what a load needs, and returns it. ../rows.rs has their titles.
@@ -49,15 +52,18 @@ var loads = map[string]func() load{
 	"put-large":      func() load { return secrets.puts(8) },
 	"put-with-lists": func() load { pods.create(); return pods.puts(16).beside(pods.lists(2)) },
 	"steady":         func() load { return largePods.scheduledPuts(500, 3).beside(compactor(5 * time.Second)) },
+	"steady-random":  func() load { largeSecrets.create(); return schedule(500, largeSecrets.put) },
 	"leases":         func() load { return nodeLeases.updates(100, 3) },
 	"pods":           func() load { return pods.updates(100, 3) },
 	"delete":         func() load { return many.deletes(64) },
 	"delete-prefix":  func() load { return prefixDeletes(1000, 100) },
+	"delete-million": func() load { return largeDeletes(1_000_000) },
 
 	"get-1":            func() load { pods.create(); return pods.gets(1) },
 	"get":              func() load { pods.create(); return pods.gets(64) },
 	"get-serializable": func() load { pods.create(); return pods.gets(64, clientv3.WithSerializable()) },
 	"get-old":          func() load { return pods.oldGets(16) },
+	"get-earlier":      func() load { return configs.earlierGets(16) },
 	"txn-read":         func() load { pods.create(); return pods.readTxns(64, 4) },
 	"list":             func() load { pods.create(); return pods.lists(2) },
 	"list-keys":        func() load { pods.create(); return pods.lists(2, clientv3.WithKeysOnly()) },
@@ -96,7 +102,11 @@ var loads = map[string]func() load{
 	"paced-put-follower": func() load { return paced(atFollower, few.put) },
 	"paced-get":          func() load { few.create(); return paced(atLeader, few.get) },
 	"paced-get-follower": func() load { few.create(); return paced(atFollower, few.get) },
-	"renewals":           func() load { return grant(3000).renewals(10 * time.Second) },
+	"renewals":           func() load { return renewals(3000, 3000) },
+	"renewals-shared":    func() load { return renewals(3000, connections) },
+
+	// For ../../stages.rs.
+	"slow-apply": func() load { compared.create(); return compared.comparingPuts(256) },
 }
 
 func main() {

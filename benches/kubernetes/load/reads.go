@@ -29,6 +29,13 @@ func (r resource) oldGets(workers int) load {
 	})
 }
 
+// earlierGets reads random keys as they were before as many random overwrites as there are keys.
+func (r resource) earlierGets(workers int) load {
+	before := slices.Max(r.create())
+	forEach(r.keys, r.put)
+	return r.gets(workers, clientv3.WithRev(before))
+}
+
 // readTxns sends transactions that check that a key exists, and read several others.
 func (r resource) readTxns(workers, keys int) load {
 	return repeat(workers, func(client *clientv3.Client, _ int) {

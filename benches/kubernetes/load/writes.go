@@ -5,6 +5,7 @@ package main
 import (
 	"encoding/binary"
 	"fmt"
+	"log"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -73,6 +74,15 @@ func (r resource) puts(workers int) load {
 	return repeat(workers, r.put)
 }
 
+// comparingPuts are slow to apply: each compares all keys first.
+func (r resource) comparingPuts(workers int) load {
+	allExist := clientv3.Compare(clientv3.Version(r.prefix), ">", 0).WithPrefix()
+	return repeat(workers, func(client *clientv3.Client, _ int) {
+		put := clientv3.OpPut(r.anyKey(), string(r.value()))
+		require(must(client.Txn(ctx).If(allExist).Then(put).Commit()).Succeeded, "a key is missing")
+	})
+}
+
 // scheduledPuts overwrites watched keys at a fixed rate.
 func (r resource) scheduledPuts(perSecond, watches int) load {
 	r.create()
@@ -136,5 +146,19 @@ func prefixDeletes(groups, keys int) load {
 	return consume(1, groups, restore, func(client *clientv3.Client, number int) {
 		response := must(client.Delete(ctx, group(number, keys).prefix, clientv3.WithPrefix()))
 		require(response.Deleted == int64(keys), "a key to delete is missing")
+	})
+}
+
+// largeDeletes deletes very many keys with one request. If that times out, it waits until they are gone.
+func largeDeletes(keys int) load {
+	all := resource{prefix: "/many/", keys: keys, bytes: 100}
+	return consume(1, 1, func(int) { all.create() }, func(client *clientv3.Client, _ int) {
+		_, err := client.Delete(ctx, all.prefix, clientv3.WithPrefix())
+		for attempt := 0; err != nil; attempt++ {
+			require(attempt < 10, err.Error())
+			log.Print("deleting: ", err)
+			_, err = client.Get(ctx, all.prefix)
+		}
+		require(must(client.Get(ctx, all.key(keys-1))).Count == 0, "a deleted key is left")
 	})
 }

@@ -270,7 +270,8 @@ impl Response {
     /// Builds the HTTP message. Its headers describe the state that was read, or else the current one.
     pub fn into_http(mut self, node: &Node, cluster: &HeaderValue) -> hyper::Response<Body> {
         if self.read_at.is_none() {
-            self = self.read_from(&node.current());
+            let now = node.summary();
+            self = self.read_at(now.position, now.applied);
         }
         self.into_http_of(Some(cluster))
     }

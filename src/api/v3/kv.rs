@@ -54,7 +54,10 @@ pub(super) async fn range(
         let now = read_now(client, &request, timeout).await?;
         (metrics, begun) = (&client.counters().reads, Instant::now());
         let (tree, current) = (now.state.tree(), now.state.tree().revision());
-        let is_current = txn::past_revision(&request).is_none_or(|requested| requested == current);
+        let is_current = txn::past_revision(&request).is_none_or(|requested| {
+            requested == current
+                || range.as_ref().is_some_and(|it| client.is_unchanged_since(tree, it, requested))
+        });
         let respond = || query.respond(tree, range.as_ref(), ResponseLimits::SMALL);
         (current, is_current.then(respond).flatten())
     };
@@ -174,9 +177,19 @@ pub(super) async fn delete_range(
     let reads: Vec<_> = request.prev_kv.then(guarded).into_iter().collect();
     let txn = Txn::of(range.map(TxnStep::Delete).into_iter().collect());
     let receipt = client.execute(txn, &reads, timeout).await?;
+    let count = receipt.count_of_only_step();
+    if !request.prev_kv {
+        let header = header(client, receipt.revision);
+        return Ok(DeleteRangeResponse {
+            header,
+            deleted: signed(count as u64),
+            prev_kvs: Vec::new(),
+        }
+        .into());
+    }
     let mut responder = Responder::new(client, &receipt, timeout);
     // The keys are deleted, whether a response is possible or not.
-    let response = responder.deleted(receipt.changes().count(), request.prev_kv).await;
+    let response = responder.deleted(count, true).await;
     let response = response.map_err(|_| error::OUTCOME_UNKNOWN)?;
     let message = DeleteRangeResponse { header: header(client, receipt.revision), ..response };
     Ok(Reply { parts: parts::of_deletion, permit: responder.into_permit(), ..message.into() })

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use etcd_log::{LeaseId, Ttl};
 use futures_util::{FutureExt as _, StreamExt as _};
-use tokio::time::Instant;
 
 use super::kv::{header, header_only};
+use super::lease_schedule::Habits;
 use super::range::signed;
 use super::range::{KEY_BYTES, ResponseLimits};
 use super::{DEFAULT_TIMEOUT, Reply, cap_timeout, error};
@@ -34,25 +34,6 @@ const MAX_TTL: i64 = 9_000_000_000;
 
 /// How many extensions of one stream may wait for the log.
 const MAX_WAITING: usize = 1024;
-
-/// A stream that asks again after such a pause has a schedule, so its extension may wait for others. A client
-/// that opens a stream for it, or asks again at once, waits for the response.
-const ROUTINE_PAUSE: Duration = Duration::from_millis(200);
-
-/// When a stream of keep-alives was last answered.
-#[derive(Default)]
-struct LastResponse(Mutex<Option<Instant>>);
-
-impl LastResponse {
-    fn note(&self) {
-        *lock(&self.0) = Some(Instant::now());
-    }
-
-    /// Returns whether a request that arrives now follows a schedule.
-    fn is_long_ago(&self) -> bool {
-        lock(&self.0).is_some_and(|at| at.elapsed() >= ROUTINE_PAUSE)
-    }
-}
 
 /// Converts the id of a lease.
 pub(super) fn lease_id(id: i64) -> LeaseId {
@@ -99,10 +80,10 @@ pub(super) async fn keep_alive(
     requests: Requests<LeaseKeepAliveRequest>,
     responses: ResponseSender<LeaseKeepAliveResponse>,
 ) -> Result<(), Failure> {
-    let responded = LastResponse::default();
+    let habits = Mutex::new(Habits::default());
     let extend = async |request: Result<LeaseKeepAliveRequest, Failure>| {
         let id = request?.id;
-        let is_routine = responded.is_long_ago();
+        let is_routine = lock(&habits).note_request(|| client.is_lease_due(lease_id(id)));
         if let Some(delay) = is_routine.then(|| client.extension_delay(lease_id(id))).flatten() {
             tokio::time::sleep(delay).await;
         }
@@ -110,13 +91,13 @@ pub(super) async fn keep_alive(
             Some(kept) => (kept.revision, seconds(kept.ttl)),
             None => (client.revision(), 0),
         };
+        lock(&habits).note_response();
         Ok::<_, Failure>(LeaseKeepAliveResponse { header: header(&client, revision), id, ttl })
     };
     // Clients send the extensions of all their leases at once, and one batch can have them all.
     let mut extended = pin!(requests.map(extend).buffered(MAX_WAITING).fuse());
     let mut gathered = Gathered::default();
     while let Some(mut ready) = extended.next().await {
-        responded.note();
         // The responses from one batch are sent together.
         while let Ok(response) = &ready {
             if !responses.gather(&mut gathered, response, &[]).await {
@@ -177,26 +158,4 @@ async fn permit_for(
 ) -> Result<Option<ReadPermit>, Failure> {
     let is_large = bytes > ResponseLimits::SMALL.bytes;
     Ok(if is_large { client.large_permit(bytes, timeout).await? } else { None })
-}
-
-#[cfg(test)]
-mod tests {
-    use tokio::time::advance;
-
-    use super::*;
-    use crate::util::timeout;
-
-    #[tokio::test(start_paused = true)]
-    async fn only_a_request_after_a_response_and_a_pause_may_be_delayed() {
-        timeout::begin();
-        let responded = LastResponse::default();
-        advance(ROUTINE_PAUSE).await;
-        assert!(!responded.is_long_ago(), "the first request, as of KeepAliveOnce");
-        for _ in 0..2 {
-            responded.note();
-            assert!(!responded.is_long_ago(), "a client that asks again at once");
-            advance(ROUTINE_PAUSE).await;
-            assert!(responded.is_long_ago());
-        }
-    }
 }

@@ -21,6 +21,7 @@ mod fuzz;
 mod gateway;
 mod kv;
 mod lease;
+mod lease_schedule;
 mod limits;
 mod lock;
 mod maintenance;

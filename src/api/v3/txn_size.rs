@@ -12,7 +12,7 @@ use super::form::Encoding;
 use super::txn::MAX_LEVELS;
 use super::{RequestLimits, error};
 use crate::api::transport::grpc::Failure;
-use crate::util::blocking::{LONG_BYTES, busy};
+use crate::util::blocking::{LONG_COMMAND_BYTES, busy};
 
 /// The field of `RequestOp` with a nested transaction.
 const NESTED: u32 = 4;
@@ -42,7 +42,7 @@ pub(super) async fn admit<F: Encoding>(
     if limits.further_operations() == 0 {
         return Ok(Admitted::default());
     }
-    let operations = busy(body.len() > LONG_BYTES, || F::operations(body));
+    let operations = busy(body.len() > LONG_COMMAND_BYTES, || F::operations(body));
     if operations > limits.all_operations() {
         return Err(error::TOO_MANY_OPERATIONS);
     }

@@ -28,7 +28,7 @@ use tokio::task::JoinHandle;
 use super::ProposerContext;
 use crate::consensus::Consensus;
 use crate::peers::{Peers, Request, Response};
-use crate::state::published::Published;
+use crate::state::summary::Summary;
 use crate::util::task;
 
 /// The number of commands between checks. The digest covers all of history, so none is missed.
@@ -72,15 +72,15 @@ impl Checks {
     pub(super) fn next(
         &mut self,
         context: &ProposerContext,
-        now: &Published,
+        now: &Summary,
         commands: usize,
     ) -> Option<Check> {
         // Some programs that read the first log format reject a check that names its entry.
-        if now.state.format() == LogFormat::FIRST {
+        if now.format == LogFormat::FIRST {
             return None;
         }
-        let last = now.state.position().index.0 + commands as u64;
-        if now.state.checked().is_some_and(|checked| last - checked.index.0 < CHECK_COMMANDS) {
+        let last = now.position.index.0 + commands as u64;
+        if now.checked.is_some_and(|checked| last - checked.index.0 < CHECK_COMMANDS) {
             return None;
         }
         if let Some(request) = &mut self.request {
@@ -96,7 +96,7 @@ impl Checks {
         {
             return Some(check);
         }
-        let here = now.state.check_after(now.applied?.index)?;
+        let here = now.check?;
         let membership = context.consensus.membership();
         let agreed = agreed(&membership, &[(context.consensus.me(), here)]);
         if agreed.is_none() {

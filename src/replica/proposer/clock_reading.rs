@@ -4,11 +4,11 @@
 use std::time::Duration;
 
 use etcd_log::{Command, LeaseChange, LogTime};
-use etcd_projections::KeyTree;
 use tokio::time::Instant;
 
 use super::ProposerContext;
 use crate::state::log_clock::Speed;
+use crate::state::published::StateReader;
 
 /// A smaller step of the log clock does not count as a jump.
 const JUMP: Duration = Duration::from_millis(50);
@@ -76,13 +76,18 @@ impl Reading {
     /// Sets `from` in each command about a lease: the clock's time, plus a tenth of the lifetime while
     /// the clock catches up. It is empty if that is the time of the batch. Replaces what another
     /// machine has set.
-    pub(super) fn start_lifetimes(self, tree: &KeyTree, batch: LogTime, commands: &mut [Command]) {
+    pub(super) fn start_lifetimes(
+        self,
+        published: &StateReader,
+        batch: LogTime,
+        commands: &mut [Command],
+    ) {
         for command in commands.iter_mut().map(Command::inner_mut) {
             if let Command::Lease { id, change, from } = command {
                 let lifetime = match change {
                     _ if !self.is_catching_up() => None,
                     LeaseChange::Grant(ttl) => Some(*ttl),
-                    _ => tree.leases().get(*id).map(|lease| lease.ttl),
+                    _ => published.now().state.tree().leases().get(*id).map(|lease| lease.ttl),
                 };
                 let margin = lifetime.map_or(0, |ttl| ttl.get().saturating_mul(SECOND / 10));
                 let start = LifetimeStart { time: self.time, margin }.with_margin();

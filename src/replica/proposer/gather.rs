@@ -19,7 +19,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 
 /// The time from which a batch is slow.
-const SLOW: Duration = Duration::from_millis(10);
+pub(super) const SLOW: Duration = Duration::from_millis(10);
 
 /// The number of requests from which a batch is followed by a wait. So a quiet cluster has no delay.
 const MANY: usize = 8;

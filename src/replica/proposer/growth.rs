@@ -194,6 +194,11 @@ impl<'t> Writes<'t> {
     }
 }
 
+/// Returns whether commands with this encoded size fit beside a footprint, whatever they contain.
+pub(super) fn is_ample(used: u64, limit: u64, bytes: usize) -> bool {
+    used.saturating_add((bytes as u64).saturating_mul(MAX_GROWTH_PER_BYTE)) <= limit
+}
+
 /// The room that the data limit leaves for the commands of one batch.
 #[derive(Debug)]
 pub(super) struct Room<'s> {
@@ -202,15 +207,14 @@ pub(super) struct Room<'s> {
     used: u64,
     limit: u64,
     /// Whether the commands fit whatever they contain, so that no key has to be looked up.
-    pub(super) is_ample: bool,
+    is_ample: bool,
 }
 
 impl<'s> Room<'s> {
     /// Returns the room for commands with this encoded size.
     pub(super) fn new(state: &'s State, in_flight: u64, limit: u64, bytes: usize) -> Self {
         let used = state.footprint().saturating_add(in_flight);
-        let max = (bytes as u64).saturating_mul(MAX_GROWTH_PER_BYTE);
-        Self { state, used, limit, is_ample: used.saturating_add(max) <= limit }
+        Self { state, used, limit, is_ample: is_ample(used, limit, bytes) }
     }
 
     /// Takes the room that a command needs. Returns whether there is enough.

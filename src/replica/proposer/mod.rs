@@ -9,7 +9,7 @@
 //!
 //! While one batch is in flight, the next one fills up: under load, batches are larger and each
 //! command costs less of an fsync. After a slow batch, it also waits for the clients of that one
-//! (`gather`). On long links, several are in flight (`overlap`).
+//! (`gather`). Under high load and on long links, several are in flight (`overlap`).
 //!
 //! After a batch with a large request, the waiting small ones are next, wherever they are in the
 //! queue. A small write therefore waits for at most one large one, however many there are, and
@@ -19,6 +19,7 @@
 //! is decided atomically by its queued command (`ticket`). A command is only retried if it was
 //! certainly not proposed, or if it has a request id, which makes it idempotent.
 
+mod apply_share;
 mod check;
 mod clock_reading;
 mod expiry;
@@ -55,6 +56,7 @@ use crate::state::recent_commits::Receipt;
 use crate::storage::disk_space::DiskSpace;
 use crate::util::blocking::{LARGE_BYTES, busy};
 use crate::util::task;
+use apply_share::ApplyShare;
 use check::Checks;
 use clock_reading::Reading;
 use expiry::{batch_time, extend_ttls, wait_until_due};
@@ -62,7 +64,7 @@ use gather::AppliedBatch;
 use leases::{Extension, LeaseGuard};
 use load::{Load, LoadGauge};
 use pack::Packed;
-use queue::{Queue, Queued, SMALL_BYTES, queue};
+use queue::{Queue, Queued, SMALL_BYTES, queue, reverts};
 use rebase::rebase;
 use recipient::{Claim, Recipient, refuse_all, respond_to_all};
 use ticket::QueueTicket;
@@ -148,6 +150,7 @@ impl Proposer {
         let (checks, leases) = (Checks::default(), LeaseGuard::default());
         let (after_disk_full, is_founding) = (false, Arc::clone(&leases.is_founding));
         let task = Task {
+            apply_share: ApplyShare::new(context.published.summary().apply_time),
             context,
             requests,
             waiting,
@@ -294,6 +297,7 @@ struct Task {
     unsettled_growth: u64,
     /// How long the last batch took.
     last_took: Duration,
+    apply_share: ApplyShare,
     gauge: LoadGauge,
     checks: Checks,
     leases: LeaseGuard,
@@ -369,17 +373,15 @@ impl Task {
             }
         }
         let limit = self.context.data_limits.lowest();
-        // If the disks take longer than the links, gathering saves more.
-        let is_link_slower = self.last_took < 2 * self.context.consensus.round_trip();
-        let overlapping = is_link_slower.then(|| self.size_if_overlapping(0)).flatten();
+        let overlapping = self.plan_overlap();
         let Packed { commands, waiting } = self.pack(Some(limit.bytes));
         // All waiting requests may have been cancelled.
         if is_due || !waiting.is_empty() {
             let batch = self.batch(commands, clock, true);
             let is_own = |recipient: &&Recipient| matches!(recipient, Recipient::Command(_));
             let requests = waiting.iter().filter(is_own).count();
-            if let Some(bytes) = overlapping {
-                self.propose_overlapping((batch, waiting, bytes)).await;
+            if let Some((pace, bytes)) = overlapping {
+                self.propose_overlapping(pace, (batch, waiting, bytes)).await;
             } else if self.propose(batch, waiting).await && self.waiting.is_empty() {
                 // Otherwise requests that did not fit into this batch may fill the next one.
                 let applied = AppliedBatch { took: self.last_took, requests };
@@ -391,12 +393,17 @@ impl Task {
     /// Makes a batch. Its time never goes back, and does not advance so far that too many keys
     /// would expire at once. Adds a check of the state when one is due.
     fn batch(&mut self, mut commands: Vec<Command>, clock: Reading, may_check: bool) -> Batch {
-        let now = self.context.published.now();
-        let latest = clock.time.max(now.state.position().time);
-        let time = batch_time(now.state.expiry(), latest);
+        let published = &self.context.published;
+        let now = published.summary();
+        let latest = clock.time.max(now.position.time);
+        let is_any_due = now.next_deadline.is_some_and(|deadline| deadline <= latest);
+        let time =
+            if is_any_due { batch_time(published.now().state.expiry(), latest) } else { latest };
         extend_ttls(Duration::from_nanos(latest.0 - time.0), &mut commands);
-        clock.start_lifetimes(now.state.tree(), time, &mut commands);
-        rebase(&now.state, &mut commands);
+        clock.start_lifetimes(published, time, &mut commands);
+        if commands.iter().any(reverts) {
+            rebase(&published.now().state, &mut commands);
+        }
         self.leases.note_batch();
         let check = may_check.then(|| self.checks.next(&self.context, &now, commands.len()));
         Batch { check: check.flatten(), ..Batch::new(time, commands) }
@@ -417,6 +424,7 @@ impl Task {
 
     /// Responds to the recipients of a batch, and returns whether it was applied.
     fn respond(&mut self, batch: &Batch, applied: BatchResult, waiting: Vec<Recipient>) -> bool {
+        self.apply_share.note(self.context.published.summary().apply_time);
         let is_applied = applied.is_ok();
         match applied {
             Ok(applied) if waiting.len() <= FEW_RESPONSES => respond_to_all(waiting, applied),

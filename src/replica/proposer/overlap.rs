@@ -1,12 +1,23 @@
-//! Overlapping: on long links, a batch does not wait for the one before it.
+//! Overlapping: a batch does not wait for the one before it.
 //!
-//! Batches are spread evenly over the round trip. They are further apart if disks or processors take long
-//! for one, since they would only queue there.
+//! ```text
+//! in turn       replicate A │ apply A     │ replicate B │ apply B
+//! overlapping   replicate A │ replicate B │ replicate C │
+//!                           │ apply A     │ apply B     │ apply C
+//! ```
+//!
+//! On a fast link, that begins once many commands wait: each further batch costs syncs and messages. If the disks take
+//! nearly all of the time, few large batches are faster (`gather`).
+//!
+//! On a long link, batches of any size are spread evenly over the round trip. They are further apart if disks or
+//! processors take long for one, since they would only queue there.
 //!
 //! A batch is made from the applied state, which lacks those in flight. So it only overlaps if that makes no
-//! difference: not with a revert, near the data limit, or when leases have to be shifted.
+//! difference: not with a revert, near the data limit, or when leases have to be shifted. Large requests and
+//! large deletions go alone too, since the memory is planned for one of them.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use etcd_log::Batch;
 use futures_util::StreamExt as _;
@@ -14,51 +25,92 @@ use futures_util::stream::FuturesOrdered;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::clock_reading::Reading;
-use super::growth::Room;
+use super::gather::SLOW;
+use super::growth::is_ample;
 use super::pack::Packed;
 use super::queue::Queued;
 use super::recipient::Recipient;
 use super::{BATCH_COMMANDS, RETRY, Task, result_of};
 
-/// After so many round trips without a result, no further batch follows: the leases may need a shift.
-const OVERDUE: u32 = 4;
+/// The most batches in flight. Those that queue for a disk or a fast link share its next sync or message.
+const MAX_BATCHES: u32 = 8;
+
+/// On a fast link, so many commands are worth a further batch.
+const MANY_COMMANDS: usize = 32;
+
+/// When the next batch may follow those in flight.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Pace {
+    /// As soon as many commands wait.
+    FastLink,
+    /// After a share of the round trip.
+    LongLink,
+}
 
 /// A batch in flight. Its commands have at most `bytes`.
 struct Sent {
     at: Instant,
     bytes: usize,
-    has_check: bool,
+    /// A check remains due until it is applied, and no digest from before an erasure may follow that.
+    bars_checks: bool,
     recipients: Vec<Recipient>,
 }
 
 impl Task {
+    /// Returns the pace that suits the slowest stage; `None` if overlapping would save nothing.
+    fn pace(&self) -> Option<Pace> {
+        let consensus = &self.context.consensus;
+        if consensus.max_appends() > 1 && self.last_took < 2 * consensus.round_trip() {
+            return Some(Pace::LongLink);
+        }
+        let is_loaded = self.last_took < SLOW && self.waiting_commands() >= MANY_COMMANDS;
+        (is_loaded || self.apply_share.is_high()).then_some(Pace::FastLink)
+    }
+
+    /// Returns whether batches may go on at a pace, while the oldest has been in flight for this time. If that is
+    /// overdue, the leases may need a shift.
+    fn may_continue(&self, pace: Pace, oldest: Duration) -> bool {
+        match pace {
+            Pace::FastLink => oldest < Duration::from_millis(250) && self.pace() == Some(pace),
+            Pace::LongLink => oldest < 4 * self.context.consensus.round_trip(),
+        }
+    }
+
+    fn waiting_commands(&self) -> usize {
+        self.waiting.iter().map(|it| it.size().0).sum()
+    }
+
+    /// Returns the pace at which batches may follow one of the waiting requests, and the size of these.
+    pub(super) fn plan_overlap(&self) -> Option<(Pace, usize)> {
+        Some((self.pace()?, self.size_if_overlapping(0)?))
+    }
+
     /// Returns the size of the waiting requests if they may overlap with commands of this size.
-    pub(super) fn size_if_overlapping(&self, in_flight: usize) -> Option<usize> {
-        let may_overlap = self.context.consensus.max_batches() > 1
-            && self.waiting.iter().all(Queued::may_overlap);
+    fn size_if_overlapping(&self, in_flight: usize) -> Option<usize> {
+        let may_overlap = self.waiting.iter().all(Queued::may_overlap);
         let bytes = may_overlap.then(|| self.waiting.iter().map(|it| it.size().1).sum())?;
-        let (now, limit) = (self.context.published.now(), self.context.data_limits.lowest().bytes);
-        Room::new(&now.state, self.unsettled_growth, limit, in_flight + bytes)
-            .is_ample
-            .then_some(bytes)
+        let used = self.context.published.summary().footprint + self.unsettled_growth;
+        is_ample(used, self.context.data_limits.lowest().bytes, in_flight + bytes).then_some(bytes)
     }
 
     /// Proposes a batch, and further ones for as long as any is in flight.
-    pub(super) async fn propose_overlapping(&mut self, first: (Batch, Vec<Recipient>, usize)) {
+    pub(super) async fn propose_overlapping(
+        &mut self,
+        pace: Pace,
+        first: (Batch, Vec<Recipient>, usize),
+    ) {
         let consensus = self.context.consensus.clone();
-        let max_batches = consensus.max_batches();
         let (mut results, mut sent) = (FuturesOrdered::new(), VecDeque::new());
         let (mut next, mut is_open, mut has_failed) = (Some(first), true, false);
         loop {
             if let Some((batch, recipients, bytes)) = next.take() {
-                let has_check = batch.check.is_some();
-                sent.push_back(Sent { at: Instant::now(), bytes, has_check, recipients });
+                let bars_checks = batch.check.is_some() || batch.has_erasure();
+                sent.push_back(Sent { at: Instant::now(), bytes, bars_checks, recipients });
                 results.push_back(result_of(&consensus, batch));
             }
             let Some(newest) = sent.back() else { break };
-            let share = consensus.round_trip() / u32::try_from(max_batches).unwrap_or(1);
-            let beyond_link = self.last_took.saturating_sub(consensus.round_trip());
-            let turn = newest.at + share.max(beyond_link / 2);
+            let last_sent = newest.at;
+            let has_room = is_open && sent.len() < MAX_BATCHES as usize;
             tokio::select! {
                 biased;
                 Some((batch, applied)) = results.next() => {
@@ -67,8 +119,8 @@ impl Task {
                     has_failed |= !self.respond(&batch, applied, recipients);
                     is_open = !has_failed;
                 }
-                true = self.until_requests(turn), if is_open && sent.len() < max_batches => {
-                    next = self.next_batch(&sent);
+                true = self.until_requests(last_sent, pace), if has_room => {
+                    next = self.next_batch(&sent, pace);
                     is_open = next.is_some();
                 }
             }
@@ -79,27 +131,40 @@ impl Task {
         }
     }
 
-    /// Waits until it is the turn of the next batch, and requests wait. Returns `false` if none can arrive.
-    async fn until_requests(&mut self, turn: Instant) -> bool {
-        if turn > Instant::now() {
-            sleep_until(turn).await;
+    /// Waits until it is the turn of the next batch, and enough commands wait. Returns `false` if none can arrive.
+    async fn until_requests(&mut self, last_sent: Instant, pace: Pace) -> bool {
+        if pace == Pace::LongLink {
+            let round_trip = self.context.consensus.round_trip();
+            let beyond_link = self.last_took.saturating_sub(round_trip);
+            let turn = last_sent + (round_trip / MAX_BATCHES).max(beyond_link / 2);
+            if turn > Instant::now() {
+                sleep_until(turn).await;
+            }
         }
-        !self.waiting.is_empty()
-            || self.requests.recv_many(&mut self.waiting, BATCH_COMMANDS).await > 0
+        let wanted = if pace == Pace::LongLink { 1 } else { MANY_COMMANDS };
+        while self.waiting_commands() < wanted {
+            if self.requests.recv_many(&mut self.waiting, BATCH_COMMANDS).await == 0 {
+                return false;
+            }
+        }
+        true
     }
 
     /// Makes a batch of the waiting requests, unless they have to wait for those in flight.
-    fn next_batch(&mut self, sent: &VecDeque<Sent>) -> Option<(Batch, Vec<Recipient>, usize)> {
+    fn next_batch(
+        &mut self,
+        sent: &VecDeque<Sent>,
+        pace: Pace,
+    ) -> Option<(Batch, Vec<Recipient>, usize)> {
         self.fill_up();
         let bytes = self.size_if_overlapping(sent.iter().map(|it| it.bytes).sum())?;
         let (consensus, clock) = (&self.context.consensus, Reading::of(&self.context));
         let may_overlap = consensus.leads()
             && !consensus.is_handing_over()
-            && sent.front()?.at.elapsed() < consensus.round_trip() * OVERDUE
+            && self.may_continue(pace, sent.front()?.at.elapsed())
             && self.leases.continue_without_extension(consensus.leads_in()?, clock);
         let Packed { commands, waiting } = may_overlap.then(|| self.pack(None))?; // Room is ample.
-        // A check remains due until it is applied.
-        let may_check = !sent.iter().any(|it| it.has_check);
+        let may_check = !sent.iter().any(|it| it.bars_checks);
         (!waiting.is_empty()).then(|| (self.batch(commands, clock, may_check), waiting, bytes))
     }
 }

@@ -56,15 +56,18 @@ impl Task {
             (Vec::with_capacity(selected.len()), Vec::with_capacity(selected.len()));
         let (mut packed, now) = (Packed { commands, waiting }, Instant::now());
         if let Some(last) = selected.last() {
-            let is_more = !self.waiting.is_empty() || !self.requests.is_empty();
+            // A request that another worker has queued just now would have fitted, and is no sign of overload.
+            let is_cut_off = selected.len() >= BATCH_COMMANDS && !self.requests.is_empty();
+            let is_more = !self.waiting.is_empty() || is_cut_off;
             let own = |request: &&Queued| matches!(request, Queued::Command { .. });
             let took = u32::try_from(selected.iter().filter(own).count()).unwrap_or(u32::MAX);
             self.gauge.packed(last.arrived(), took, is_more, selection);
         }
         let in_flight = self.growth_in_flight();
-        let (published, bytes) =
-            (self.context.published.now(), selected.iter().map(|it| it.size().1).sum());
-        let mut room = data_limit.map(|limit| Room::new(&published.state, in_flight, limit, bytes));
+        let bytes = selected.iter().map(|it| it.size().1).sum();
+        let limited = data_limit.map(|limit| (limit, self.context.published.now()));
+        let mut room =
+            limited.as_ref().map(|(limit, now)| Room::new(&now.state, in_flight, *limit, bytes));
         let mut fits = |command: &Command| room.as_mut().is_none_or(|room| room.take(command));
         for request in selected {
             let counts = request.counts_in(term);

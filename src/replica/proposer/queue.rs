@@ -17,14 +17,14 @@ use tokio::time::Instant;
 
 use super::recipient::{Claim, GroupSender};
 use super::ticket::{QueueTicket, QueuedCommand, share};
-use super::written_size;
+use super::{BATCH_COMMANDS, written_size};
 use crate::memory::MemoryPlan;
 use crate::peers::{ProposalError, Response};
 use crate::replica::error::{Unavailable, WriteError};
 use crate::replica::large_command::BATCH_DELETIONS;
 use crate::replica::precedence::Precedence;
 use crate::state::published::StateReader;
-use crate::util::blocking::{LONG_BYTES, busy_limited};
+use crate::util::blocking::{LONG_COMMAND_BYTES, busy_limited};
 
 /// The maximum number of queued requests. Further ones wait for a slot.
 const MAX_QUEUED: usize = 16 << 10;
@@ -119,7 +119,7 @@ impl Queued {
             Self::Command { reverts, .. } => *reverts,
             Self::Group { commands, .. } => commands.iter().any(reverts),
         };
-        self.is_small() && !reverts
+        self.is_small() && !reverts && self.deletions() <= BATCH_COMMANDS
     }
 
     /// Returns how many keys it deletes without naming them, as far as that matters for a batch.
@@ -138,7 +138,8 @@ impl Queued {
     }
 }
 
-fn reverts(command: &Command) -> bool {
+/// Returns whether a command is a revert, or a part of one.
+pub(super) fn reverts(command: &Command) -> bool {
     matches!(
         command.inner(),
         Command::Restore(_) | Command::Stage(_) | Command::RestoreStaged(_) | Command::Revert(_)
@@ -171,7 +172,7 @@ impl Queue {
     ) -> Result<QueueTicket, WriteError> {
         let arrived = Instant::now();
         let precedence = Precedence::of(&command);
-        let (is_long, reverts) = (command.size() > LONG_BYTES, reverts(&command));
+        let (is_long, reverts) = (command.size() > LONG_COMMAND_BYTES, reverts(&command));
         let bytes = busy_limited(is_long, || command.written_size()).await;
         let space = self.space(bytes, bytes <= SMALL_BYTES).await;
         let deletions = self.deletions(std::slice::from_ref(&command));
