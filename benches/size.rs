@@ -192,9 +192,9 @@ async fn with_pods(column: &mut Column, program: &Program, dir: &Path, pods: Pod
         back_up_and_restore(column, &member, dir, pods).await;
         let begun = Instant::now();
         let second = second.insert(member.add(&dir.join("second")).await);
-        second.client.until_readable(&oldest).await;
+        // It fetches the history afterwards, as far as its disk allows.
         second.client.until_readable(&page(member.client.revision().await)).await;
-        column.time_by_size("a new member, with its history", begun, pods);
+        column.time_by_size("a new member", begun, pods);
         column.memory("a new member", second, pods).await;
     }
 

@@ -167,7 +167,8 @@ impl Archiver {
             self.drop_oldest()?;
             sealed += 1;
             if self.reader.state().last != last && self.next_settled().is_some() {
-                self.full_segments.wait_until_filled(filled_before + sealed / 2 + 1, SEALING_PAUSE);
+                let overtaken_at = filled_before + sealed / 2 + 1;
+                self.full_segments.wait_until_filled(overtaken_at, SEALING_PAUSE);
             }
         }
         Ok(())

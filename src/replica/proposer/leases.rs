@@ -170,9 +170,15 @@ impl LeaseGuard {
     }
 
     /// Notes a reading if it needs no extension and no margin, whatever leases there are. Returns whether
-    /// that is so.
-    pub(super) fn continue_without_extension(&mut self, term: Term, clock: Reading) -> bool {
+    /// that is so. A stall may have begun at `in_flight_since`, with the oldest batch that has no result.
+    pub(super) fn continue_without_extension(
+        &mut self,
+        term: Term,
+        clock: Reading,
+        in_flight_since: Instant,
+    ) -> bool {
         self.work();
+        *lock(&self.worked) = in_flight_since;
         let is_steady = |last| !clock.has_jumped_since(last) && !clock.has_fallen_behind(last);
         let needs_none = !self.is_due_in(term)
             && !clock.is_catching_up()

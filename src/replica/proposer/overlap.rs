@@ -19,7 +19,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use etcd_log::Batch;
+use etcd_log::{Batch, LogTime};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesOrdered;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -31,12 +31,21 @@ use super::pack::Packed;
 use super::queue::Queued;
 use super::recipient::Recipient;
 use super::{BATCH_COMMANDS, RETRY, Task, result_of};
+use crate::replica::large_command::BATCH_DELETIONS;
 
 /// The most batches in flight. Those that queue for a disk or a fast link share its next sync or message.
 const MAX_BATCHES: u32 = 8;
 
 /// On a fast link, so many commands are worth a further batch.
 const MANY_COMMANDS: usize = 32;
+
+/// On a fast link, no batch follows so many commands in flight: overload is measured by those in the queue.
+const MAX_COMMANDS: usize = 2 * BATCH_COMMANDS;
+
+/// No batch follows one of this age on a fast link, or of so many round trips on a long one. The leases may need a
+/// shift, or more keys are due than one batch expires.
+const OVERDUE: Duration = Duration::from_millis(250);
+const OVERDUE_ROUND_TRIPS: u32 = 4;
 
 /// When the next batch may follow those in flight.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -50,6 +59,8 @@ pub(super) enum Pace {
 /// A batch in flight. Its commands have at most `bytes`.
 struct Sent {
     at: Instant,
+    time: LogTime,
+    commands: usize,
     bytes: usize,
     /// A check remains due until it is applied, and no digest from before an erasure may follow that.
     bars_checks: bool,
@@ -67,13 +78,15 @@ impl Task {
         (is_loaded || self.apply_share.is_high()).then_some(Pace::FastLink)
     }
 
-    /// Returns whether batches may go on at a pace, while the oldest has been in flight for this time. If that is
-    /// overdue, the leases may need a shift.
-    fn may_continue(&self, pace: Pace, oldest: Duration) -> bool {
-        match pace {
-            Pace::FastLink => oldest < Duration::from_millis(250) && self.pace() == Some(pace),
-            Pace::LongLink => oldest < 4 * self.context.consensus.round_trip(),
+    /// Returns whether a batch may follow these, of which there is at least one.
+    fn may_continue(&self, pace: Pace, sent: &VecDeque<Sent>, now: LogTime) -> bool {
+        let oldest = &sent[0];
+        if pace == Pace::LongLink {
+            return oldest.at.elapsed() < OVERDUE_ROUND_TRIPS * self.context.consensus.round_trip();
         }
+        let age = Duration::from_nanos(now.0.saturating_sub(oldest.time.0));
+        let commands: usize = sent.iter().map(|it| it.commands).sum();
+        age < OVERDUE && commands < MAX_COMMANDS && self.pace() == Some(pace)
     }
 
     fn waiting_commands(&self) -> usize {
@@ -87,7 +100,9 @@ impl Task {
 
     /// Returns the size of the waiting requests if they may overlap with commands of this size.
     fn size_if_overlapping(&self, in_flight: usize) -> Option<usize> {
-        let may_overlap = self.waiting.iter().all(Queued::may_overlap);
+        let deletions: usize = self.waiting.iter().map(Queued::deletions).sum();
+        let may_overlap = deletions <= BATCH_DELETIONS / MAX_BATCHES as usize
+            && self.waiting.iter().all(Queued::may_overlap);
         let bytes = may_overlap.then(|| self.waiting.iter().map(|it| it.size().1).sum())?;
         let used = self.context.published.summary().footprint + self.unsettled_growth;
         is_ample(used, self.context.data_limits.lowest().bytes, in_flight + bytes).then_some(bytes)
@@ -105,7 +120,14 @@ impl Task {
         loop {
             if let Some((batch, recipients, bytes)) = next.take() {
                 let bars_checks = batch.check.is_some() || batch.has_erasure();
-                sent.push_back(Sent { at: Instant::now(), bytes, bars_checks, recipients });
+                sent.push_back(Sent {
+                    at: Instant::now(),
+                    time: batch.time,
+                    commands: batch.commands.len(),
+                    bytes,
+                    bars_checks,
+                    recipients,
+                });
                 results.push_back(result_of(&consensus, batch));
             }
             let Some(newest) = sent.back() else { break };
@@ -161,8 +183,8 @@ impl Task {
         let (consensus, clock) = (&self.context.consensus, Reading::of(&self.context));
         let may_overlap = consensus.leads()
             && !consensus.is_handing_over()
-            && self.may_continue(pace, sent.front()?.at.elapsed())
-            && self.leases.continue_without_extension(consensus.leads_in()?, clock);
+            && self.may_continue(pace, sent, clock.time)
+            && self.leases.continue_without_extension(consensus.leads_in()?, clock, sent[0].at);
         let Packed { commands, waiting } = may_overlap.then(|| self.pack(None))?; // Room is ample.
         let may_check = !sent.iter().any(|it| it.bars_checks);
         (!waiting.is_empty()).then(|| (self.batch(commands, clock, may_check), waiting, bytes))

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 use super::recipient::{Claim, GroupSender};
 use super::ticket::{QueueTicket, QueuedCommand, share};
-use super::{BATCH_COMMANDS, written_size};
+use super::written_size;
 use crate::memory::MemoryPlan;
 use crate::peers::{ProposalError, Response};
 use crate::replica::error::{Unavailable, WriteError};
@@ -119,7 +119,7 @@ impl Queued {
             Self::Command { reverts, .. } => *reverts,
             Self::Group { commands, .. } => commands.iter().any(reverts),
         };
-        self.is_small() && !reverts && self.deletions() <= BATCH_COMMANDS
+        self.is_small() && !reverts
     }
 
     /// Returns how many keys it deletes without naming them, as far as that matters for a batch.

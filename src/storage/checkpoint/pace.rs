@@ -2,7 +2,7 @@
 //!
 //! At full speed, it takes a core and the whole disk for seconds, on all machines at once, and every sync of the log
 //! waits behind it. So it pauses for as long as it is well ahead of the log. That bounds what the pauses add
-//! to the replay of a start. They end if other work waits for the checkpoint, or for the memory that it holds.
+//! to the replay of a start. They end if other work waits for the checkpoint, or memory or disk space is short.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,7 +11,7 @@ use std::time::Duration;
 /// The size of the items between two pauses.
 const STEP_BYTES: u64 = 256 << 10;
 
-/// With this pause, a checkpoint writes at most 25 MiB of items a second.
+/// With this pause, a checkpoint writes at most 25 MiB of small items a second.
 const PAUSE: Duration = Duration::from_millis(10);
 
 /// A checkpoint pauses only if it has written so many times what the log has grown by.

@@ -166,7 +166,9 @@ impl CheckpointWriter {
         let store = self.store.clone();
         let memory = self.memory.clone();
         Pace::beside(Arc::clone(&self.logged), move || {
-            store.is_awaited() || memory.as_ref().is_some_and(Memory::is_short)
+            store.is_awaited()
+                || store.disk().is_low()
+                || memory.as_ref().is_some_and(Memory::is_short)
         })
     }
 
