@@ -1,6 +1,6 @@
 //! The state machine: applies committed entries, and publishes the resulting state.
 //!
-//! The apply path reads no environment and no file, and the clock only for a metric. A state is
+//! The apply path reads no environment and no file, and the clock only to time itself. A state is
 //! published before any client learns that one of its commands was applied.
 
 use std::io;

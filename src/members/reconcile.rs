@@ -86,7 +86,8 @@ impl Members {
 
     /// Returns whether a learner responds to this leader, and has nearly all of its entries.
     pub(super) fn has_caught_up(&self, node: NodeId) -> bool {
-        let (consensus, lag) = (&self.consensus, NEAR * self.consensus.max_appends() as u64);
+        let consensus = &self.consensus;
+        let lag = NEAR * consensus.max_appends() as u64;
         let near = consensus.last_entry().map(|last| RaftIndex(last.index.0.saturating_sub(lag)));
         consensus.hears(node) && consensus.matched().get(&node).is_some_and(|at| Some(*at) >= near)
     }

@@ -172,7 +172,8 @@ impl Queue {
     ) -> Result<QueueTicket, WriteError> {
         let arrived = Instant::now();
         let precedence = Precedence::of(&command);
-        let (is_long, reverts) = (command.size() > LONG_COMMAND_BYTES, reverts(&command));
+        let is_long = command.size() > LONG_COMMAND_BYTES;
+        let reverts = reverts(&command);
         let bytes = busy_limited(is_long, || command.written_size()).await;
         let space = self.space(bytes, bytes <= SMALL_BYTES).await;
         let deletions = self.deletions(std::slice::from_ref(&command));
