@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU8, AtomicU64};
 use std::time::Duration;
 
-use etcd_log::{Command, Entry, Sender};
+use etcd_log::{Command, Entry, RaftIndex, Sender};
 
 use super::commit_notices::MAX_DELAY;
 use super::engine::Consensus;
@@ -23,6 +23,18 @@ pub(super) struct Patience {
     urgent_appends: AtomicU8,
     /// The last entry whose notice may be delayed; 0 once a reader has waited for it.
     delayed: AtomicU64,
+    /// The last entry whose notice is urgent. If batches overlap, that notice follows later entries.
+    last_urgent: AtomicU64,
+}
+
+impl Patience {
+    /// Notes entries, and returns whether one of them, or an earlier one that is not applied, has an urgent notice.
+    fn awaits_urgent_notice(&self, entries: &[Entry], applied: RaftIndex) -> bool {
+        if let Some(urgent) = entries.iter().rfind(|entry| is_urgent(entry)) {
+            self.last_urgent.fetch_max(urgent.id.index.0, Relaxed);
+        }
+        self.last_urgent.load(Relaxed) > applied.0
+    }
 }
 
 impl Consensus {
@@ -32,7 +44,9 @@ impl Consensus {
         let count_down = |left: u8| left.checked_sub(1);
         let has_readers =
             self.patience.urgent_appends.try_update(Relaxed, Relaxed, count_down).is_ok();
-        if has_readers || self.published.has_waiters() || !entries.iter().all(is_of_clients) {
+        let applied = self.published.applied().unwrap_or_default().index;
+        let is_urgent = self.patience.awaits_urgent_notice(entries, applied);
+        if has_readers || is_urgent || self.published.has_waiters() {
             return Appended::All;
         }
         self.patience.delayed.store(last.id.index.0, Relaxed);
@@ -62,24 +76,41 @@ impl Consensus {
     }
 }
 
-fn is_of_clients(entry: &Entry) -> bool {
+/// Returns whether an entry may change more than keys, leases and the logged time.
+fn is_urgent(entry: &Entry) -> bool {
     let is_of_client = |command: &Command| command.class().sender == Sender::Client;
-    entry.batch().is_some_and(|batch| batch.commands.iter().all(is_of_client))
+    entry.batch().is_none_or(|batch| !batch.commands.iter().all(is_of_client))
 }
 
 #[cfg(test)]
 mod tests {
-    use etcd_log::{Batch, KeyPath, LogId, LogTime, Payload};
+    use etcd_log::{Batch, KeyPath, LogId, LogTime, Membership, Payload};
 
     use super::*;
 
+    fn entry(index: u64, commands: Vec<Command>) -> Entry {
+        let id = LogId { index: RaftIndex(index), ..LogId::default() };
+        Entry { id, payload: Payload::Batch(Batch::new(LogTime(1), commands).into()) }
+    }
+
+    fn delete() -> Command {
+        Command::Delete { key: KeyPath::root() }
+    }
+
     #[test]
     fn changes_of_accounts_and_of_the_group_are_urgent() {
-        let may_wait = |payload| is_of_clients(&Entry { id: LogId::default(), payload });
-        let batch = |commands| Payload::Batch(Batch::new(LogTime(1), commands).into());
-        let delete = Command::Delete { key: KeyPath::root() };
-        assert!(may_wait(batch(vec![delete.clone()])));
-        assert!(!may_wait(batch(vec![delete, Command::Auth { enabled: true }])));
-        assert!(!may_wait(Payload::Membership(etcd_log::Membership::default())));
+        assert!(!is_urgent(&entry(1, vec![delete()])));
+        assert!(is_urgent(&entry(1, vec![delete(), Command::Auth { enabled: true }])));
+        let payload = Payload::Membership(Membership::default());
+        assert!(is_urgent(&Entry { id: LogId::default(), payload }));
+    }
+
+    #[test]
+    fn later_entries_do_not_delay_an_urgent_notice() {
+        let patience = Patience::default();
+        let awaits = |entry, applied| patience.awaits_urgent_notice(&[entry], RaftIndex(applied));
+        assert!(awaits(entry(5, vec![Command::Auth { enabled: true }]), 4));
+        assert!(awaits(entry(6, vec![delete()]), 4));
+        assert!(!awaits(entry(7, vec![delete()]), 5));
     }
 }
