@@ -131,6 +131,12 @@ impl Schedule {
         }
     }
 
+    /// Returns whether the log has used up a quarter of the longest distance. No older history can be deleted until the
+    /// last checkpoint is complete.
+    pub(super) fn strains_disk(&self) -> bool {
+        self.bytes >= self.max_bytes / 4
+    }
+
     /// Returns whether the batches span a quarter of the retained age.
     fn is_old(&self, retain: Retain) -> bool {
         let (Retain::Age(age), Some((first, last))) = (retain, self.times) else { return false };

@@ -4,7 +4,7 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use etcd_log::{Batch, IoError, LogStorage, RaftIndex};
@@ -40,6 +40,8 @@ pub struct CheckpointWriter {
     last_bytes: Arc<AtomicU64>,
     schedule: Schedule,
     logged: LoggedBytes,
+    /// Whether the checkpoint that is being written keeps the next one waiting, or too much log on the disk.
+    is_late: Arc<AtomicBool>,
     /// The first applied entry after the last checkpoint.
     first_uncovered: Option<RaftIndex>,
     log: LogSource,
@@ -71,6 +73,7 @@ impl CheckpointWriter {
             last_bytes,
             schedule: Schedule::new(distance),
             logged: LoggedBytes::default(),
+            is_late: Arc::default(),
             first_uncovered: None,
             log: LogSource::new(log.clone()),
             allow_sealing: Box::new(move |upto| log.allow_sealing(upto)),
@@ -124,6 +127,7 @@ impl CheckpointWriter {
     pub fn note_covered(&mut self, state: &State) {
         self.first_uncovered = None;
         self.schedule.reset(state.quotas().total());
+        self.is_late.store(false, Ordering::Relaxed);
     }
 
     /// Starts to write a checkpoint of the state after an entry, or lets the log be sealed, if that is due.
@@ -137,6 +141,7 @@ impl CheckpointWriter {
         let is_due = self.schedule.is_due(state.quotas().total())
             || self.schedule.is_replay_long(state.footprint())
             || self.is_replay_damaged();
+        self.is_late.store(is_due || self.schedule.strains_disk(), Ordering::Relaxed);
         if is_due
             && self.store.disk().has_space_for_checkpoint(self.space_needed(state))
             && self.offer(checkpoint)
@@ -162,14 +167,18 @@ impl CheckpointWriter {
         self.last_bytes.load(Ordering::Relaxed).clamp(1, max_checkpoint_bytes(state))
     }
 
-    fn pace(&self) -> Pace {
+    /// Returns a function that tells whether a checkpoint of a state has to be completed without pauses.
+    fn must_hurry(&self, state: &State) -> impl Fn() -> bool + Send + use<> {
+        let is_late = Arc::clone(&self.is_late);
         let store = self.store.clone();
+        let space_needed = self.space_needed(state);
         let memory = self.memory.clone();
-        Pace::beside(Arc::clone(&self.logged), move || {
-            store.is_awaited()
-                || store.disk().is_low()
+        move || {
+            is_late.load(Ordering::Relaxed)
+                || store.is_awaited()
+                || !store.disk().has_space_besides_reserve(space_needed)
                 || memory.as_ref().is_some_and(Memory::is_short)
-        })
+        }
     }
 
     /// Passes a checkpoint to the writer. Returns `false` without waiting if the writer is busy.
@@ -183,7 +192,9 @@ impl CheckpointWriter {
                 self.held.fetch_add(1, Ordering::Relaxed);
                 let hold =
                     self.memory.as_ref().map(|it| it.hold_for_checkpoint(checkpoint.state.tree()));
-                permit.send((checkpoint, hold.unwrap_or_default(), self.pace()));
+                let pace =
+                    Pace::beside(Arc::clone(&self.logged), self.must_hurry(&checkpoint.state));
+                permit.send((checkpoint, hold.unwrap_or_default(), pace));
                 true
             }
             Err(_) => false,
@@ -235,7 +246,7 @@ fn write(
 mod tests {
     use std::time::Duration;
 
-    use etcd_log::{Index, LogId, MemoryLog, Write};
+    use etcd_log::{Command, Index, KeyPath, LogId, LogTime, MemoryLog, Write};
     use tempfile::TempDir;
 
     use super::*;
@@ -273,6 +284,43 @@ mod tests {
         let file = stored.checkpoints.write(&Checkpoint::empty(State::new(10))).unwrap();
         let length = std::fs::metadata(file.path).unwrap().len();
         assert_eq!(start().space_needed(&State::new(10)), length);
+    }
+
+    /// Begins a checkpoint that takes long, and logs this much meanwhile. Returns whether it then has to hurry.
+    fn hurries_after(logged_bytes: usize, max_distance: u64, free_bytes: u64) -> bool {
+        let dir = TempDir::new().unwrap();
+        let checkpoints = CheckpointStore::new(dir.path().to_owned(), 10);
+        checkpoints.set_max_distance(max_distance);
+        let disk = DiskSpace::simulated(100);
+        disk.set_free(free_bytes);
+        let stored = MachineStorage { log: MemoryLog::new(), checkpoints, disk };
+        let mut writer =
+            CheckpointWriter::start(stored, CheckpointDistance::Fixed(8000), None, |_, _, _| {});
+        let set = |bytes: usize| {
+            let key = KeyPath::root().child("a");
+            let value = "v".repeat(bytes).into();
+            Batch::new(LogTime(1), vec![Command::Set { key, value, ttl: None }])
+        };
+        let mut state = State::new(10);
+        state.commit(&set(9 << 20));
+        let must_hurry = writer.must_hurry(&state);
+
+        // The writer's task does not run before this test yields.
+        for (entry, bytes) in [(1, 8000), (2, logged_bytes)] {
+            writer.add(RaftIndex(entry), &set(bytes), 1);
+            writer.start_due(RaftIndex(entry), &state, || Checkpoint::empty(state.clone()));
+        }
+        must_hurry()
+    }
+
+    #[tokio::test]
+    async fn checkpoint_hurries_for_the_next_one_and_for_the_disk() {
+        const AMPLE: u64 = 1 << 40;
+        timeout::begin();
+        assert!(!hurries_after(4000, AMPLE, AMPLE));
+        assert!(hurries_after(8000, AMPLE, AMPLE), "the next one is due");
+        assert!(hurries_after(4000, 16_000, AMPLE), "the log is long for this disk");
+        assert!(hurries_after(0, AMPLE, 100), "only the reserve is free");
     }
 
     #[test]
