@@ -138,10 +138,12 @@ impl FullSegments {
         self.lock().filled
     }
 
-    /// Blocks until so many have, at most for `timeout`.
-    pub(crate) fn wait_until_filled(&self, count: u64, timeout: Duration) {
+    /// Blocks while the archiver has sealed two segments for each that has become full since [`Self::filled`] returned
+    /// `filled_before`, at most for `timeout`. So the full segments become fewer at any rate of writes.
+    pub(crate) fn pause_while_ahead(&self, filled_before: u64, sealed: u64, timeout: Duration) {
         let (_, changed) = &*self.shared;
-        let waits = |state: &mut State| state.filled < count && !state.stopped;
+        let waits =
+            |state: &mut State| sealed >= 2 * (state.filled - filled_before) && !state.stopped;
         drop(changed.wait_timeout_while(self.lock(), timeout, waits));
     }
 
@@ -188,5 +190,42 @@ impl FullSegments {
 
     fn lock(&self) -> MutexGuard<'_, State> {
         self.shared.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+    use std::thread;
+
+    use super::*;
+
+    /// Pauses after three sealed segments, on another thread. The receiver gets a message when that ends.
+    fn pause(segments: &FullSegments) -> mpsc::Receiver<()> {
+        let (sender, ended) = mpsc::channel();
+        let segments = segments.clone();
+        thread::spawn(move || {
+            segments.pause_while_ahead(0, 3, Duration::from_hours(1));
+            sender.send(())
+        });
+        ended
+    }
+
+    #[test]
+    fn pause_of_sealing_ends_once_the_log_catches_up() {
+        let segments = FullSegments::default();
+        segments.push(FullSegment { first_commit: 1, last_commit: 1 });
+        let ended = pause(&segments);
+        assert!(ended.recv_timeout(Duration::from_millis(50)).is_err(), "it is still ahead");
+        segments.push(FullSegment { first_commit: 2, last_commit: 2 });
+        assert_eq!(ended.recv_timeout(Duration::from_mins(1)), Ok(()));
+    }
+
+    #[test]
+    fn pause_of_sealing_does_not_delay_a_stop() {
+        let segments = FullSegments::default();
+        let ended = pause(&segments);
+        segments.stop();
+        assert_eq!(ended.recv_timeout(Duration::from_mins(1)), Ok(()));
     }
 }

@@ -154,8 +154,8 @@ impl Archiver {
 
     /// Does all pending work, starting with what frees disk space.
     ///
-    /// Segments are settled several at a time, and sealing them in a row would delay the syncs of the log. So while that
-    /// is written, this pauses, as long as it seals two segments for each that becomes full.
+    /// Segments are settled several at a time, and sealing them in a row would delay the syncs of the log. So this pauses
+    /// between them while entries arrive.
     fn work(&self) -> Result<(), LogError> {
         self.drop_oldest()?;
         let filled_before = self.full_segments.filled();
@@ -167,8 +167,7 @@ impl Archiver {
             self.drop_oldest()?;
             sealed += 1;
             if self.reader.state().last != last && self.next_settled().is_some() {
-                let overtaken_at = filled_before + sealed / 2 + 1;
-                self.full_segments.wait_until_filled(overtaken_at, SEALING_PAUSE);
+                self.full_segments.pause_while_ahead(filled_before, sealed, SEALING_PAUSE);
             }
         }
         Ok(())
