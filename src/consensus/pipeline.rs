@@ -117,7 +117,7 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'_, S>
         mut request: AppendEntriesRequest<TypeConfig>,
     ) -> AppendEntriesRequest<TypeConfig> {
         let Connection { network, target } = self.connection;
-        // Nothing polls the responses meanwhile.
+        // The wait does not poll the responses, so none may be outstanding.
         if self.is_flowing
             && self.responses.is_empty()
             && network.commit_notices.is_patient(*target)

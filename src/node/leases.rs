@@ -103,9 +103,9 @@ impl Client {
             lease = now.state.tree().leases().get(id);
         }
         // The log does not check this: up to format 8, it lets every user extend every lease.
-        let permit = |_: &Access| {
+        let permit = |access: &Access| {
             self.require_user()?;
-            self.permit_lease_write(id)
+            if access.is_enabled() { self.permit_lease_write(id) } else { Ok(()) }
         };
         self.permit_current(permit, timeout).await?;
         // A mirror knows only the leases that have keys, so it must not report that one has ended.

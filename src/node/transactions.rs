@@ -72,7 +72,7 @@ impl TxnReceipt {
         self.commit.iter().flat_map(|commit| commit.client_changes())
     }
 
-    /// Returns how many those are, without reading them, if the transaction has one write at most.
+    /// Returns the number of changes of a transaction with a single write; 0 for any other transaction.
     pub(crate) fn count_of_only_step(&self) -> usize {
         if let [StepResult::Wrote(count)] = self.result.steps[..] { count } else { 0 }
     }

@@ -108,11 +108,16 @@ impl LeaseGuard {
 
     /// Notes that the proposer works. It does so at least every half a second while there are leases.
     pub(super) fn work(&self) {
+        self.work_as_of(Instant::now());
+    }
+
+    /// As [`Self::work`], and measures the next stall from this time.
+    fn work_as_of(&self, time: Instant) {
         let mut worked = lock(&self.worked);
         if worked.elapsed() > STALL {
             self.interrupt();
         }
-        *worked = Instant::now();
+        *worked = time;
     }
 
     /// Returns the time until this machine has to propose a batch for the leases even if nothing is
@@ -177,8 +182,7 @@ impl LeaseGuard {
         clock: Reading,
         in_flight_since: Instant,
     ) -> bool {
-        self.work();
-        *lock(&self.worked) = in_flight_since;
+        self.work_as_of(in_flight_since);
         let is_steady = |last| !clock.has_jumped_since(last) && !clock.has_fallen_behind(last);
         let needs_none = !self.is_due_in(term)
             && !clock.is_catching_up()

@@ -380,8 +380,8 @@ impl Task {
             let batch = self.batch(commands, clock, true);
             let is_own = |recipient: &&Recipient| matches!(recipient, Recipient::Command(_));
             let requests = waiting.iter().filter(is_own).count();
-            if let Some((pace, bytes)) = overlapping {
-                self.propose_overlapping(pace, (batch, waiting, bytes)).await;
+            if let Some((cadence, bytes)) = overlapping {
+                self.propose_overlapping(cadence, (batch, waiting, bytes)).await;
             } else if self.propose(batch, waiting).await && self.waiting.is_empty() {
                 // Otherwise requests that did not fit into this batch may fill the next one.
                 let applied = AppliedBatch { took: self.last_took, requests };

@@ -49,7 +49,7 @@ const OVERDUE_ROUND_TRIPS: u32 = 4;
 
 /// When the next batch may follow those in flight.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Pace {
+pub(super) enum Cadence {
     /// As soon as many commands wait.
     FastLink,
     /// After a share of the round trip.
@@ -68,34 +68,34 @@ struct Sent {
 }
 
 impl Task {
-    /// Returns the pace that suits the slowest stage; `None` if overlapping would save nothing.
-    fn pace(&self) -> Option<Pace> {
+    /// Returns the cadence that suits the slowest stage; `None` if overlapping would save nothing.
+    fn cadence(&self) -> Option<Cadence> {
         let consensus = &self.context.consensus;
         if consensus.max_appends() > 1 && self.last_took < 2 * consensus.round_trip() {
-            return Some(Pace::LongLink);
+            return Some(Cadence::LongLink);
         }
         let is_loaded = self.last_took < SLOW && self.waiting_commands() >= MANY_COMMANDS;
-        (is_loaded || self.apply_share.is_high()).then_some(Pace::FastLink)
+        (is_loaded || self.apply_share.is_high()).then_some(Cadence::FastLink)
     }
 
     /// Returns whether a batch may follow these, of which there is at least one.
-    fn may_continue(&self, pace: Pace, sent: &VecDeque<Sent>, now: LogTime) -> bool {
+    fn may_continue(&self, cadence: Cadence, sent: &VecDeque<Sent>, now: LogTime) -> bool {
         let oldest = &sent[0];
-        if pace == Pace::LongLink {
+        if cadence == Cadence::LongLink {
             return oldest.at.elapsed() < OVERDUE_ROUND_TRIPS * self.context.consensus.round_trip();
         }
         let age = Duration::from_nanos(now.0.saturating_sub(oldest.time.0));
         let commands: usize = sent.iter().map(|it| it.commands).sum();
-        age < OVERDUE && commands < MAX_COMMANDS && self.pace() == Some(pace)
+        age < OVERDUE && commands < MAX_COMMANDS && self.cadence() == Some(cadence)
     }
 
     fn waiting_commands(&self) -> usize {
         self.waiting.iter().map(|it| it.size().0).sum()
     }
 
-    /// Returns the pace at which batches may follow one of the waiting requests, and the size of these.
-    pub(super) fn plan_overlap(&self) -> Option<(Pace, usize)> {
-        Some((self.pace()?, self.size_if_overlapping(0)?))
+    /// Returns the cadence at which batches may follow one of the waiting requests, and the size of these.
+    pub(super) fn plan_overlap(&self) -> Option<(Cadence, usize)> {
+        Some((self.cadence()?, self.size_if_overlapping(0)?))
     }
 
     /// Returns the size of the waiting requests if they may overlap with commands of this size.
@@ -111,7 +111,7 @@ impl Task {
     /// Proposes a batch, and further ones for as long as any is in flight.
     pub(super) async fn propose_overlapping(
         &mut self,
-        pace: Pace,
+        cadence: Cadence,
         first: (Batch, Vec<Recipient>, usize),
     ) {
         let consensus = self.context.consensus.clone();
@@ -141,8 +141,8 @@ impl Task {
                     has_failed |= !self.respond(&batch, applied, recipients);
                     is_open = !has_failed;
                 }
-                true = self.until_requests(last_sent, pace), if has_room => {
-                    next = self.next_batch(&sent, pace);
+                true = self.until_requests(last_sent, cadence), if has_room => {
+                    next = self.next_batch(&sent, cadence);
                     is_open = next.is_some();
                 }
             }
@@ -154,8 +154,8 @@ impl Task {
     }
 
     /// Waits until it is the turn of the next batch, and enough commands wait. Returns `false` if none can arrive.
-    async fn until_requests(&mut self, last_sent: Instant, pace: Pace) -> bool {
-        if pace == Pace::LongLink {
+    async fn until_requests(&mut self, last_sent: Instant, cadence: Cadence) -> bool {
+        if cadence == Cadence::LongLink {
             let round_trip = self.context.consensus.round_trip();
             let beyond_link = self.last_took.saturating_sub(round_trip);
             let turn = last_sent + (round_trip / MAX_BATCHES).max(beyond_link / 2);
@@ -163,7 +163,7 @@ impl Task {
                 sleep_until(turn).await;
             }
         }
-        let wanted = if pace == Pace::LongLink { 1 } else { MANY_COMMANDS };
+        let wanted = if cadence == Cadence::LongLink { 1 } else { MANY_COMMANDS };
         while self.waiting_commands() < wanted {
             if self.requests.recv_many(&mut self.waiting, BATCH_COMMANDS).await == 0 {
                 return false;
@@ -176,14 +176,14 @@ impl Task {
     fn next_batch(
         &mut self,
         sent: &VecDeque<Sent>,
-        pace: Pace,
+        cadence: Cadence,
     ) -> Option<(Batch, Vec<Recipient>, usize)> {
         self.fill_up();
         let bytes = self.size_if_overlapping(sent.iter().map(|it| it.bytes).sum())?;
         let (consensus, clock) = (&self.context.consensus, Reading::of(&self.context));
         let may_overlap = consensus.leads()
             && !consensus.is_handing_over()
-            && self.may_continue(pace, sent, clock.time)
+            && self.may_continue(cadence, sent, clock.time)
             && self.leases.continue_without_extension(consensus.leads_in()?, clock, sent[0].at);
         let Packed { commands, waiting } = may_overlap.then(|| self.pack(None))?; // Room is ample.
         let may_check = !sent.iter().any(|it| it.bars_checks);
