@@ -24,7 +24,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use cluster::Layout;
-use loaded::{Loaded, Sample, run_both, store_names};
+use loaded::{Loaded, Sample, is_beside_other_build, run_both, store_names};
 use rows::{MANY_PUTS, ROWS, Row, STEADY, STEADY_RANDOM};
 use support::table::{Better, Figure, Table};
 use support::{go, runs_and_seconds};
@@ -42,7 +42,7 @@ const FAR: Duration = Duration::from_millis(10);
 /// The loads with a fixed rate, and how many times as long their rounds are, to include checkpoints and rare stalls.
 const FIXED_RATE: [(Row, usize); 2] = [(STEADY, 10), (STEADY_RANDOM, 30)];
 
-/// The figures of the three tables. Only the loads with a fixed rate have rows in the last one.
+/// The figures of the three tables. Beside etcd, only the loads with a fixed rate have rows in the last one.
 const SPEED: &[Figure<Sample>] = &[
     Figure { name: "rate", unit: "1/s", better: Better::Higher, read: |it| it.rate },
     Figure { name: "99 % latency", unit: "ms", better: Better::Lower, read: |it| it.p99_ms },
@@ -84,7 +84,7 @@ fn main() {
             let rounds = measure(layout, &load, name);
             println!("{}", speed.row(title, &rounds));
             costs.push(cost.row(title, &rounds));
-            if length_at_fixed_rate(name).is_some() {
+            if is_beside_other_build() || length_at_fixed_rate(name).is_some() {
                 latencies.push(latency.row(title, &rounds));
             }
         }

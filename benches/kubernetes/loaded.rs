@@ -103,5 +103,10 @@ pub(crate) fn run_both([this, other]: &mut [Loaded; 2], round: usize) -> [Sample
 
 /// Returns the names of both stores, for a table.
 pub(crate) fn store_names() -> [&'static str; 2] {
-    ["this store", if std::env::var_os("ETCD_OTHER").is_some() { "the other" } else { "etcd" }]
+    ["this store", if is_beside_other_build() { "the other" } else { "etcd" }]
+}
+
+/// Returns whether the second store is another build of this one.
+pub(crate) fn is_beside_other_build() -> bool {
+    std::env::var_os("ETCD_OTHER").is_some()
 }

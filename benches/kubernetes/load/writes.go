@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
@@ -154,11 +155,15 @@ func largeDeletes(keys int) load {
 	all := resource{prefix: "/many/", keys: keys, bytes: 100}
 	return consume(1, 1, func(int) { all.create() }, func(client *clientv3.Client, _ int) {
 		_, err := client.Delete(ctx, all.prefix, clientv3.WithPrefix())
-		for attempt := 0; err != nil; attempt++ {
-			require(attempt < 10, err.Error())
+		if err != nil {
 			log.Print("deleting: ", err)
-			_, err = client.Get(ctx, all.prefix)
 		}
-		require(must(client.Get(ctx, all.key(keys-1))).Count == 0, "a deleted key is left")
+		// After a timeout, the deletion may still be in progress, and reads may time out too.
+		for deadline := time.Now().Add(2 * time.Minute); ; time.Sleep(10 * time.Millisecond) {
+			if left, err := client.Get(ctx, all.key(keys-1)); err == nil && left.Count == 0 {
+				return
+			}
+			require(err != nil && time.Now().Before(deadline), "a deleted key is left")
+		}
 	})
 }
