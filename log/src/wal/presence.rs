@@ -94,7 +94,27 @@ impl Presence {
     }
 }
 
+/// Returns the device and the inode of a file, without asking for its times.
+///
+/// Once a program has read them, Linux 6.13 and later give the next write a new time. Each sync would then have to
+/// write the inode too.
+#[cfg(target_os = "linux")]
 fn identity_of(path: &Path) -> io::Result<(u64, u64)> {
+    use rustix::fs::{AtFlags, CWD, StatxFlags, makedev, statx};
+
+    match statx(CWD, path, AtFlags::empty(), StatxFlags::INO) {
+        Ok(file) => Ok((makedev(file.stx_dev_major, file.stx_dev_minor), file.stx_ino)),
+        // Old kernels and some containers lack this call.
+        Err(_) => identity_by_metadata(path),
+    }
+}
+
+#[cfg(not(target_os = "linux"))]
+fn identity_of(path: &Path) -> io::Result<(u64, u64)> {
+    identity_by_metadata(path)
+}
+
+fn identity_by_metadata(path: &Path) -> io::Result<(u64, u64)> {
     fs::metadata(path).map(|file| (file.dev(), file.ino()))
 }
 
@@ -105,4 +125,16 @@ fn is_absent(path: &Path) -> bool {
 /// Other errors, such as a missing permission, do not show that a file is gone.
 fn is_absence(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// One call may fail where the other works, and that must not look like a replaced file.
+    #[test]
+    fn both_lookups_find_the_same_identity() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        assert_eq!(identity_of(file.path()).unwrap(), identity_by_metadata(file.path()).unwrap());
+    }
 }
