@@ -315,12 +315,12 @@ mod tests {
 
     #[tokio::test]
     async fn checkpoint_hurries_for_the_next_one_and_for_the_disk() {
-        const AMPLE: u64 = 1 << 40;
         timeout::begin();
-        assert!(!hurries_after(4000, AMPLE, AMPLE));
-        assert!(hurries_after(8000, AMPLE, AMPLE), "the next one is due");
-        assert!(hurries_after(4000, 16_000, AMPLE), "the log is long for this disk");
-        assert!(hurries_after(0, AMPLE, 100), "only the reserve is free");
+        let ample = 1 << 40;
+        assert!(!hurries_after(4000, ample, ample));
+        assert!(hurries_after(8000, ample, ample), "the next one is due");
+        assert!(hurries_after(4000, 16_000, ample), "the log is long for this disk");
+        assert!(hurries_after(0, ample, 100), "only the reserve is free");
     }
 
     #[test]
