@@ -6,9 +6,9 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
-use prometheus::{Histogram, HistogramVec, IntCounter, IntCounterVec, IntGaugeVec, Opts, Registry};
+use prometheus::{Histogram, HistogramVec, IntCounter, IntCounterVec, IntGaugeVec, Opts};
 
-use super::{counted, counted_by, registered, timed, timed_each};
+use super::{Registry, counted, counted_by, registered, timed, timed_each};
 
 /// The code of a call that has succeeded.
 const OK: &str = "OK";

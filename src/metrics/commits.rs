@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use etcd_log::{Batch, Command, LeaseChange, LogId, NodeId, RaftIndex};
 use etcd_projections::{Commit, KeyChange, StepResult, Success, TxnResult, lease_of_key};
-use prometheus::{Histogram, HistogramOpts, IntCounter, IntGauge, Registry, exponential_buckets};
+use prometheus::{Histogram, HistogramOpts, IntCounter, IntGauge, exponential_buckets};
 
-use super::{NAMES, counted, gauged, registered};
+use super::{NAMES, Registry, counted, gauged, registered};
 
 /// From this duration on, applying an entry counts as slow, as in etcd.
 const SLOW: Duration = Duration::from_millis(100);

@@ -1,8 +1,8 @@
 //! The results of health checks.
 
-use prometheus::{IntCounter, IntCounterVec, IntGaugeVec, Opts, Registry};
+use prometheus::{IntCounter, IntCounterVec, IntGaugeVec, Opts};
 
-use super::{counted, counted_by, registered};
+use super::{Registry, counted, counted_by, registered};
 
 /// The metrics of `/health`, `/readyz` and `/livez`.
 #[derive(Debug)]

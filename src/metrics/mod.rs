@@ -13,12 +13,14 @@
 //! The readings are taken in `node`, and `api` decides who may see them.
 
 mod calls;
+pub(crate) mod catalog;
 mod commits;
 mod health;
 mod process;
 mod raft;
 mod readings;
 mod reads;
+mod registry;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -28,7 +30,7 @@ use etcd_log::{NodeId, RaftIndex};
 use prometheus::core::Collector;
 use prometheus::{
     Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts,
-    Registry, TextEncoder,
+    TextEncoder,
 };
 
 use crate::util::lock::lock;
@@ -36,12 +38,14 @@ use crate::util::stderr;
 
 use calls::CallMetrics;
 pub(crate) use calls::{CountedCall, MessageCounter, MethodKind, MethodMetrics};
+pub use catalog::{Description, MetricKind};
 pub(crate) use commits::CommitCounter;
 use commits::CommitMetrics;
 use health::HealthMetrics;
 use raft::RaftMetrics;
 pub use readings::Readings;
 use reads::ReadMetrics;
+use registry::Registry;
 
 /// The upper bounds of the histogram buckets, in seconds.
 const SECONDS: [f64; 15] = [
@@ -52,7 +56,7 @@ const SECONDS: [f64; 15] = [
 /// The counters and histograms of a machine. Clones share them.
 #[derive(Clone, Debug)]
 pub struct Metrics {
-    registry: Registry,
+    registry: prometheus::Registry,
     requests: HistogramVec,
     calls: Arc<CallMetrics>,
     applied: Arc<CommitMetrics>,
@@ -82,43 +86,59 @@ pub struct Metrics {
 
 impl Default for Metrics {
     fn default() -> Self {
-        let all = Registry::new();
+        Self::new(&Registry::default())
+    }
+}
+
+impl Metrics {
+    /// Returns all metrics that a machine can have, ordered by name.
+    pub fn descriptions() -> Vec<Description> {
+        let registry = Registry::default();
+        Self::new(&registry);
+
+        let mut all = registry.into_descriptions();
+        all.extend(catalog::READINGS.iter().map(|reading| Description::clone(reading)));
+        all.sort_by(|one, other| one.name.cmp(&other.name));
+        all
+    }
+
+    fn new(all: &Registry) -> Self {
         let (name, labels) = ("etcd_http_request_duration_seconds", ["route", "method", "code"]);
         let help = "Time from a client's request to the first byte of the response.";
-        let requests = timed_each(&all, name, help, &labels);
+        let requests = timed_each(all, name, help, &labels);
         let help = "Time to write and sync a commit to the log.";
-        let commits = timed(&all, "etcd_disk_wal_fsync_duration_seconds", help);
+        let commits = timed(all, "etcd_disk_wal_fsync_duration_seconds", help);
         let help = "Time to write a block of the event store.";
-        let event_writes = timed(&all, "etcd_disk_backend_commit_duration_seconds", help);
+        let event_writes = timed(all, "etcd_disk_backend_commit_duration_seconds", help);
         let help = "Number of leader changes that this machine has seen.";
-        let leaders = counted(&all, "etcd_server_leader_changes_seen_total", help);
+        let leaders = counted(all, "etcd_server_leader_changes_seen_total", help);
         let help = "Writes that were not committed in time, or whose outcome is unknown.";
-        let failed_proposals = counted(&all, "etcd_server_proposals_failed_total", help);
+        let failed_proposals = counted(all, "etcd_server_proposals_failed_total", help);
         let help = "Requests refused for a wrong password or token, or for too many attempts.";
-        let failed_logins = counted(&all, "etcd_auth_failures_total", help);
+        let failed_logins = counted(all, "etcd_auth_failures_total", help);
         let help = "Requests and connections refused, by reason.";
-        let shed = counted_by(&all, "etcd_shed_total", help, &["why"]);
+        let shed = counted_by(all, "etcd_shed_total", help, &["why"]);
         // Creates the series, so that they are exported with the value zero.
         for why in [ShedReason::Connections, ShedReason::Overloaded, ShedReason::Rate] {
             shed.with_label_values(&[why.label()]);
         }
         let help = "Time at which a port's certificate expires, in seconds since 1970.";
         let certificates = Opts::new("etcd_tls_not_after_seconds", help);
-        let certificates = registered(&all, IntGaugeVec::new(certificates, &["port"]));
-        let sent_bytes = counted_each(&all, "sent_bytes", "Bytes sent.", "To");
-        let received_bytes = counted_each(&all, "received_bytes", "Bytes received.", "From");
+        let certificates = registered(all, IntGaugeVec::new(certificates, &["port"]));
+        let sent_bytes = counted_each(all, "sent_bytes", "Bytes sent.", "To");
+        let received_bytes = counted_each(all, "received_bytes", "Bytes received.", "From");
         let help = "Requests to a machine that got no response.";
-        let unsent = counted_each(&all, "sent_failures", help, "To");
+        let unsent = counted_each(all, "sent_failures", help, "To");
         let name = "etcd_network_peer_round_trip_time_seconds";
         let help = "Round-trip time of a leader's heartbeat.";
-        let round_trips = timed_each(&all, name, help, &["To"]);
+        let round_trips = timed_each(all, name, help, &["To"]);
         Self {
-            calls: CallMetrics::new(&all).into(),
-            applied: CommitMetrics::new(&all).into(),
-            reads: ReadMetrics::new(&all).into(),
-            raft: RaftMetrics::new(&all).into(),
-            health: HealthMetrics::new(&all).into(),
-            registry: all,
+            calls: CallMetrics::new(all).into(),
+            applied: CommitMetrics::new(all).into(),
+            reads: ReadMetrics::new(all).into(),
+            raft: RaftMetrics::new(all).into(),
+            health: HealthMetrics::new(all).into(),
+            registry: all.collectors(),
             requests,
             commits,
             event_writes,
@@ -340,11 +360,9 @@ impl Metrics {
     /// Never: names and labels are UTF-8.
     pub fn text(&self, mut readings: Readings) -> String {
         if let Some(age) = self.backup_age() {
-            let help = "Time since the backup was last up to date.";
-            readings.seconds("etcd_backup_lag_seconds", help, age);
+            readings.seconds(&catalog::BACKUP_LAG, age);
         }
-        let help = "Log lines that were dropped because standard error was not read.";
-        readings.total("etcd_stderr_dropped_lines_total", help, stderr::dropped_lines());
+        readings.count(&catalog::DROPPED_LOG_LINES, stderr::dropped_lines());
         readings.process();
         let mut families = self.registry.gather();
         families.extend(readings.families);

@@ -5,7 +5,7 @@ use std::fs;
 use rustix::param::{clock_ticks_per_second, page_size};
 use rustix::process::{Resource, getrlimit};
 
-use super::Readings;
+use super::{Readings, catalog};
 
 /// What `/proc/self/stat` has of this process; see `proc_pid_stat(5)`.
 #[derive(Debug, PartialEq)]
@@ -46,34 +46,25 @@ impl Readings {
     pub(super) fn process(&mut self) {
         if let Ok(files) = fs::read_dir("/proc/self/fd") {
             let open = files.count() as u64;
-            for name in ["process_open_fds", "os_fd_used"] {
-                self.count(name, "Number of open file descriptors.", open);
-            }
+            self.count(&catalog::OPEN_FDS, open);
+            self.count(&catalog::OS_FD_USED, open);
         }
         if let Some(max) = getrlimit(Resource::Nofile).current {
-            for name in ["process_max_fds", "os_fd_limit"] {
-                self.count(name, "Maximum number of open file descriptors.", max);
-            }
+            self.count(&catalog::MAX_FDS, max);
+            self.count(&catalog::OS_FD_LIMIT, max);
         }
         let max = getrlimit(Resource::As).current.unwrap_or(u64::MAX);
-        self.count(
-            "process_virtual_memory_max_bytes",
-            "Limit of the virtual memory in bytes.",
-            max,
-        );
+        self.count(&catalog::VIRTUAL_MEMORY_MAX, max);
         let stat = fs::read_to_string("/proc/self/stat").ok();
         let Some(stat) = stat.and_then(|text| Stat::read(&text)) else { return };
         let ticks = clock_ticks_per_second();
-        let help = "Total user and system CPU time spent in seconds.";
-        self.total("process_cpu_seconds_total", help, stat.cpu / ticks);
-        self.count("process_threads", "Number of OS threads in the process.", stat.threads);
-        let help = "Virtual memory size in bytes.";
-        self.count("process_virtual_memory_bytes", help, stat.virtual_bytes);
+        self.count(&catalog::CPU_SECONDS, stat.cpu / ticks);
+        self.count(&catalog::THREADS, stat.threads);
+        self.count(&catalog::VIRTUAL_MEMORY, stat.virtual_bytes);
         let resident = stat.resident_pages * page_size() as u64;
-        self.count("process_resident_memory_bytes", "Resident memory size in bytes.", resident);
+        self.count(&catalog::RESIDENT_MEMORY, resident);
         if let Some(boot) = boot_time() {
-            let help = "Start time of the process since unix epoch in seconds.";
-            self.count("process_start_time_seconds", help, boot + stat.started / ticks);
+            self.count(&catalog::START_TIME, boot + stat.started / ticks);
         }
     }
 }

@@ -4,11 +4,9 @@
 use std::time::Instant;
 
 use etcd_log::NodeId;
-use prometheus::{
-    Histogram, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry,
-};
+use prometheus::{Histogram, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts};
 
-use super::{Raised, counted, counted_by, gauged, registered, timed, timed_each};
+use super::{Raised, Registry, counted, counted_by, gauged, registered, timed, timed_each};
 
 /// The metrics of Raft.
 #[derive(Debug)]

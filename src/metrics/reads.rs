@@ -2,9 +2,9 @@
 
 use std::time::Instant;
 
-use prometheus::{Histogram, IntCounter, IntGauge, Registry};
+use prometheus::{Histogram, IntCounter, IntGauge};
 
-use super::{Raised, counted, gauged, timed_each};
+use super::{Raised, Registry, counted, gauged, timed_each};
 
 /// The metrics of reads and watches.
 #[derive(Debug)]

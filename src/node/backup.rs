@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::handle::Node;
 use crate::backup::{BackupTask, Cluster};
 use crate::health::BackupFacts;
-use crate::metrics::Readings;
+use crate::metrics::{Readings, catalog};
 use crate::state::published::StateReader;
 use crate::util::task;
 
@@ -69,15 +69,13 @@ impl Node {
     pub(super) fn read_backup(&self, read: &mut Readings) {
         let Some(backup) = self.backup_facts() else { return };
         if let Some(Index(oldest)) = backup.oldest_index {
-            read.count("etcd_backup_oldest_index", "Oldest index that a restore reaches.", oldest);
+            read.count(&catalog::BACKUP_OLDEST_INDEX, oldest);
         }
         if let Some(time) = backup.oldest_time {
-            let help = "Unix time of the oldest state that a restore reaches.";
-            read.count("etcd_backup_oldest_time_seconds", help, time.timestamp().unsigned_abs());
+            read.count(&catalog::BACKUP_OLDEST_TIME, time.timestamp().unsigned_abs());
         }
         if let Some(seconds) = backup.verified_seconds {
-            let help = "Time within which all that the newest state needs was read back.";
-            read.seconds("etcd_backup_verified_age_seconds", help, Duration::from_secs(seconds));
+            read.seconds(&catalog::BACKUP_VERIFIED_AGE, Duration::from_secs(seconds));
         }
     }
 }

@@ -9,7 +9,7 @@ use super::client::Client;
 use super::handle::Node;
 use super::reads::Freshness;
 use crate::health::MirrorFacts;
-use crate::metrics::Readings;
+use crate::metrics::{Readings, catalog};
 use crate::mirror::{Comparison, Progress, Recorder, VerifyError};
 use crate::peers::{GapStatus, LastComparison, MirrorState, MirrorStatus, Recording};
 use crate::replica::ReadError;
@@ -118,28 +118,21 @@ impl Node {
     pub(super) fn read_mirror(&self, read: &mut Readings) {
         let Some((mirror, revision)) = self.mirror() else { return };
         let seconds = |time: LogTime| time.0 / 1_000_000_000;
-        let help = "Whether the mirror has stopped, because its source has another history.";
-        read.flag("etcd_mirror_is_diverged", help, mirror.diverged.is_some());
-        let help = "Number of gaps that lack changes, without the first copy.";
-        read.count("etcd_mirror_gaps", help, losses(&mirror).count() as u64);
+        read.flag(&catalog::MIRROR_IS_DIVERGED, mirror.diverged.is_some());
+        read.count(&catalog::MIRROR_GAPS, losses(&mirror).count() as u64);
         if let Some(end) = end_of_last_loss(&mirror) {
-            let help = "Unix time at which the last of those gaps was closed.";
-            read.count("etcd_mirror_last_gap_time_seconds", help, seconds(end));
+            read.count(&catalog::MIRROR_LAST_GAP_TIME, seconds(end));
         }
         if let Some(time) = mirror.compared_at() {
-            let help = "Unix time at which all keys were last compared with the source, or copied.";
-            read.count("etcd_mirror_compared_time_seconds", help, seconds(time));
+            read.count(&catalog::MIRROR_COMPARED_TIME, seconds(time));
         }
         let Some(own) = self.recording().filter(|_| self.inner.consensus.leads()) else { return };
-        let help = "Whether this leader records each change of the source.";
-        read.flag("etcd_mirror_is_following", help, own.state == MirrorState::Following);
+        read.flag(&catalog::MIRROR_IS_FOLLOWING, own.state == MirrorState::Following);
         if let Some(lag) = own.lag_millis {
-            let help = "Time for which changes of the source may be missing.";
-            read.seconds("etcd_mirror_lag_seconds", help, Duration::from_millis(lag));
+            read.seconds(&catalog::MIRROR_LAG, Duration::from_millis(lag));
         }
         if let Some(source) = own.source_revision {
-            let help = "Revisions that the source has reported, and the mirror lacks.";
-            read.count("etcd_mirror_lag_revisions", help, source.0.saturating_sub(revision.0));
+            read.count(&catalog::MIRROR_LAG_REVISIONS, source.0.saturating_sub(revision.0));
         }
     }
 }

@@ -9,7 +9,7 @@ use super::Node;
 use crate::health::Code;
 use crate::members::MetricsPolicy;
 use crate::memory::Pool;
-use crate::metrics::{Metrics, Readings};
+use crate::metrics::{Metrics, Readings, catalog};
 use crate::retention::HistoryLimit;
 
 impl Node {
@@ -55,74 +55,52 @@ impl Node {
             let labels = [code.name(), code.severity().name()].map(str::to_owned);
             (labels, conditions.iter().any(|condition| condition.is_any(&[*code])))
         });
-        let help = "Whether this machine reports a condition, which etcd status describes.";
-        read.flags(("etcd_condition", help), ["code", "severity"], series);
+        read.flags(&catalog::CONDITION, series);
     }
 
     /// Reads the metrics of the server, with etcd's names.
     fn read_server(&self, read: &mut Readings) {
         let (inner, consensus) = (&self.inner, &self.inner.consensus);
         let id = consensus.me().to_string();
-        read.fact("etcd_server_id", "Id of this machine.", "server_id", &id);
-        read.flag(
-            "etcd_server_is_leader",
-            "Whether this machine is the leader.",
-            consensus.leads(),
-        );
-        read.flag(
-            "etcd_server_is_learner",
-            "Whether this machine is a learner, without a vote.",
-            !self.has_vote(),
-        );
+        read.fact(&catalog::SERVER_ID, &id);
+        read.flag(&catalog::IS_LEADER, consensus.leads());
+        read.flag(&catalog::IS_LEARNER, !self.has_vote());
         let index = |id: Option<LogId>| id.map_or(0, |id| id.index.0);
-        read.total(
-            "etcd_server_proposals_committed_total",
-            "Index of the last committed entry of the Raft log.",
-            index(consensus.committed()),
-        );
-        read.total(
-            "etcd_server_proposals_applied_total",
-            "Index of the last applied entry of the Raft log.",
-            index(inner.published.applied()),
-        );
+        read.count(&catalog::PROPOSALS_COMMITTED, index(consensus.committed()));
+        read.count(&catalog::PROPOSALS_APPLIED, index(inner.published.applied()));
         let waiting = inner.proposer.waiting() as u64;
-        read.count("etcd_server_proposals_pending", "Requests that wait to be proposed.", waiting);
-        let help = "Bytes written to the log since the start.";
-        read.count("etcd_disk_wal_write_bytes_total", help, inner.log.written_bytes());
+        read.count(&catalog::PROPOSALS_PENDING, waiting);
+        read.count(&catalog::WAL_WRITTEN_BYTES, inner.log.written_bytes());
     }
 
     /// Reads what this machine knows of the members. Followers are connected only to the leader.
     fn read_members(&self, read: &mut Readings, alarms: &[Alarm]) {
         let consensus = &self.inner.consensus;
         let (me, members) = (consensus.me(), consensus.membership().nodes);
-        let (labels, with_me) =
-            (["Local", "Remote"], |node: NodeId| [me, node].map(|it| it.to_string()));
+        let with_me = |node: NodeId| [me, node].map(|it| it.to_string());
         let known = members.keys().map(|node| (with_me(*node), true));
-        read.flags(("etcd_network_known_peers", "Members that this machine knows."), labels, known);
+        read.flags(&catalog::KNOWN_PEERS, known);
         let active: Vec<_> = if consensus.leads() {
             let others = members.into_keys().filter(|node| *node != me);
             others.map(|node| (with_me(node), consensus.hears(node))).collect()
         } else {
             consensus.leader().map(|leader| (with_me(leader), true)).into_iter().collect()
         };
-        let help = "Whether a member responds to this leader; on a follower, its leader.";
-        read.flags(("etcd_network_active_peers", help), labels, active);
+        read.flags(&catalog::ACTIVE_PEERS, active);
         let raised = alarms.iter().map(|Alarm { machine, kind }| {
             ([machine.to_string(), format!("{kind:?}").to_uppercase()], true)
         });
-        let labels = ["server_id", "alarm_type"];
-        read.flags(("etcd_debugging_server_alarms", "Alarms that are raised."), labels, raised);
+        read.flags(&catalog::ALARMS, raised);
     }
 
     /// Reads the revisions that clients of etcd v3 see.
     fn read_revisions(&self, read: &mut Readings) {
         let now = self.current();
         let (tree, of_accounts) = (now.state.tree(), now.state.access().changed().0.max(1));
-        let help = "Revision of the keys.";
-        read.count("etcd_debugging_mvcc_current_revision", help, tree.revision().0);
-        let (help, first) = ("Revision of the last compaction, or 0.", compacted(tree));
-        read.count("etcd_debugging_mvcc_compact_revision", help, first.map_or(0, |it| it.0));
-        read.count("etcd_debugging_auth_revision", "Revision of users and roles.", of_accounts);
+        read.count(&catalog::CURRENT_REVISION, tree.revision().0);
+        let first = compacted(tree);
+        read.count(&catalog::COMPACT_REVISION, first.map_or(0, |it| it.0));
+        read.count(&catalog::AUTH_REVISION, of_accounts);
     }
 
     /// Reads the pools of the memory.
@@ -130,12 +108,10 @@ impl Node {
         let memory = self.memory();
         memory.measure(Pool::Writes, self.inner.proposer.waiting_bytes() as u64);
         let shares = Pool::ALL.map(|(pool, name)| (name, memory.plan().share(pool)));
-        let help = "Share of each pool in the memory of the machine, in bytes.";
-        read.counts("etcd_memory_pool_bytes", help, "pool", &shares);
+        read.counts(&catalog::POOL_SHARE, &shares);
         let measured = Pool::ALL.into_iter().filter(|(pool, _)| *pool != Pool::Program);
         let used: Vec<_> = measured.map(|(pool, name)| (name, memory.used(pool))).collect();
-        let help = "Estimated use of each pool, with what it has borrowed, in bytes.";
-        read.counts("etcd_memory_pool_used_bytes", help, "pool", &used);
+        read.counts(&catalog::POOL_USED, &used);
     }
 
     /// Reads the metrics of the state.
@@ -150,50 +126,41 @@ impl Node {
             let keys = state.tree().len() as u64;
             (state.position().index.0, keys, next, quotas.total(), state.footprint(), max)
         };
-        read.count("etcd_debugging_mvcc_keys_total", "Number of keys and directories.", keys);
-        let help = "Size of all keys and values, in bytes.";
-        read.count("etcd_mvcc_db_total_size_in_bytes", help, total);
-        read.count("etcd_mvcc_db_total_size_in_use_in_bytes", help, total);
+        read.count(&catalog::KEYS, keys);
+        read.count(&catalog::DATA_SIZE, total);
+        read.count(&catalog::DATA_SIZE_IN_USE, total);
         let lowest = inner.data_limits.lowest();
         let limit = size_at_limit(footprint, lowest.used, lowest.max);
         let max = size_at_limit(total, lowest.used, lowest.max).min(max.unwrap_or(u64::MAX));
-        let help = "Size of all keys and values at the quota or the data limit, in bytes.";
-        read.count("etcd_server_quota_backend_bytes", help, max);
-        let help = "Estimated memory of all keys and values, in bytes.";
-        read.count("etcd_data_footprint_bytes", help, footprint);
-        let help =
-            "Footprint from which writes that add data are refused: the lowest of all voters.";
-        read.count("etcd_data_limit_bytes", help, limit);
+        read.count(&catalog::QUOTA_BACKEND, max);
+        read.count(&catalog::FOOTPRINT, footprint);
+        read.count(&catalog::DATA_LIMIT, limit);
         let watches = inner.published.watches() as u64;
-        read.count("etcd_debugging_mvcc_watcher_total", "Number of active watches.", watches);
-        read.count("etcd_log_index", "Index of the last applied command.", index);
+        read.count(&catalog::WATCHES, watches);
+        read.count(&catalog::LOG_INDEX, index);
         let oldest = inner.past.oldest().0;
-        read.count("etcd_log_oldest_index", "Index of the oldest command that is kept.", oldest);
+        read.count(&catalog::OLDEST_INDEX, oldest);
         if let Some(bytes) = inner.log.sealed_bytes() {
-            read.count("etcd_log_archive_bytes", "Size of the sealed files, in bytes.", bytes);
+            read.count(&catalog::ARCHIVE_BYTES, bytes);
         }
-        let (help, damaged) = ("Whether a sealed file is damaged.", inner.log.damaged_file());
-        read.flag("etcd_log_is_damaged", help, damaged.is_some());
+        let damaged = inner.log.damaged_file();
+        read.flag(&catalog::IS_DAMAGED, damaged.is_some());
         if let Some(file) = damaged {
-            read.fact("etcd_log_damaged_file", "Name of the damaged sealed file.", "file", &file);
+            read.fact(&catalog::DAMAGED_FILE, &file);
         }
-        let help = "Whether events are stored, to read and watch the past.";
-        read.flag("etcd_log_events_are_stored", help, inner.past.stores_events());
+        read.flag(&catalog::EVENTS_ARE_STORED, inner.past.stores_events());
         let now = inner.log_clock.now(inner.published.logged());
         let late = next.map_or(0, |deadline| now.0.saturating_sub(deadline.0));
         let late = Duration::from_nanos(late);
-        let help = "Time by which the next expiry is overdue.";
-        read.seconds("etcd_expiry_lag_seconds", help, late);
-        let help = "Whether writes are refused because the disk is nearly full.";
-        read.flag("etcd_disk_is_short", help, inner.disk.is_low());
+        read.seconds(&catalog::EXPIRY_LAG, late);
+        read.flag(&catalog::DISK_IS_SHORT, inner.disk.is_low());
     }
 
     /// Reads how far back this machine can read, and why.
     fn read_history(&self, read: &mut Readings) {
         let history = self.history_status();
         if let Some(time) = history.oldest_time {
-            let help = "Unix time from which on all changes can be read.";
-            read.count("etcd_log_oldest_time_seconds", help, time.timestamp().unsigned_abs());
+            read.count(&catalog::OLDEST_TIME, time.timestamp().unsigned_abs());
         }
         let limit = match history.limit {
             HistoryLimit::None => "none",
@@ -203,14 +170,8 @@ impl Node {
             HistoryLimit::Fetching => "fetching",
             HistoryLimit::Unavailable => "unavailable",
         };
-        read.fact(
-            "etcd_log_history_limit",
-            "Why the history begins where it does.",
-            "limit",
-            limit,
-        );
-        let help = "Whether the disk has room for the history that --retain asks for.";
-        read.flag("etcd_log_retain_fits", help, history.shortfall.is_none());
+        read.fact(&catalog::HISTORY_LIMIT, limit);
+        read.flag(&catalog::RETAIN_FITS, history.shortfall.is_none());
     }
 }
 
