@@ -45,6 +45,9 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// machine. A reported address may be out of reach, and a given one must get its next attempt in time.
 const LIST_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The maximum length of the response of etcd to `/version`, which has three numbers.
+const MAX_VERSION_BYTES: usize = 1024;
+
 /// How long a list of machines is used before the next one is requested.
 const LIST_AGE: Duration = Duration::from_secs(30);
 
@@ -312,7 +315,29 @@ impl Client {
                 Some(_) => {}
             }
         }
-        response.of_machine()
+        let accepted = response.of_machine();
+        if let Err(ClientError::NoMachine { url, .. }) = &accepted
+            && let Some(version) = self.etcd_version_at(url).await
+        {
+            return Err(ClientError::OtherEtcd { url: url.clone(), version });
+        }
+        accepted
+    }
+
+    /// Returns the version of the server at one of the addresses, if that is etcd.
+    async fn etcd_version_at(&self, url: &str) -> Option<String> {
+        let mut server = self.clone();
+        for _ in 0..self.machine_count() {
+            if server.url() != url {
+                server.switch_machine();
+            }
+        }
+
+        let request = Request::new(Method::GET, "/version").timeout(LIST_TIMEOUT);
+        let response = server.send_once(&request.max_bytes(MAX_VERSION_BYTES)).await.ok()?;
+        let versions: serde_json::Value = serde_json::from_slice(&response.body).ok()?;
+        let version = versions.get("etcdserver")?.as_str()?;
+        Some(version.escape_debug().to_string())
     }
 
     /// Sends a request to the machine in use. Sets the flag if the outcome of a write is unknown.

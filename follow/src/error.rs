@@ -38,6 +38,16 @@ pub enum ClientError {
         /// The HTTP status.
         status: StatusCode,
     },
+    /// The server is etcd itself, which lacks the API that this client uses.
+    #[error(
+        "{url} is etcd {version}, not this store; use etcdctl for it, or record its history with etcd --mirror"
+    )]
+    OtherEtcd {
+        /// The URL.
+        url: String,
+        /// The version that it reports.
+        version: String,
+    },
     /// The port requires TLS.
     #[error("{0} requires TLS: use https://, and name its certificate authority")]
     RequiresTls(String),

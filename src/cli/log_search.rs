@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use clap::builder::{StringValueParser, TypedValueParser as _};
 use clap::error::ErrorKind;
 use clap::{ArgGroup, Args};
-use etcd_follow::Client;
+use etcd_follow::{Client, ClientError};
 use etcd_log::{KeyPath, NodeId, UserName};
 
 use super::key_arg::ExactArg;
@@ -180,9 +180,12 @@ impl TailArgs {
         let mut client = self.trust.client(self.url).map_err(ToolError::from)?;
         Ok(wait(async {
             // If no machine responds yet, this command waits for one.
-            let key = key_to_read(&mut client, &name, None).await;
-            let scope = Some(key.map_or_else(|_| name.scope().clone(), Scope::Subtree));
-            let selection = Selection { scope, json: self.json, style, ..selection };
+            let scope = match keys::key_to_read(&mut client, &name, Reading::Changes(None)).await {
+                Ok(key) => Scope::Subtree(key),
+                Err(error @ ClientError::OtherEtcd { .. }) => return Err(ToolError::from(error)),
+                Err(_) => name.scope().clone(),
+            };
+            let selection = Selection { scope: Some(scope), json: self.json, style, ..selection };
             remote::show(&mut client, &selection, Following::FromNow, out).await
         })?)
     }

@@ -14,6 +14,7 @@ mod environment;
 mod erase;
 mod etcd_settings;
 mod etcdctl;
+mod etcdctl_commands;
 mod help;
 mod history;
 mod home_dir;
@@ -44,6 +45,7 @@ mod snapshot;
 mod stale_arg;
 mod status;
 mod stray_mirror;
+mod suggestions;
 #[cfg(test)]
 mod tests;
 mod tls_args;
@@ -80,6 +82,7 @@ use bench::BenchCommand;
 use cert::CertCommand;
 use erase::{EraseArgs, RetainArgs};
 use etcd_settings::Contradiction;
+pub use etcdctl_commands::{FOREIGN_COMMANDS, ForeignCommand};
 use home_dir::PathResolver;
 use import::ImportArgs;
 use joining::{CaCommand, JoinTokenArgs};
@@ -216,6 +219,7 @@ impl Cli {
     pub fn read() -> Result<Self, Box<dyn Error>> {
         let line: Vec<_> = std::env::args_os().map(current_flag).collect();
         refuse_proxy(&line)?;
+        etcdctl_commands::refuse_line(&line)?;
         let (paths, variables) = (PathResolver::default(), environment::read(std::env::vars_os()));
         let mut command = paths.install(Self::command());
         let line = etcdctl::move_global_flags(&command, line);
@@ -259,7 +263,7 @@ impl Cli {
             if matches!(error.kind(), DisplayHelp | DisplayHelpOnMissingArgumentOrSubcommand) {
                 help::laid_out(unparsed, line).get_matches_from(line);
             }
-            error.exit()
+            suggestions::harmless(error).exit()
         });
         Self::from_arg_matches(&matches).unwrap_or_else(|error| error.format(&mut command).exit())
     }

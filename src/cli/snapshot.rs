@@ -1,6 +1,7 @@
 //! The arguments of `etcd snapshot`.
 
 use std::error::Error;
+use std::ffi::OsStr;
 use std::path::PathBuf;
 
 use clap::Args;
@@ -8,19 +9,13 @@ use clap::error::ErrorKind;
 
 use super::backup::IdentityArg;
 use super::cluster_arg::ClusterArg;
+use super::etcdctl_commands;
 use super::output::wait;
 use super::stale_arg::StaleArg;
 use crate::backup::BackupUrl;
 use crate::tools::log::LogPath;
 use crate::tools::snapshot::{AccountChoice, Snapshot, SnapshotSource};
 use crate::util::point_in_time::PointInTime;
-
-/// The subcommands of `etcdctl snapshot`, each with what does the same here.
-const OF_ETCDCTL: [(&str, &str); 3] = [
-    ("save", "to write a snapshot, run etcd snapshot FILE"),
-    ("restore", "to restore a snapshot, run etcd restore FILE"),
-    ("status", "to describe a snapshot, run etcdutl snapshot status FILE"),
-];
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -78,10 +73,8 @@ impl SnapshotArgs {
             stale,
             cluster,
         } = self;
-        if let Some((verb, advice)) = OF_ETCDCTL.iter().find(|(verb, _)| file.as_os_str() == *verb)
-        {
-            return Err(usage(&format!("snapshot {verb} is a command of etcdctl; {advice}")).into());
-        }
+        // Flags may have come between the two words.
+        etcdctl_commands::refuse(&[OsStr::new("snapshot"), file.as_os_str()])?;
         if surplus.is_some() {
             return Err(
                 usage("expected one FILE, which may follow a log; or name what to read with -u, -d or --backup").into()

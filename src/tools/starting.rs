@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use crate::storage::data_dir::admin_socket_path;
 use crate::storage::lock::is_in_use;
+use crate::storage::other_etcd::OtherEtcd;
 
 /// The time that a new process may take to lock its directory, on a busy computer.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(3);
@@ -45,7 +46,10 @@ pub enum NotRunning {
 
 /// Returns what to do about a directory in which no machine seems to run.
 fn remedy(dir: &Path) -> &'static str {
-    if matches!(dir.join("node.json").try_exists(), Ok(false)) {
+    let lacks_identity = matches!(dir.join("node.json").try_exists(), Ok(false));
+    if lacks_identity && OtherEtcd::find(dir).is_some() {
+        "it has the data of etcd, not of this store: use etcdctl for that, or see etcd check --help for a move"
+    } else if lacks_identity {
         // A restart would lose what only its memory still has.
         "it has no data: check the path; if it was deleted under a running machine, do not stop that one, and ask it with -u"
     } else {

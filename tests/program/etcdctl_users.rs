@@ -53,7 +53,7 @@ fn prefix_and_revision_select_keys() {
 
 #[test]
 fn unknown_command_is_named_instead_of_the_flag_before_it() {
-    for (command, unknown) in [("endpoint health", "endpoint"), ("member frob", "frob")] {
+    for (command, unknown) in [("frob health", "frob"), ("member frob", "frob")] {
         let ran = run_with(&format!("--endpoints 127.0.0.1:1 {command}"), &[]);
         noted(ran, 2, &format!("unrecognized subcommand '{unknown}'"));
     }

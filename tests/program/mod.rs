@@ -10,6 +10,7 @@ mod etcd_certificates;
 mod etcd_flags;
 mod etcd_listeners;
 pub(crate) mod etcd_settings;
+mod etcdctl_commands;
 mod etcdctl_users;
 pub(crate) mod exact_keys;
 mod examples;
