@@ -1,4 +1,4 @@
-//! Example: a projection of your own, and its test with a recorded log. `docs/guides/replay.md` explains both.
+//! Example: a projection of your own, and its test with a recorded log. `docs/develop/replay.md` explains both.
 //!
 //! ```sh
 //! cargo run --example holders -- examples/logs/lock.jsonl

@@ -133,7 +133,7 @@ pub mod util;
 #[doc(hidden)]
 pub mod v3_messages;
 
-/// The programs on the page about embedding, which compile.
+/// The programs on the page about the crates, which compile.
 #[cfg(doctest)]
-#[doc = include_str!("../docs/embedding.md")]
+#[doc = include_str!("../docs/develop/crates.md")]
 pub struct Embedding;

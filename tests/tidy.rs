@@ -305,7 +305,7 @@ fn examples_describe_themselves_and_how_to_run_them() {
 #[test]
 fn files_and_tests_named_in_the_architecture_exist() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let page = ["docs/architecture.md", "docs/testing.md"].map(pages::read).concat();
+    let page = ["docs/architecture.md", "docs/internals/testing.md"].map(pages::read).concat();
     let mut named = 0;
     for quoted in page.split('`').skip(1).step_by(2) {
         let words: Vec<_> = quoted.split_whitespace().collect();

@@ -83,7 +83,7 @@ pub(crate) fn advice(error: &ServeError) -> Option<String> {
         ServeError::DataDir(DataDirError::HidesData { data, .. }) => Some(format!(
             "{}; for an empty cluster, move {} away",
             if data.join("member").is_dir() {
-                "to keep that data, follow docs/guides/from-etcd.md"
+                "to keep that data, follow docs/with-etcd/move.md"
             } else {
                 "to serve that data, name its directory in --data-dir"
             },

@@ -1,6 +1,6 @@
 //! The output of `etcd --version`: the version, and the formats that this program reads and writes.
 //!
-//! `docs/formats.md` describes the formats. A test compares the two.
+//! `docs/internals/formats.md` describes the formats. A test compares the two.
 
 use std::fmt::Write as _;
 use std::sync::LazyLock;
@@ -82,16 +82,15 @@ pub(super) fn text() -> &'static str {
 mod tests {
     use super::*;
 
-    const PAGE: &str = include_str!("../../docs/formats.md");
+    const PAGE: &str = include_str!("../../docs/internals/formats.md");
 
     #[test]
     fn documented_formats_match_the_program() {
         for format in &FORMATS {
             let (what, reads, writes) = (format.what, format.reads(), format.writes);
             let row = format!("| {what} | {reads} | {writes} |");
-            assert!(PAGE.contains(&row), "docs/formats.md lacks: {row}");
+            assert!(PAGE.contains(&row), "docs/internals/formats.md lacks: {row}");
         }
-        assert!(include_str!("../../README.md").contains("(docs/formats.md)"));
     }
 
     #[test]
@@ -101,7 +100,7 @@ mod tests {
         for number in 1..=LogFormat::NEWEST.0 {
             let since = LogFormat(number).read_since().unwrap();
             let begins = format!("\n| {number} | {since} |");
-            assert!(section.contains(&begins), "docs/formats.md lacks: {begins}");
+            assert!(section.contains(&begins), "docs/internals/formats.md lacks: {begins}");
         }
         assert!(!section.contains(&format!("\n| {} |", LogFormat::NEWEST.0 + 1)));
     }

@@ -31,12 +31,26 @@ pub enum Severity {
     Critical,
 }
 
+/// What the manual says of a kind of condition, in Markdown.
+#[derive(Clone, Copy, Debug)]
+pub struct Documentation {
+    /// What is wrong.
+    pub meaning: &'static str,
+    /// How soon a machine reports it.
+    pub noticed_within: &'static str,
+    /// The page below `docs/` that says what to do.
+    pub page: &'static str,
+}
+
 macro_rules! codes {
-    ($($(#[$doc:meta])* $code:ident = $name:literal, $severity:ident;)*) => {
+    ($(
+        $(#[doc = $doc:literal])+
+        $code:ident = $name:literal, $severity:ident, noticed $noticed:literal, see $page:literal;
+    )*) => {
         /// The kind of a condition. Its name never changes.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Code {
-            $($(#[$doc])* $code,)*
+            $($(#[doc = $doc])+ $code,)*
         }
 
         impl Code {
@@ -56,89 +70,176 @@ macro_rules! codes {
                     $(Self::$code => Severity::$severity,)*
                 }
             }
+
+            /// Returns its row in the manual.
+            pub fn documentation(self) -> Documentation {
+                match self {
+                    $(Self::$code => Documentation {
+                        meaning: concat!($($doc),+).trim_ascii_start(),
+                        noticed_within: $noticed,
+                        page: $page,
+                    },)*
+                }
+            }
         }
     };
 }
 
 codes! {
     /// The machine hears no leader with a majority.
-    NoLeader = "no-leader", Critical;
+    NoLeader = "no-leader", Critical,
+        noticed "3 s, or two election timeouts",
+        see "runbooks.md#lost-quorum";
     /// A majority of a new cluster has not joined yet.
-    NewCluster = "new-cluster", Critical;
+    NewCluster = "new-cluster", Critical,
+        noticed "at once",
+        see "runbooks.md#lost-quorum";
     /// The entries of the leader reach no majority, and no other machine can take over.
-    WritesStuck = "writes-stuck", Critical;
+    WritesStuck = "writes-stuck", Critical,
+        noticed "two attempts to send a write",
+        see "runbooks.md#writes-hang-while-all-machines-are-up";
     /// Files of the data directory were removed or replaced under the running machine.
-    FilesVanished = "files-vanished", Critical;
-    /// Less than the reserve is free.
-    DiskFull = "disk-full", Critical;
-    /// A write to the log has not finished.
-    DiskStalled = "disk-stalled", Critical;
-    /// A voter refuses writes that add data.
-    DataLimitReached = "data-limit-reached", Critical;
+    FilesVanished = "files-vanished", Critical,
+        noticed "each write, and a second",
+        see "runbooks.md#the-data-directory-was-deleted";
+    /// Less than `--disk-reserve` is free.
+    DiskFull = "disk-full", Critical,
+        noticed "a second",
+        see "runbooks.md#the-disk-is-full";
+    /// A write to the log has not finished within 3 s.
+    DiskStalled = "disk-stalled", Critical,
+        noticed "a second",
+        see "runbooks.md#the-disk-is-slow";
+    /// The data limit is reached, so writes that add data are refused.
+    DataLimitReached = "data-limit-reached", Critical,
+        noticed "at once",
+        see "runbooks.md#database-space-exceeded";
     /// The source of a mirror has another history.
-    MirrorDiverged = "mirror-diverged", Critical;
+    MirrorDiverged = "mirror-diverged", Critical,
+        noticed "the next comparison, at most a day",
+        see "runbooks.md#the-mirror-does-not-follow";
 
     /// A member does not respond.
-    MachineUnreachable = "machine-unreachable", Problem;
+    MachineUnreachable = "machine-unreachable", Problem,
+        noticed "3 s, or two election timeouts; by `etcd status` at once",
+        see "runbooks.md#a-member-is-down";
     /// A member responds to heartbeats, but gets no entries.
-    MachineStuck = "machine-stuck", Problem;
+    MachineStuck = "machine-stuck", Problem,
+        noticed "two attempts to send a write",
+        see "runbooks.md#writes-hang-while-all-machines-are-up";
     /// A member lacks entries that it has acknowledged, and has not stopped.
-    MachineSetBack = "machine-set-back", Problem;
-    /// Four fifths of the data limit are used, or all of that of a machine without a vote.
-    DataLimitNear = "data-limit-near", Problem;
+    MachineSetBack = "machine-set-back", Problem,
+        noticed "the next write",
+        see "runbooks.md#a-member-must-stay-out-of-its-cluster";
+    /// 80 % of the data limit is used, or all of that of a machine without a vote.
+    DataLimitNear = "data-limit-near", Problem,
+        noticed "at once",
+        see "runbooks.md#database-space-exceeded";
     /// The event store cannot be opened or written.
-    EventsNotStored = "events-not-stored", Problem;
+    EventsNotStored = "events-not-stored", Problem,
+        noticed "the next write",
+        see "runbooks.md#history-cannot-be-read";
     /// A sealed file is damaged.
-    ArchiveDamaged = "archive-damaged", Problem;
+    ArchiveDamaged = "archive-damaged", Problem,
+        noticed "10 s if it is deleted; otherwise an hour, and a second for each file",
+        see "runbooks.md#history-cannot-be-read";
     /// A planned deletion has failed its check, so history is not shortened.
-    DeletionRefused = "deletion-refused", Problem;
+    DeletionRefused = "deletion-refused", Problem,
+        noticed "a second",
+        see "runbooks.md#old-files-are-not-deleted";
     /// Erased values stay in the files of the machine, or in its backup.
-    NotErased = "not-erased", Problem;
-    /// The continuous backup is overdue.
-    BackupBehind = "backup-behind", Problem;
-    /// Its newest state cannot be restored, or was not verified for long.
-    BackupUnusable = "backup-unusable", Problem;
-    /// The certificate of a port has expired, or soon will.
-    CertificateExpires = "certificate-expires", Problem;
+    NotErased = "not-erased", Problem,
+        noticed "its next attempt",
+        see "runbooks.md#an-erased-secret-is-still-on-disk";
+    /// The continuous backup is five minutes overdue.
+    BackupBehind = "backup-behind", Problem,
+        noticed "at once",
+        see "runbooks.md#the-backup-is-old";
+    /// The newest state of the backup cannot be restored, or was not verified for two days.
+    BackupUnusable = "backup-unusable", Problem,
+        noticed "the next check of the backup",
+        see "runbooks.md#the-backup-is-damaged";
+    /// The certificate of a port has expired, or expires within a week.
+    CertificateExpires = "certificate-expires", Problem,
+        noticed "10 s",
+        see "runbooks.md#a-certificate-expires";
     /// A mirror does not record.
-    MirrorInterrupted = "mirror-interrupted", Problem;
-    /// A fault that a machine of an earlier release reports only as text.
-    OtherProblem = "other-problem", Problem;
+    MirrorInterrupted = "mirror-interrupted", Problem,
+        noticed "5 s",
+        see "runbooks.md#the-mirror-does-not-follow";
+    /// A machine of an earlier release reports a fault, but no code for it.
+    OtherProblem = "other-problem", Problem,
+        noticed "at once",
+        see "operate/upgrades.md";
 
-    /// The quota of all keys is nearly used up.
-    QuotaNear = "quota-near", Warning;
+    /// 90 % of the quota of all keys is used.
+    QuotaNear = "quota-near", Warning,
+        noticed "at once",
+        see "runbooks.md#database-space-exceeded";
     /// The disk is too small for the checkpoints of the data.
-    DataOutgrowsDisk = "data-outgrows-disk", Warning;
+    DataOutgrowsDisk = "data-outgrows-disk", Warning,
+        noticed "a second",
+        see "runbooks.md#the-disk-is-full";
     /// The disk is too small for `--retain`.
-    RetainDoesNotFit = "retain-does-not-fit", Warning;
+    RetainDoesNotFit = "retain-does-not-fit", Warning,
+        noticed "a second; for an age, a thirtieth of it",
+        see "operate/disk.md#how-much-history-to-keep";
     /// The continuous backup has lost history that the machine cannot replace.
-    BackupDamaged = "backup-damaged", Warning;
-    /// It cannot be checked, repaired or shortened.
-    BackupUpkeepFails = "backup-upkeep-fails", Warning;
-    /// A trusted CA has expired, or soon will.
-    CaExpires = "ca-expires", Warning;
-    /// The logged time is far ahead of the machine's clock.
-    ClockBehindLog = "clock-behind-log", Warning;
-    /// A mirror is copying, or far behind its source.
-    MirrorLagging = "mirror-lagging", Warning;
-    /// The history of a mirror has a new gap.
-    MirrorGap = "mirror-gap", Warning;
-    /// The source of a mirror was restored, and the mirror has followed.
-    MirrorSourceRestored = "mirror-source-restored", Warning;
+    BackupDamaged = "backup-damaged", Warning,
+        noticed "the next check of the backup",
+        see "runbooks.md#the-backup-is-damaged";
+    /// The continuous backup cannot be checked, repaired or shortened.
+    BackupUpkeepFails = "backup-upkeep-fails", Warning,
+        noticed "the next check of the backup",
+        see "runbooks.md#the-backup-is-damaged";
+    /// A trusted CA has expired, or expires within a week.
+    CaExpires = "ca-expires", Warning,
+        noticed "10 s",
+        see "runbooks.md#a-certificate-expires";
+    /// The logged time is over a minute ahead of the machine's clock.
+    ClockBehindLog = "clock-behind-log", Warning,
+        noticed "at once",
+        see "runbooks.md#the-times-are-wrong";
+    /// A mirror is copying all keys, or is a minute behind its source.
+    MirrorLagging = "mirror-lagging", Warning,
+        noticed "at once",
+        see "runbooks.md#the-mirror-does-not-follow";
+    /// The history of a mirror has a gap that was closed within the last hour.
+    MirrorGap = "mirror-gap", Warning,
+        noticed "at once",
+        see "with-etcd/mirror.md#gaps";
+    /// The source of a mirror was restored within the last day, and the mirror has followed.
+    MirrorSourceRestored = "mirror-source-restored", Warning,
+        noticed "the end of the gap",
+        see "with-etcd/mirror-undo.md#after-a-restore-of-etcd";
     /// Any local user can read a mirror, but not its source.
-    MirrorOpen = "mirror-open", Warning;
-    /// A mirror was not compared with its source for long.
-    MirrorNotCompared = "mirror-not-compared", Warning;
+    MirrorOpen = "mirror-open", Warning,
+        noticed "at once",
+        see "with-etcd/mirror.md#who-may-read-a-mirror";
+    /// A mirror was not compared with its source for two days.
+    MirrorNotCompared = "mirror-not-compared", Warning,
+        noticed "at once",
+        see "runbooks.md#the-mirror-does-not-follow";
     /// Authentication is disabled, as after a restore that has lost the password of `root`.
-    RootPasswordLost = "root-password-lost", Warning;
-    /// Some passwords would not work in etcd.
-    PasswordsNotPortable = "passwords-not-portable", Warning;
-    /// Machines can join that the operator may not expect to.
-    JoinsOpen = "joins-open", Warning;
-    /// `--compatible-with` was set too late.
-    NoWayBack = "no-way-back", Warning;
-    /// A warning that a machine of an earlier release reports only as text.
-    OtherWarning = "other-warning", Warning;
+    RootPasswordLost = "root-password-lost", Warning,
+        noticed "at once",
+        see "with-etcd/snapshots.md#users-and-passwords";
+    /// Some passwords would be missing if etcd restored a snapshot.
+    PasswordsNotPortable = "passwords-not-portable", Warning,
+        noticed "at once",
+        see "with-etcd/snapshots.md#users-and-passwords";
+    /// Joins are not restricted, although the settings suggest that they are.
+    JoinsOpen = "joins-open", Warning,
+        noticed "at once",
+        see "operate/security.md#who-may-join";
+    /// `--compatible-with` was set too late: the named release cannot read the log.
+    NoWayBack = "no-way-back", Warning,
+        noticed "at once",
+        see "operate/upgrades.md#going-back";
+    /// A machine of an earlier release reports a warning, but no code for it.
+    OtherWarning = "other-warning", Warning,
+        noticed "at once",
+        see "operate/upgrades.md";
 }
 
 impl Code {

@@ -11,7 +11,7 @@
 //! * The function reads no clock and no file, and no reader of the list has a threshold of its own.
 //!
 //! Not here: gathering the facts (`node::conditions`), and `/readyz`, which asks whether one machine should get
-//! requests. `docs/runbooks.md` has each code with the period of its check.
+//! requests. `docs/reference/conditions.md` is generated from the list of codes.
 
 mod condition;
 mod facts;
@@ -20,7 +20,7 @@ pub(crate) mod remedy;
 mod tests;
 mod verdict;
 
-pub use condition::{Code, Condition, Severity};
+pub use condition::{Code, Condition, Documentation, Severity};
 pub(crate) use facts::{AbsentLimit, DiskForData, Facts, Member, MemberFault, MirrorFacts, Usage};
 pub use facts::{BackupFacts, Limit, LimitKind};
 pub(crate) use verdict::{conditions, duration_text};

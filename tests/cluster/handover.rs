@@ -10,7 +10,7 @@ const LONG_ELECTION: [&str; 2] = ["--election", "5000-9000"];
 #[test]
 #[ignore = "slow"]
 fn rolling_restart_fails_no_write() {
-    // The promise has a condition (docs/cluster.md): no step of a handover exceeds the election timeout. Other
+    // The promise has a condition (docs/operate/cluster.md): no step of a handover exceeds the election timeout. Other
     // tests share this disk, so the timeout is the 1.5 s that a stopping machine waits at most.
     let mut cluster = Cluster::start(3, &["--election", "1500-3000"]);
     let written = Writers::during(&mut cluster, 3, |cluster, writers| {

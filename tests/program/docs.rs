@@ -16,8 +16,8 @@
 //! for any text within a line. The output of background commands is expected below a later command,
 //! in any order.
 //!
-//! `UPDATE_GOLDENFILES=1` writes the actual output into the pages. `PAGE=docs/api.md` runs a single
-//! page.
+//! `UPDATE_GOLDENFILES=1` writes the actual output into the pages. `PAGE=docs/develop/curl.md` runs a
+//! single page.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod shell;
@@ -28,8 +28,8 @@ use std::{env, fs};
 use etcd_log::History;
 
 use super::examples::holders::holders;
-use crate::support::pages::{Block, PAGES, blocks};
-use crate::support::require::{CURL, require};
+use crate::support::pages::{Block, all_pages, blocks};
+use crate::support::require::{CURL, JQ, require};
 use crate::support::timeout;
 use shell::{Shell, each_word};
 
@@ -37,7 +37,7 @@ use shell::{Shell, each_word};
 #[test]
 fn guide_to_replay_works_in_a_shell_and_in_rust() {
     timeout::begin();
-    let page = include_str!("../../docs/guides/replay.md");
+    let page = include_str!("../../docs/develop/replay.md");
     let mut shell = None;
     let reports: Vec<_> = run(page, &mut shell).iter().map(Difference::report).collect();
     assert!(reports.is_empty(), "{}", reports.join("\n"));
@@ -58,16 +58,17 @@ fn guide_to_replay_works_in_a_shell_and_in_rust() {
 }
 
 #[test]
-#[ignore = "needs curl"]
+#[ignore = "needs curl and jq"]
 fn documented_commands_print_the_documented_output() {
     require(&CURL);
+    require(&JQ);
     let one = env::var("PAGE").ok();
     let mut differing = Vec::new();
-    let pages: Vec<_> =
-        PAGES.iter().filter(|page| one.as_ref().is_none_or(|one| one == *page)).collect();
-    assert!(!pages.is_empty(), "PAGE must be one of {PAGES:?}");
+    let mut pages = all_pages();
+    pages.retain(|page| one.as_ref().is_none_or(|one| one == page));
+    assert!(!pages.is_empty(), "PAGE must be one of {:?}", all_pages());
     let mut blocks_run = 0;
-    for page in pages {
+    for page in &pages {
         timeout::begin();
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(page);
         let text = fs::read_to_string(&path).unwrap();

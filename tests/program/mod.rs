@@ -33,6 +33,7 @@ mod output;
 mod p521_certificates;
 mod points_in_time;
 mod process;
+mod reference;
 mod refused_tls;
 mod register;
 mod revert;

@@ -147,7 +147,7 @@ fn documented_command_keeps_the_file_if_the_key_is_deleted() {
         script.split_whitespace().collect::<Vec<_>>().join(" ")
     };
     let help = etcd(&["watch", "--help"]).output().unwrap().stdout;
-    let script = example(include_str!("../../docs/cli.md"));
+    let script = example(include_str!("../../docs/develop/command-line.md"));
     assert_eq!(example(&String::from_utf8(help).unwrap()), script);
     let dir = TempDir::new().unwrap();
     let (path, server) = (dir.path().to_str().unwrap(), Server::start(&dir.path().join("data")));

@@ -2,40 +2,33 @@
 #![allow(dead_code, reason = "each test program uses only a part")]
 #![allow(unreachable_pub, reason = "several test programs share this")]
 
-/// The pages whose commands are run, whose links are followed, and whose flags are looked up.
-pub const PAGES: &[&str] = &[
-    "README.md",
-    "docs/api.md",
-    "docs/architecture.md",
-    "docs/backups.md",
-    "docs/benchmarks.md",
-    "docs/cli.md",
-    "docs/cluster.md",
-    "docs/embedding.md",
-    "docs/erasing.md",
-    "docs/etcd.md",
-    "docs/formats.md",
-    "docs/guides/configuration.md",
-    "docs/guides/discovery.md",
-    "docs/guides/from-etcd.md",
-    "docs/guides/incident.md",
-    "docs/guides/kubeadm.md",
-    "docs/guides/locks.md",
-    "docs/guides/mirror.md",
-    "docs/guides/patroni.md",
-    "docs/guides/production.md",
-    "docs/guides/replay.md",
-    "docs/guides/undelete.md",
-    "docs/history.md",
-    "docs/log-tools.md",
-    "docs/operations.md",
-    "docs/replace-etcd.md",
-    "docs/runbooks.md",
-    "docs/security.md",
-    "docs/testing.md",
-    "docs/undo.md",
-    "docs/values.md",
-];
+use std::fs;
+use std::path::Path;
+
+/// Returns the pages whose commands are run, whose links are followed, and whose flags are looked up: the README, and
+/// all below `docs/`. The paths are from the root of the repository.
+///
+/// # Panics
+///
+/// If a folder cannot be read.
+pub fn all_pages() -> Vec<String> {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let mut pages = vec!["README.md".to_owned()];
+    let mut folders = vec!["docs".to_owned()];
+    while let Some(folder) = folders.pop() {
+        for entry in fs::read_dir(root.join(&folder)).expect("a folder of the manual") {
+            let entry = entry.expect("a file of the manual");
+            let path = format!("{folder}/{}", entry.file_name().display());
+            if entry.path().is_dir() {
+                folders.push(path);
+            } else if entry.path().extension().is_some_and(|end| end == "md") {
+                pages.push(path);
+            }
+        }
+    }
+    pages.sort();
+    pages
+}
 
 /// A fenced block of code.
 pub struct Block<'a> {

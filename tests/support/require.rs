@@ -46,6 +46,8 @@ pub static RELEASE_0_5: Tool = Tool::new("the Git history, or ETCD_RELEASE_0_5",
 
 pub static CURL: Tool<()> = Tool::new("curl", || probe("curl --version"));
 
+pub static JQ: Tool<()> = Tool::new("jq", || probe("jq --version"));
+
 pub static OPENSSL: Tool<()> = Tool::new("OpenSSL 3", || probe("openssl version"));
 
 pub static STRACE: Tool<()> = Tool::new("strace, and the permission to trace", || {

@@ -1,20 +1,8 @@
-//! Checks that the manual and the alerts have the conditions that the program has.
+//! Checks that the alerts have the conditions that the program has, and that their runbooks exist.
 
 use etcd::health::{Code, Severity};
 
 use crate::pages::{anchors, read};
-
-#[test]
-fn manual_lists_each_condition_with_its_severity() {
-    let page = read("docs/runbooks.md");
-    let (_, section) = page.split_once("\n## Conditions\n").unwrap();
-    let rows: Vec<_> = section.lines().filter(|line| line.starts_with("| `")).collect();
-    assert_eq!(rows.len(), Code::ALL.len());
-    for (row, code) in rows.iter().zip(Code::ALL) {
-        let start = format!("| `{}` | {} |", code.name(), code.severity().name());
-        assert!(row.starts_with(&start), "expected {start}: {row}");
-    }
-}
 
 #[test]
 fn each_condition_that_makes_a_cluster_unhealthy_has_an_alert() {

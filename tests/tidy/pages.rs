@@ -8,7 +8,7 @@ use std::path::Path;
 use clap::{Command, CommandFactory as _};
 use etcd::cli::Cli;
 
-use crate::documentation::{PAGES, blocks};
+use crate::documentation::{all_pages, blocks};
 use crate::files_where;
 
 /// Flags of other programs that the pages name outside of a command.
@@ -20,6 +20,7 @@ const FOREIGN_FLAGS: &[&str] = &[
     "--discovery-endpoints",
     "--discovery-srv",
     "--features",
+    "--learner",
     "--peer-client-cert-file",
     "--release",
     "--test",
@@ -33,7 +34,8 @@ pub(crate) fn read(page: &str) -> String {
 #[test]
 fn links_in_the_documentation_are_valid() {
     let (mut links, mut errors) = (0, Vec::new());
-    for page in PAGES.iter().chain(&["CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md"]) {
+    let others = ["CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md"].map(str::to_owned);
+    for page in all_pages().iter().chain(&others) {
         let text = without_code(&read(page));
         let folder = Path::new(page).parent().unwrap();
         for link in text.split("](").skip(1).filter_map(|rest| rest.split(')').next()) {
@@ -58,7 +60,7 @@ fn commands_and_flags_in_the_documentation_exist() {
     let mut cli = Cli::command();
     cli.build();
     let (mut named, mut errors) = (0, Vec::new());
-    for page in PAGES {
+    for page in &all_pages() {
         let text = read(page);
         for line in code(&text) {
             named += commands(&line).count();
@@ -177,11 +179,37 @@ pub(crate) fn anchors(page: &str) -> BTreeSet<String> {
 }
 
 #[test]
-fn documentation_pages_are_listed() {
-    for path in files_where("docs", |path| path.extension().is_some_and(|end| end == "md")) {
-        let page = path.strip_prefix(env!("CARGO_MANIFEST_DIR")).unwrap().display().to_string();
-        assert!(PAGES.contains(&&*page), "{page}");
+fn contents_of_the_manual_link_each_page() {
+    let contents = read("docs/README.md");
+    for page in all_pages() {
+        let Some(path) = page.strip_prefix("docs/") else { continue };
+        // The page in `guides/` only leads on, for those who have the former link.
+        let is_exempt = matches!(path, "README.md" | "guides/from-etcd.md");
+        assert!(is_exempt || contents.contains(&format!("]({path})")), "{page}");
     }
+}
+
+/// Errors, alerts, units and comments name pages by their path from the root.
+#[test]
+fn pages_named_outside_of_the_manual_exist() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let is_of_link = |character: char| character.is_alphanumeric() || "/.#-".contains(character);
+    let mut named = 0;
+    for path in ["src", "ops"].into_iter().flat_map(|folder| files_where(folder, |_| true)) {
+        let text = String::from_utf8_lossy(&fs::read(&path).unwrap()).into_owned();
+        for word in text.split(|character| !is_of_link(character)) {
+            let link = word.trim_matches(['.', '/']);
+            if !link.starts_with("docs/") {
+                continue;
+            }
+            named += 1;
+            let (page, anchor) = link.split_once('#').unwrap_or((link, ""));
+            let is_valid = root.join(page).exists()
+                && (anchor.is_empty() || anchors(&read(page)).contains(anchor));
+            assert!(is_valid, "{}: {link}", path.display());
+        }
+    }
+    assert!(named > 30, "{named} pages are named");
 }
 
 #[test]

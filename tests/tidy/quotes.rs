@@ -5,7 +5,7 @@
 
 use std::fs;
 
-use crate::documentation::PAGES;
+use crate::documentation::all_pages;
 use crate::files;
 use crate::pages::read;
 
@@ -22,7 +22,7 @@ fn errors_quoted_in_the_documentation_exist() {
     let texts: Vec<_> =
         sources.flat_map(|path| literals(&fs::read_to_string(path).unwrap())).collect();
     let (mut quoted, mut unknown) = (0, Vec::new());
-    for page in PAGES {
+    for page in &all_pages() {
         for text in read(page).lines().flat_map(errors) {
             quoted += 1;
             if !texts.iter().any(|known| is_of(&text, known)) {

@@ -9,7 +9,7 @@
 //!
 //! The first etcd answered most errors with status 400, and its texts may contain keys and values.
 //! So a program distinguishes errors by this code. A code always has the same status, and never
-//! changes its meaning. `docs/api.md` lists all codes.
+//! changes its meaning. The comment of each code is its row in `docs/reference/errors.md`.
 
 use hyper::StatusCode;
 use hyper::header::{HeaderName, HeaderValue};
@@ -37,6 +37,13 @@ macro_rules! codes {
                 }
             }
 
+            /// Returns what it means, in Markdown.
+            pub const fn meaning(self) -> &'static str {
+                match self {
+                    $(Self::$code => concat!($($doc),+).trim_ascii_start(),)*
+                }
+            }
+
             /// Returns the status of responses with this code.
             pub const fn status(self) -> StatusCode {
                 match self {
@@ -48,11 +55,11 @@ macro_rules! codes {
 }
 
 codes! {
-    /// A field, header, key or value of the request is invalid.
+    /// A field, header, key or value of the request is invalid. The text names it.
     InvalidRequest = "invalid-request", BAD_REQUEST;
-    /// The key has another value than the expected one.
+    /// The key has another value than `prevValue`.
     TestFailed = "test-failed", BAD_REQUEST;
-    /// The key exists already.
+    /// The key exists, so `prevExist=false` does not hold.
     KeyExists = "key-exists", BAD_REQUEST;
     /// The key is a directory.
     NotAFile = "not-a-file", BAD_REQUEST;
@@ -64,13 +71,13 @@ codes! {
     NotReached = "not-reached", BAD_REQUEST;
     /// The request covers more changes than one response or one command may have.
     TooMuch = "too-much", BAD_REQUEST;
-    /// The port supports only TLS.
+    /// The port supports only TLS: use `https://`.
     TlsRequired = "tls-required", BAD_REQUEST;
     /// The client must authenticate, or its credentials are wrong.
     Unauthenticated = "unauthenticated", UNAUTHORIZED;
     /// The user lacks the permission.
     NotPermitted = "not-permitted", FORBIDDEN;
-    /// The key is reserved for the system.
+    /// The key is at or below `/_etcd`, which only the system writes.
     Reserved = "reserved", FORBIDDEN;
     /// The cluster is a mirror, whose keys only change in its source.
     Mirror = "mirror", FORBIDDEN;
@@ -78,33 +85,33 @@ codes! {
     CrossSite = "cross-site", FORBIDDEN;
     /// The key does not exist.
     KeyNotFound = "key-not-found", NOT_FOUND;
-    /// The machine, user, role, token or quota does not exist.
+    /// The machine, user, role, token or quota does not exist, or the cluster is not a mirror.
     NameNotFound = "name-not-found", NOT_FOUND;
     /// The API has no such path.
     UnknownPath = "unknown-path", NOT_FOUND;
-    /// The path does not support the method.
+    /// The path does not support the method. The header `Allow` lists those that it does.
     MethodNotAllowed = "method-not-allowed", METHOD_NOT_ALLOWED;
     /// The request arrived too slowly.
     RequestTimeout = "request-timeout", REQUEST_TIMEOUT;
-    /// The state of the cluster does not allow the change.
+    /// The state of the keys or of the cluster does not allow the change.
     Conflict = "conflict", CONFLICT;
     /// An undo would not make the changes of its plan.
     PlanOutdated = "plan-outdated", CONFLICT;
-    /// Not every machine can read the command yet.
+    /// Not every machine can read the command: one needs an upgrade, or has `--compatible-with`.
     UpgradeNotFinished = "upgrade-not-finished", CONFLICT;
-    /// The requested history is no longer kept.
+    /// The requested history is no longer kept, or the value is erased.
     HistoryExpired = "history-expired", GONE;
-    /// A mirror does not know the keys or the changes of that time.
+    /// A mirror does not know the keys or the changes of that time. For a read, `X-Etcd-Gap` has the cause.
     MirrorGap = "mirror-gap", GONE;
     /// The condition of `If-Match` or `If-None-Match` does not hold.
     PreconditionFailed = "precondition-failed", PRECONDITION_FAILED;
-    /// The body exceeds the limit.
+    /// The body exceeds 1 MiB.
     TooLarge = "too-large", PAYLOAD_TOO_LARGE;
-    /// The body is not a form, or a raw value is sent as multipart.
+    /// The body is multipart, or is neither a form nor sent with `raw=true`.
     UnsupportedBody = "unsupported-body", UNSUPPORTED_MEDIA_TYPE;
-    /// The client has tried too many passwords.
+    /// The client has tried too many wrong passwords.
     TooManyTries = "too-many-tries", TOO_MANY_REQUESTS;
-    /// The client exceeds its rate of requests.
+    /// The client exceeds `--rate-limit`.
     TooManyRequests = "too-many-requests", TOO_MANY_REQUESTS;
     /// The request line and the headers exceed their limits.
     HeadTooLarge = "head-too-large", REQUEST_HEADER_FIELDS_TOO_LARGE;
@@ -114,19 +121,19 @@ codes! {
     NoLeader = "no-leader", SERVICE_UNAVAILABLE;
     /// A majority of the machines does not respond.
     NoMajority = "no-majority", SERVICE_UNAVAILABLE;
-    /// The machine or the cluster has too much to do.
+    /// There are too many writes, connections or large responses.
     Overloaded = "overloaded", SERVICE_UNAVAILABLE;
-    /// The machine has not applied the requested index yet.
+    /// The machine has not reached `min_index=` in time, or a mirror is copying or cannot read etcd.
     Behind = "behind", SERVICE_UNAVAILABLE;
     /// The machine cannot read the requested history now.
     HistoryUnavailable = "history-unavailable", SERVICE_UNAVAILABLE;
     /// The machine is starting, or fails a health check.
     NotReady = "not-ready", SERVICE_UNAVAILABLE;
-    /// The write may or may not have happened.
+    /// The write may or may not have happened. With an `Idempotency-Key`, it is safe to send it again.
     OutcomeUnknown = "outcome-unknown", GATEWAY_TIMEOUT;
     /// The disk is nearly full.
     DiskFull = "disk-full", INSUFFICIENT_STORAGE;
-    /// The write adds data, and a machine has no memory for more.
+    /// The write adds data, and the data limit is reached.
     DataLimit = "data-limit", INSUFFICIENT_STORAGE;
     /// The write would exceed a quota.
     QuotaExceeded = "quota-exceeded", INSUFFICIENT_STORAGE;
@@ -144,24 +151,9 @@ mod tests {
 
     use super::*;
 
-    /// Programs rely on the table, so it must be complete.
     #[test]
-    fn documentation_lists_every_code_with_its_status() {
-        let page = include_str!("../../../docs/api.md");
-        let listed: BTreeSet<_> = page
-            .lines()
-            .filter_map(|line| {
-                let (code, rest) = line.strip_prefix("| `")?.split_once("` | ")?;
-                let (status, _) = rest.split_once(" | ")?;
-                let status: u16 = status.parse().ok()?;
-                Some((code.to_owned(), status))
-            })
-            .collect();
-        let all: BTreeSet<_> = ErrorCode::ALL
-            .iter()
-            .map(|code| (code.name().to_owned(), code.status().as_u16()))
-            .collect();
-        assert_eq!(listed, all);
-        assert_eq!(all.len(), ErrorCode::ALL.len(), "each code has a name of its own");
+    fn each_code_has_a_name_of_its_own() {
+        let names: BTreeSet<_> = ErrorCode::ALL.iter().map(|code| code.name()).collect();
+        assert_eq!(names.len(), ErrorCode::ALL.len());
     }
 }

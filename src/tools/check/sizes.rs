@@ -17,7 +17,7 @@ use crate::server::Options;
 use crate::storage::file_system::measure_file_system;
 use crate::util::files::paths_in;
 
-/// The volume that `docs/operations.md` asks for, without history: so many times the data, and so many bytes.
+/// The volume that `docs/operate/disk.md` asks for, without history: so many times the data, and so many bytes.
 const DISK_FACTOR: u64 = 6;
 const DISK_BYTES: u64 = 400 << 20;
 

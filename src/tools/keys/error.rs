@@ -169,7 +169,7 @@ impl CommandStatus {
 }
 
 impl KeyError {
-    /// Returns the exit status. The help texts and `docs/cli.md` list them.
+    /// Returns the exit status. The help texts and `docs/reference/output.md` list them.
     pub fn status(&self) -> u8 {
         match self {
             Self::NotFound(_)

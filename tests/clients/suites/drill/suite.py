@@ -1,4 +1,4 @@
-"""Replaces etcd below a running Kubernetes and goes back, as docs/guides/kubeadm.md describes.
+"""Replaces etcd below a running Kubernetes and goes back, as docs/with-etcd/kubeadm.md describes.
 
 The controller manager is never restarted. It remembers the revisions that it has seen, so it would
 miss all changes if a switch set the revision back.

@@ -22,7 +22,7 @@ from .kubectl import define_carts, get, kubectl, scale, wait_for_garbage_collect
 
 TIME_LIMIT_S = 3600
 ROUNDS = int(os.environ.get("ROUNDS", "10"))
-GUIDE = SUITES.parents[2] / "docs/guides/undelete.md"
+GUIDE = SUITES.parents[2] / "docs/operate/undelete.md"
 KINDS = "deployments,replicasets,pods,services,endpoints,configmaps,secrets,serviceaccounts,carts"
 
 

@@ -1,0 +1,1944 @@
+openapi: 3.1.0
+info:
+  title: etcd v1 API
+  version: '1'
+  summary: The HTTP API of an event-sourced, replicated key-value store.
+  license: {name: Apache-2.0, identifier: Apache-2.0}
+  description: |
+    Every machine serves this API at its client port, and this file at `/v1/openapi.yaml`.
+    The etcd v3 API and its JSON gateway are not described here.
+
+    **Keys.** A key such as `/app/port` contains slashes. Send them as they are (`/v1/keys/app/port`), or as `%2F`
+    (`/v1/keys/app%2Fport`), as generated clients do: both name the same key. The leading slash is optional.
+    For the root, leave `{key}` empty, or give it the value `/`.
+
+    **Fields.** `POST`, `PUT` and `DELETE` take their fields in a URL-encoded body or in the query; this file shows
+    the usual place. The body takes precedence. A write refuses an unknown or repeated field. A read ignores it,
+    and names it in `X-Etcd-Ignored`. Booleans may also be `1` and `0`.
+
+    **JSON lines.** A response of the type `application/x-ndjson` has one JSON object on each line, and its schema
+    is that of one line. It has this type only if the header `Accept` begins with `application/x-ndjson`.
+    **Otherwise the same bytes are labelled `application/json`**, although they are not one JSON document.
+
+    **Responses.** Later versions may add fields. Flags that are false are mostly left out. An error is one line of
+    text, with a code for programs in `X-Etcd-Error`. After any error but 504, nothing was changed.
+
+    **HEAD** works wherever `GET` does, except for `/v1/commits` and `/v1/state`. It never waits for an event.
+
+    **Conditional headers.** There are no entity tags. So every read but a watch responds to `If-None-Match: *`
+    with 304, and to an `If-Match` other than `*` with 412.
+servers:
+  - {url: /, description: The machine that has served this file.}
+  - {url: 'http://127.0.0.1:4001', description: A local machine with the default port.}
+security: [{}, {password: []}, {token: []}, {certificate: []}]
+tags:
+  - {name: keys, description: 'Read, write and list keys.'}
+  - {name: watches, description: Follow changes.}
+  - {name: history, description: Read the past.}
+  - {name: undo, description: Put keys back.}
+  - {name: erasing, description: Remove values from the history.}
+  - {name: cluster, description: Inspect and change the cluster.}
+  - {name: quotas, description: Limit the size of subtrees.}
+  - {name: accounts, description: 'Users, roles and tokens.'}
+  - {name: monitoring, description: Health and metrics.}
+  - name: admin socket
+    description: These work only on `admin.sock` in the data directory. The client port responds with 403.
+
+paths:
+  /v1/keys/{key}:
+    parameters:
+      - $ref: '#/components/parameters/key'
+      - $ref: '#/components/parameters/exact'
+    get:
+      operationId: getKey
+      tags: [keys]
+      summary: Read a key, a directory or a subtree
+      description: |
+        | request | response |
+        |---|---|
+        | a key | one object; with `raw`, the value alone |
+        | a directory | an array of its children, sorted by name |
+        | `recursive` or `prefix` | JSON lines: one for each value, sorted by key |
+        | and `stream` | those lines, a line `STATE`, and then every later event |
+
+        `Accept: text/event-stream` makes a subtree a stream of server-sent events.
+      parameters:
+        - $ref: '#/components/parameters/raw'
+        - {name: recursive, in: query, schema: {type: boolean}, description: List all values at or below the key.}
+        - $ref: '#/components/parameters/prefix'
+        - $ref: '#/components/parameters/children'
+        - name: match
+          in: query
+          description: In a subtree, only keys whose path or value contains this text.
+          schema: {type: string}
+        - {name: ignore_case, in: query, schema: {type: boolean}, description: Ignore case in `match`.}
+        - name: leases
+          in: query
+          description: In a subtree, show the `expiration` of keys that have a lease.
+          schema: {type: boolean}
+        - $ref: '#/components/parameters/limit'
+        - $ref: '#/components/parameters/start'
+        - $ref: '#/components/parameters/at'
+        - $ref: '#/components/parameters/stale'
+        - $ref: '#/components/parameters/min_index'
+        - name: stream
+          in: query
+          description: Follow a subtree after listing it. Not with `at`, `limit` or `start`.
+          schema: {type: boolean}
+        - name: after
+          in: query
+          description: Resume a stream after this event number, without the listing.
+          schema: {$ref: '#/components/schemas/Count'}
+        - $ref: '#/components/parameters/action'
+        - $ref: '#/components/parameters/bookmarks'
+        - $ref: '#/components/parameters/timeout'
+        - $ref: '#/components/parameters/Last-Event-ID'
+        - $ref: '#/components/parameters/If-Match'
+        - $ref: '#/components/parameters/If-None-Match'
+      responses:
+        '200':
+          description: The key, the directory or the subtree.
+          headers: &read
+            X-Etcd-Index: {$ref: '#/components/headers/X-Etcd-Index'}
+            X-Etcd-Time: {$ref: '#/components/headers/X-Etcd-Time'}
+            X-Etcd-Cluster-Id: {$ref: '#/components/headers/X-Etcd-Cluster-Id'}
+            X-Raft-Index: {$ref: '#/components/headers/X-Raft-Index'}
+            X-Raft-Term: {$ref: '#/components/headers/X-Raft-Term'}
+            X-Etcd-Event: {$ref: '#/components/headers/X-Etcd-Event'}
+            X-Etcd-Next: {$ref: '#/components/headers/X-Etcd-Next'}
+            X-Etcd-Prefix: {$ref: '#/components/headers/X-Etcd-Prefix'}
+            X-Etcd-Ignored: {$ref: '#/components/headers/X-Etcd-Ignored'}
+          content:
+            application/x-ndjson:
+              schema:
+                anyOf:
+                  - $ref: '#/components/schemas/Entry'
+                  - $ref: '#/components/schemas/Bookmark'
+                  - $ref: '#/components/schemas/Event'
+                  - $ref: '#/components/schemas/StreamError'
+            application/json:
+              schema:
+                oneOf:
+                  - $ref: '#/components/schemas/Entry'
+                  - {type: array, items: {$ref: '#/components/schemas/Entry'}}
+            text/event-stream: {schema: {$ref: '#/components/schemas/ServerSentEvents'}}
+            text/plain: {schema: {type: string, description: A raw value that is UTF-8.}}
+            application/octet-stream: {schema: {description: Any other raw value.}}
+        '304': {description: 'The key exists, and the request has `If-None-Match: *`.', headers: *read}
+        '404': {$ref: '#/components/responses/NotFound'}
+        '410': {$ref: '#/components/responses/Gone'}
+        '412': {$ref: '#/components/responses/PreconditionFailed'}
+        default: {$ref: '#/components/responses/Error'}
+    put:
+      operationId: setKey
+      tags: [keys]
+      summary: Set a key, or refresh its time to live
+      description: |
+        Responds once the write is on the disks of a majority. Missing directories are created.
+        If `prevValue` or `prevExist` does not hold, the status is 400, with the code `test-failed` or `key-exists`.
+
+        With `raw`, the body is the value, and all other fields are in the query.
+      parameters: &setParameters
+        - $ref: '#/components/parameters/raw'
+        - $ref: '#/components/parameters/ttl'
+        - $ref: '#/components/parameters/prevValue'
+        - $ref: '#/components/parameters/prevExist'
+        - $ref: '#/components/parameters/timeout'
+        - $ref: '#/components/parameters/Idempotency-Key'
+        - $ref: '#/components/parameters/If-Match'
+        - $ref: '#/components/parameters/If-None-Match'
+      requestBody: {$ref: '#/components/requestBodies/Set'}
+      responses: &keyWritten
+        '200': {$ref: '#/components/responses/Changed'}
+        '404': {$ref: '#/components/responses/NotFound'}
+        '409': {$ref: '#/components/responses/Conflict'}
+        '410': {$ref: '#/components/responses/Gone'}
+        '412': {$ref: '#/components/responses/PreconditionFailed'}
+        '504': {$ref: '#/components/responses/OutcomeUnknown'}
+        '507': {$ref: '#/components/responses/NoSpace'}
+        default: {$ref: '#/components/responses/Error'}
+    post:
+      operationId: setKeyByPost
+      tags: [keys]
+      summary: The same as PUT
+      parameters: *setParameters
+      requestBody: {$ref: '#/components/requestBodies/Set'}
+      responses: *keyWritten
+    delete:
+      operationId: deleteKey
+      tags: [keys]
+      summary: Delete a key or a directory
+      parameters:
+        - $ref: '#/components/parameters/prevValue'
+        - {name: dir, in: query, schema: {type: boolean}, description: Delete an empty directory.}
+        - name: recursive
+          in: query
+          description: Delete a directory and everything below it, atomically. Not for the root.
+          schema: {type: boolean}
+        - {name: raw, in: query, schema: {type: boolean}, description: Allow an empty or binary `prevValue`.}
+        - $ref: '#/components/parameters/timeout'
+        - $ref: '#/components/parameters/Idempotency-Key'
+        - $ref: '#/components/parameters/If-Match'
+        - $ref: '#/components/parameters/If-None-Match'
+      responses: *keyWritten
+
+  /v1/testAndSet/{key}:
+    parameters:
+      - $ref: '#/components/parameters/key'
+      - $ref: '#/components/parameters/exact'
+      - $ref: '#/components/parameters/raw'
+      - $ref: '#/components/parameters/ttl'
+      - $ref: '#/components/parameters/prevValue'
+      - $ref: '#/components/parameters/timeout'
+      - $ref: '#/components/parameters/Idempotency-Key'
+      - $ref: '#/components/parameters/If-Match'
+      - $ref: '#/components/parameters/If-None-Match'
+    put:
+      operationId: testAndSet
+      tags: [keys]
+      summary: Compare and swap
+      description: A set that requires `prevValue`. If the key has another value, the error is 400 `test-failed`.
+      requestBody: {$ref: '#/components/requestBodies/TestAndSet'}
+      responses: *keyWritten
+    post:
+      operationId: testAndSetByPost
+      tags: [keys]
+      summary: The same as PUT
+      requestBody: {$ref: '#/components/requestBodies/TestAndSet'}
+      responses: *keyWritten
+
+  /v1/list/{key}:
+    get:
+      operationId: listDirectory
+      tags: [keys]
+      summary: List a directory as the etcd of 2013 did
+      description: |
+        **The response is neither one JSON document nor JSON lines**, whatever `Accept` says: it is one line of
+        objects with spaces between them. New programs should read the directory from `/v1/keys`.
+      parameters:
+        - $ref: '#/components/parameters/key'
+        - $ref: '#/components/parameters/exact'
+        - $ref: '#/components/parameters/limit'
+        - $ref: '#/components/parameters/start'
+        - $ref: '#/components/parameters/at'
+        - $ref: '#/components/parameters/stale'
+        - $ref: '#/components/parameters/min_index'
+        - $ref: '#/components/parameters/timeout'
+      responses:
+        '200':
+          description: The children, sorted by name. The schema is that of one child.
+          headers: *read
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/Child'}}
+        '404': {$ref: '#/components/responses/NotFound'}
+        '410': {$ref: '#/components/responses/Gone'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /v1/watch/{key}:
+    parameters:
+      - $ref: '#/components/parameters/key'
+      - $ref: '#/components/parameters/exact'
+      - $ref: '#/components/parameters/prefix'
+      - name: after
+        in: query
+        description: Start after this event number. 0 is the beginning of the history.
+        schema: {$ref: '#/components/schemas/Count'}
+      - name: index
+        in: query
+        description: Start at this command. 0 means now. `after` takes precedence.
+        schema: {$ref: '#/components/schemas/Count'}
+      - $ref: '#/components/parameters/children'
+      - $ref: '#/components/parameters/action'
+      - {name: stream, in: query, schema: {type: boolean}, description: 'Send every event, as JSON lines.'}
+      - $ref: '#/components/parameters/bookmarks'
+      - name: timeout
+        in: query
+        description: Seconds after which the watch ends. By default, it does not.
+        schema: {type: number, minimum: 0}
+      - $ref: '#/components/parameters/Last-Event-ID'
+    get:
+      operationId: watch
+      tags: [watches]
+      summary: Wait for the next event at or below a key, or stream all of them
+      description: |
+        To miss no event, send `X-Etcd-Event` of each response as `after` of the next request.
+        With `Accept: text/event-stream`, the response is a stream of server-sent events.
+      responses: &watched
+        '200':
+          description: One event, or a stream.
+          headers: *read
+          content:
+            application/x-ndjson:
+              schema:
+                anyOf:
+                  - $ref: '#/components/schemas/Event'
+                  - $ref: '#/components/schemas/Bookmark'
+                  - $ref: '#/components/schemas/StreamError'
+            application/json: {schema: {$ref: '#/components/schemas/Change'}}
+            text/event-stream: {schema: {$ref: '#/components/schemas/ServerSentEvents'}}
+        '204': {description: 'Nothing has happened within the timeout, or the machine stops.', headers: *read}
+        '410': {$ref: '#/components/responses/Gone'}
+        default: {$ref: '#/components/responses/Error'}
+    post:
+      operationId: watchByPost
+      tags: [watches]
+      summary: The same as GET
+      responses: *watched
+
+  /v1/commits:
+    get:
+      operationId: streamCommits
+      tags: [watches]
+      summary: Stream the result of every command, expiry and clock tick
+      description: Only for `root`. The stream does not end by itself.
+      parameters:
+        - name: after
+          in: query
+          description: Resume after this commit, as `INDEX-EVENT-TIME-DIGEST`. The time is in nanoseconds since 1970.
+          schema: {type: string}
+        - $ref: '#/components/parameters/timeout'
+      responses:
+        '200':
+          description: JSON lines.
+          headers: *read
+          content:
+            application/x-ndjson: {schema: {$ref: '#/components/schemas/CommitLine'}}
+        '410': {$ref: '#/components/responses/Gone'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /v1/pulse:
+    get:
+      operationId: streamPulse
+      tags: [watches]
+      summary: Stream a summary of the changes
+      description: Sends up to four lines a second, and at least one every 5 s. The stream does not end by itself.
+      parameters:
+        - $ref: '#/components/parameters/directory'
+        - $ref: '#/components/parameters/exact'
+        - $ref: '#/components/parameters/timeout'
+      responses:
+        '200':
+          description: 'JSON lines, or server-sent events for `Accept: text/event-stream`.'
+          headers: *read
+          content:
+            application/x-ndjson:
+              schema:
+                anyOf:
+                  - $ref: '#/components/schemas/Pulse'
+                  - $ref: '#/components/schemas/StreamError'
+            text/event-stream: {schema: {$ref: '#/components/schemas/ServerSentEvents'}}
+        default: {$ref: '#/components/responses/Error'}
+
+  /v1/history/{key}:
+    get:
+      operationId: getHistory
+      tags: [history]
+      summary: List the events of a key or a subtree
+      parameters:
+        - $ref: '#/components/parameters/key'
+        - $ref: '#/components/parameters/exact'
+        - $ref: '#/components/parameters/prefix'
+        - {name: recursive, in: query, schema: {type: boolean}, description: Include the keys below it.}
+        - name: from
+          in: query
+          description: The beginning of the span, which is included.
+          schema: {$ref: '#/components/schemas/PointInTime'}
+        - $ref: '#/components/parameters/to'
+        - {name: by, in: query, schema: {$ref: '#/components/schemas/Name'}, description: Only changes by this user.}
+        - name: pattern
+          in: query
+          description: Only keys that match one of these patterns. Implies `recursive`.
+          schema: {$ref: '#/components/schemas/Patterns'}
+        - {name: reverse, in: query, schema: {type: boolean}, description: Begin with the newest event.}
+        - {name: detail, in: query, schema: {type: boolean}, description: Add `revision` and `manager`.}
+        - {name: limit, in: query, schema: {type: integer, minimum: 1}, description: The maximum number of events.}
+        - $ref: '#/components/parameters/stale'
+        - $ref: '#/components/parameters/min_index'
+        - $ref: '#/components/parameters/timeout'
+      responses:
+        '200':
+          description: JSON lines. Only a mirror has gaps.
+          headers: *read
+          content:
+            application/x-ndjson:
+              schema:
+                anyOf:
+                  - $ref: '#/components/schemas/Event'
+                  - $ref: '#/components/schemas/Gap'
+                  - $ref: '#/components/schemas/StreamError'
+        '410': {$ref: '#/components/responses/Gone'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /v1/diff/{key}:
+    get:
+      operationId: getDiff
+      tags: [history]
+      summary: Compare a subtree at two points in time
+      parameters:
+        - $ref: '#/components/parameters/key'
+        - $ref: '#/components/parameters/exact'
+        - $ref: '#/components/parameters/prefix'
+        - name: from
+          in: query
+          required: true
+          description: The earlier state.
+          schema: {$ref: '#/components/schemas/PointInTime'}
+        - $ref: '#/components/parameters/to'
+        - $ref: '#/components/parameters/stale'
+        - $ref: '#/components/parameters/min_index'
+        - $ref: '#/components/parameters/timeout'
+      responses:
+        '200':
+          description: JSON lines, one for each key that differs.
+          headers: *read
+          content:
+            application/x-ndjson: {schema: {$ref: '#/components/schemas/Difference'}}
+        '410': {$ref: '#/components/responses/Gone'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /v1/timeline:
+    get:
+      operationId: getTimeline
+      tags: [history]
+      summary: Divide the history into parts with equally many commands
+      parameters:
+        - $ref: '#/components/parameters/directory'
+        - $ref: '#/components/parameters/exact'
+        - name: limit
+          in: query
+          description: The number of parts. More than 1,000 count as 1,000.
+          schema: {type: integer, minimum: 1, default: 100}
+        - $ref: '#/components/parameters/stale'
+        - $ref: '#/components/parameters/min_index'
+        - $ref: '#/components/parameters/timeout'
+      responses:
+        '200':
+          description: JSON lines, one for the end of each part.
+          headers: *read
+          content:
+            application/x-ndjson: {schema: {$ref: '#/components/schemas/TimelinePart'}}
+        default: {$ref: '#/components/responses/Error'}
+
+  /v1/top/{key}:
+    get:
+      operationId: getTop
+      tags: [history]
+      summary: Find the top writers and the largest data
+      description: Counts the keys that the user may read, except those of the system. The root stands for all keys.
+      parameters:
+        - $ref: '#/components/parameters/key'
+        - $ref: '#/components/parameters/exact'
+        - name: prefix
+          in: query
+          description: In place of a key, all keys that begin with these bytes.
+          schema: {type: string, minLength: 1}
+        - name: from
+          in: query
+          description: The state after which changes count. By default, five minutes ago.
+          schema: {$ref: '#/components/schemas/PointInTime'}
+        - $ref: '#/components/parameters/to'
+        - name: limit
+          in: query
+          description: The rows of each table. More than 1,000 count as 1,000.
+          schema: {type: integer, minimum: 1, default: 10}
+        - name: sort
+          in: query
+          description: The order of the writers.
+          schema: {type: string, enum: [changes, bytes], default: changes}
+        - name: depth
+          in: query
+          description: Group keys by this many parts after the key. A part ends with `/` or `:`.
+          schema: {type: integer, minimum: 1, maximum: 8}
+        - $ref: '#/components/parameters/stale'
+        - $ref: '#/components/parameters/min_index'
+        - $ref: '#/components/parameters/timeout'
+      responses:
+        '200':
+          description: The report.
+          headers: *read
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/Top'}}
+        '410': {$ref: '#/components/responses/Gone'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /v1/state:
+    get:
+      operationId: getState
+      tags: [history]
+      summary: Read the whole state, for `etcd snapshot`
+      description: Only for `root`.
+      parameters:
+        - $ref: '#/components/parameters/at'
+        - $ref: '#/components/parameters/stale'
+        - $ref: '#/components/parameters/min_index'
+        - $ref: '#/components/parameters/timeout'
+      responses:
+        '200':
+          description: JSON lines, a header and then the items of a checkpoint.
+          headers: *read
+          content:
+            application/x-ndjson: {schema: {type: object, description: The format may change with any version.}}
+        '410': {$ref: '#/components/responses/Gone'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /v1/decode:
+    post:
+      operationId: decodeValue
+      tags: [history]
+      summary: Show a value, or the difference between two, as lines of text
+      description: Reads no keys. Its fields must be in the body, which may have 10 MiB.
+      requestBody:
+        required: true
+        content:
+          application/x-www-form-urlencoded:
+            schema:
+              type: object
+              description: Either `value`, or one or both of `from` and `to`.
+              properties:
+                value: {$ref: '#/components/schemas/Value'}
+                from: {$ref: '#/components/schemas/Value'}
+                to: {$ref: '#/components/schemas/Value'}
+                show_secrets: {type: boolean, description: Do not mask secrets. Only `true` or `false`.}
+      responses:
+        '200':
+          description: The lines.
+          headers: *read
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/Decoded'}}
+        default: {$ref: '#/components/responses/Error'}
+
+  /v1/undo/{key}:
+    post:
+      operationId: undo
+      tags: [undo]
+      summary: Plan an undo, or apply a plan
+      description: |
+        Select the changes with `at`, `from` or `lost`. Send the request with `dry_run` to get a plan.
+        Then send it again with `plan` in place of `dry_run`.
+      parameters: &revertParameters
+        - $ref: '#/components/parameters/key'
+        - $ref: '#/components/parameters/Idempotency-Key'
+      requestBody:
+        required: true
+        content:
+          application/x-www-form-urlencoded:
+            schema:
+              allOf:
+                - $ref: '#/components/schemas/Selection'
+                - type: object
+                  properties:
+                    skip: {$ref: '#/components/schemas/Patterns', description: Not these keys or those below them.}
+                    lost:
+                      type: boolean
+                      description: On a mirror, select what a restored etcd has lost. `at` may only be `rev:N`.
+                    include:
+                      type: string
+                      description: Also change keys with these hazards, with commas between them.
+                      examples: ['lease,orphan']
+                    plan: {type: string, description: Make exactly the changes of this plan. A write requires it.}
+                    within:
+                      type: string
+                      description: In a dry run, leave alone the keys that have changed since this plan.
+      responses: &reverted
+        '200': {$ref: '#/components/responses/Reverted'}
+        '404': {$ref: '#/components/responses/NotFound'}
+        '409': {$ref: '#/components/responses/Conflict'}
+        '410': {$ref: '#/components/responses/Gone'}
+        '504': {$ref: '#/components/responses/OutcomeUnknown'}
+        '507': {$ref: '#/components/responses/NoSpace'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /v1/restore/{key}:
+    post:
+      operationId: revert
+      tags: [undo]
+      summary: Revert keys in one step, without a plan
+      description: Select the changes with `at` or `from`.
+      parameters: *revertParameters
+      requestBody:
+        required: true
+        content:
+          application/x-www-form-urlencoded:
+            schema:
+              allOf:
+                - $ref: '#/components/schemas/Selection'
+                - type: object
+                  properties:
+                    ttl:
+                      type: string
+                      description: Keys get the time that they had left, keep their old deadline, or get none.
+                      enum: [rest, keep, drop]
+                      default: rest
+                    for_source: {type: boolean, description: 'In a dry run on a mirror, list the writes for its etcd.'}
+      responses: *reverted
+
+  /v1/erase/{key}:
+    post:
+      operationId: erase
+      tags: [erasing]
+      summary: Erase the earlier values of a key, or of all keys with a prefix
+      description: Only for `root`. Current values stay.
+      parameters:
+        - $ref: '#/components/parameters/key'
+      requestBody:
+        content:
+          application/x-www-form-urlencoded:
+            schema:
+              type: object
+              properties:
+                exact: {type: string, description: 'In place of the path, a key as it is written.'}
+                prefix: {type: string, description: 'In place of a key, all keys that begin with these bytes.'}
+                before: {$ref: '#/components/schemas/PointInTime', description: Only values replaced by then.}
+                dry_run: {type: boolean, description: Only count the values.}
+                timeout: {$ref: '#/components/schemas/Timeout'}
+      responses:
+        '200':
+          description: The erasure, or the counts of a dry run.
+          headers: *read
+          content:
+            application/json:
+              schema:
+                oneOf:
+                  - $ref: '#/components/schemas/Erasure'
+                  - $ref: '#/components/schemas/Erasable'
+        '409': {$ref: '#/components/responses/Conflict'}
+        '410': {$ref: '#/components/responses/Gone'}
+        '504': {$ref: '#/components/responses/OutcomeUnknown'}
+        '507': {$ref: '#/components/responses/NoSpace'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /v1/retention:
+    parameters:
+      - $ref: '#/components/parameters/timeout'
+    get:
+      operationId: listRetention
+      tags: [erasing]
+      summary: List the retention settings
+      responses:
+        '200':
+          description: JSON lines, or one empty line if there are no settings.
+          headers: *read
+          content:
+            application/x-ndjson: {schema: {$ref: '#/components/schemas/Retention'}}
+        default: {$ref: '#/components/responses/Error'}
+    put:
+      operationId: setRetention
+      tags: [erasing]
+      summary: Erase the earlier values of a prefix automatically
+      requestBody: {$ref: '#/components/requestBodies/Retention'}
+      responses: &retentionChanged
+        '200':
+          description: The setting.
+          headers: *read
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/Retention'}}
+        '404': {$ref: '#/components/responses/NotFound'}
+        '409': {$ref: '#/components/responses/Conflict'}
+        '504': {$ref: '#/components/responses/OutcomeUnknown'}
+        '507': {$ref: '#/components/responses/NoSpace'}
+        default: {$ref: '#/components/responses/Error'}
+    post:
+      operationId: setRetentionByPost
+      tags: [erasing]
+      summary: The same as PUT
+      requestBody: {$ref: '#/components/requestBodies/Retention'}
+      responses: *retentionChanged
+    delete:
+      operationId: removeRetention
+      tags: [erasing]
+      summary: Remove a retention setting
+      parameters:
+        - {name: prefix, in: query, required: true, schema: {type: string, minLength: 1}, description: Its prefix.}
+      responses: *retentionChanged
+
+  /v1/quotas/{key}:
+    parameters:
+      - $ref: '#/components/parameters/key'
+      - $ref: '#/components/parameters/timeout'
+    get:
+      operationId: listQuotas
+      tags: [quotas]
+      summary: List the quotas at or below a key
+      parameters:
+        - $ref: '#/components/parameters/stale'
+        - $ref: '#/components/parameters/min_index'
+      responses:
+        '200':
+          description: JSON lines, or one empty line if there are no quotas.
+          headers: *read
+          content:
+            application/x-ndjson: {schema: {$ref: '#/components/schemas/Quota'}}
+        default: {$ref: '#/components/responses/Error'}
+    put:
+      operationId: setQuota
+      tags: [quotas]
+      summary: Limit the size of the keys and values of a subtree
+      requestBody: {$ref: '#/components/requestBodies/Quota'}
+      responses: &settingChanged
+        '200':
+          $ref: '#/components/responses/Changed'
+          description: The change of the key below `/_etcd` that stores the setting.
+        '404': {$ref: '#/components/responses/NotFound'}
+        '409': {$ref: '#/components/responses/Conflict'}
+        '504': {$ref: '#/components/responses/OutcomeUnknown'}
+        '507': {$ref: '#/components/responses/NoSpace'}
+        default: {$ref: '#/components/responses/Error'}
+    post:
+      operationId: setQuotaByPost
+      tags: [quotas]
+      summary: The same as PUT
+      requestBody: {$ref: '#/components/requestBodies/Quota'}
+      responses: *settingChanged
+    delete:
+      operationId: removeQuota
+      tags: [quotas]
+      summary: Remove a quota
+      responses: *settingChanged
+
+  /v1/auth:
+    parameters:
+      - $ref: '#/components/parameters/timeout'
+    put:
+      operationId: setAuthentication
+      tags: [accounts]
+      summary: Enable or disable authentication
+      description: To enable it, the user `root` must have a password.
+      requestBody: {$ref: '#/components/requestBodies/Authentication'}
+      responses: *settingChanged
+    post:
+      operationId: setAuthenticationByPost
+      tags: [accounts]
+      summary: The same as PUT
+      requestBody: {$ref: '#/components/requestBodies/Authentication'}
+      responses: *settingChanged
+
+  /v1/auth/whoami:
+    get:
+      operationId: whoami
+      tags: [accounts]
+      summary: Show the user of this request, and what it may do
+      responses:
+        '200':
+          description: The account.
+          headers: *read
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/Account'}}
+        default: {$ref: '#/components/responses/Error'}
+
+  /v1/auth/users/{user}:
+    parameters:
+      - $ref: '#/components/parameters/user'
+      - $ref: '#/components/parameters/timeout'
+    post:
+      operationId: addUser
+      tags: [accounts]
+      summary: Add a user, with or without a password
+      requestBody:
+        content:
+          application/x-www-form-urlencoded:
+            schema:
+              type: object
+              properties:
+                password: {$ref: '#/components/schemas/Password'}
+      responses: *settingChanged
+    put:
+      operationId: setPassword
+      tags: [accounts]
+      summary: Change the password of a user
+      requestBody:
+        required: true
+        content:
+          application/x-www-form-urlencoded:
+            schema:
+              type: object
+              required: [password]
+              properties:
+                password: {$ref: '#/components/schemas/Password'}
+      responses: *settingChanged
+    delete:
+      operationId: removeUser
+      tags: [accounts]
+      summary: Remove a user
+      responses: *settingChanged
+
+  /v1/auth/users/{user}/roles/{role}:
+    parameters:
+      - $ref: '#/components/parameters/user'
+      - $ref: '#/components/parameters/role'
+      - $ref: '#/components/parameters/timeout'
+    put: {operationId: grantRole, tags: [accounts], summary: Grant a role to a user, responses: *settingChanged}
+    post: {operationId: grantRoleByPost, tags: [accounts], summary: The same as PUT, responses: *settingChanged}
+    delete: {operationId: revokeRole, tags: [accounts], summary: Revoke a role, responses: *settingChanged}
+
+  /v1/auth/roles/{role}:
+    parameters:
+      - $ref: '#/components/parameters/role'
+      - $ref: '#/components/parameters/timeout'
+    put: {operationId: addRole, tags: [accounts], summary: Add a role, responses: *settingChanged}
+    post: {operationId: addRoleByPost, tags: [accounts], summary: The same as PUT, responses: *settingChanged}
+    delete: {operationId: removeRole, tags: [accounts], summary: Remove a role, responses: *settingChanged}
+
+  /v1/auth/roles/{role}/grants:
+    parameters:
+      - $ref: '#/components/parameters/role'
+      - $ref: '#/components/parameters/timeout'
+    put:
+      operationId: grantPermission
+      tags: [accounts]
+      summary: Grant a role access to keys
+      requestBody: {$ref: '#/components/requestBodies/Grant'}
+      responses: *settingChanged
+    post:
+      operationId: grantPermissionByPost
+      tags: [accounts]
+      summary: The same as PUT
+      requestBody: {$ref: '#/components/requestBodies/Grant'}
+      responses: *settingChanged
+    delete:
+      operationId: revokePermission
+      tags: [accounts]
+      summary: Revoke the access of a role to keys
+      description: Takes one of `key`, `exact`, `range` and `all`.
+      parameters:
+        - {name: key, in: query, schema: {type: string}, description: This key and those below it.}
+        - {name: exact, in: query, schema: {type: string}, description: The same for a key as it is written.}
+        - {name: range, in: query, schema: {type: string}, description: 'The keys of the range `START,END`.'}
+        - {name: all, in: query, schema: {type: boolean}, description: All keys.}
+      responses: *settingChanged
+
+  /v1/auth/tokens:
+    post:
+      operationId: addToken
+      tags: [accounts]
+      summary: Create a token for a user, or a join token
+      requestBody:
+        required: true
+        content:
+          application/x-www-form-urlencoded:
+            schema:
+              type: object
+              description: Either `user` or `newcomer`.
+              properties:
+                user: {$ref: '#/components/schemas/Name'}
+                newcomer: {type: boolean, description: Create a token with which a machine joins.}
+                ttl: {$ref: '#/components/schemas/Ttl'}
+                timeout: {$ref: '#/components/schemas/Timeout'}
+      responses:
+        '200':
+          description: The token, which cannot be read again.
+          headers: *read
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/Token'}}
+        '404': {$ref: '#/components/responses/NotFound'}
+        '409': {$ref: '#/components/responses/Conflict'}
+        '504': {$ref: '#/components/responses/OutcomeUnknown'}
+        '507': {$ref: '#/components/responses/NoSpace'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /v1/auth/tokens/{id}:
+    delete:
+      operationId: removeToken
+      tags: [accounts]
+      summary: Remove a token
+      parameters:
+        - {name: id, in: path, required: true, schema: {type: string}, description: The last part of its `key`.}
+        - $ref: '#/components/parameters/timeout'
+      responses: *settingChanged
+
+  /v1/machines:
+    get:
+      operationId: listMachines
+      tags: [cluster]
+      summary: List the machines
+      parameters:
+        - {name: detail, in: query, schema: {type: boolean}, description: Respond with JSON.}
+        - {name: verbose, in: query, schema: {type: boolean}, description: 'With `detail`, add each `status`.'}
+        - $ref: '#/components/parameters/timeout'
+      responses:
+        '200':
+          description: The machines.
+          headers: *read
+          content:
+            text/plain: {schema: {type: string, description: 'The client URLs, with a comma and a space between them.'}}
+            application/json: {schema: {type: array, items: {$ref: '#/components/schemas/Machine'}}}
+        default: {$ref: '#/components/responses/Error'}
+
+  /v1/machines/{name}:
+    parameters: &machineParameters
+      - {name: name, in: path, required: true, schema: {type: string}, description: The name of the machine.}
+      - $ref: '#/components/parameters/timeout'
+    delete:
+      operationId: removeMachine
+      tags: [cluster]
+      summary: Remove a machine from the cluster
+      responses: &machineChanged
+        '204': {description: The change is made., headers: *read}
+        '404': {$ref: '#/components/responses/NotFound'}
+        '409': {$ref: '#/components/responses/Conflict'}
+        '504': {$ref: '#/components/responses/OutcomeUnknown'}
+        '507': {$ref: '#/components/responses/NoSpace'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /v1/machines/{name}/lead:
+    parameters: *machineParameters
+    post: {operationId: moveLeader, tags: [cluster], summary: Make a machine the leader, responses: *machineChanged}
+
+  /v1/machines/{name}/promote:
+    parameters: *machineParameters
+    post:
+      operationId: promoteMachine
+      tags: [cluster]
+      summary: Give a learner or a replica a vote
+      responses: *machineChanged
+
+  /v1/leader:
+    get:
+      operationId: getLeader
+      tags: [cluster]
+      summary: Show the peer URL of the leader
+      responses: &text
+        '200': {$ref: '#/components/responses/Text'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /leader:
+    get: {operationId: getLeaderUnversioned, tags: [cluster], summary: The same as `/v1/leader`, responses: *text}
+
+  /version:
+    get:
+      operationId: getVersion
+      tags: [cluster]
+      summary: Show the version of this machine
+      description: The text is like `etcd 0.8.0`. The port for clients of etcd v3 responds with the JSON of etcd.
+      security: []
+      responses: *text
+
+  /v1/openapi.yaml:
+    get:
+      operationId: getDescription
+      tags: [cluster]
+      summary: Get this file
+      security: []
+      responses:
+        '200':
+          description: The description of the API that this machine serves.
+          headers: *read
+          content:
+            application/yaml: {}
+        default: {$ref: '#/components/responses/Error'}
+
+  /v1/mirror:
+    get:
+      operationId: getMirror
+      tags: [cluster]
+      summary: Show the state of a mirror
+      parameters:
+        - $ref: '#/components/parameters/timeout'
+      responses:
+        '200':
+          description: The state.
+          headers: *read
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/Mirror'}}
+        '404': {$ref: '#/components/responses/NotFound', description: The cluster is not a mirror.}
+        default: {$ref: '#/components/responses/Error'}
+
+  /v1/mirror/verify:
+    post:
+      operationId: verifyMirror
+      tags: [cluster]
+      summary: Compare all keys of a mirror with its etcd
+      description: Only for `root`. The default timeout is six hours.
+      parameters:
+        - $ref: '#/components/parameters/timeout'
+      responses:
+        '200':
+          description: The comparison.
+          headers: *read
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/Comparison'}}
+        '404': {$ref: '#/components/responses/NotFound', description: The cluster is not a mirror.}
+        '409':
+          $ref: '#/components/responses/Conflict'
+          description: The mirror has diverged, or this machine has no `--mirror`.
+        default: {$ref: '#/components/responses/Error'}
+
+  /health:
+    get:
+      operationId: getHealth
+      tags: [monitoring]
+      summary: Check that the machine serves reads and writes
+      security: []
+      parameters:
+        - name: serializable
+          in: query
+          description: Need no majority. Any value but `true` counts as false.
+          schema: {type: boolean}
+        - name: exclude
+          in: query
+          description: '`NOSPACE` ignores a full disk and the data limit.'
+          schema: {type: string}
+        - $ref: '#/components/parameters/probeTimeout'
+      responses:
+        '200':
+          description: It does.
+          headers: *read
+          content: &health
+            application/json: {schema: {$ref: '#/components/schemas/Health'}}
+        default:
+          description: 503 if it does not. All errors of this path are JSON.
+          headers: &error
+            X-Etcd-Error: {$ref: '#/components/headers/X-Etcd-Error'}
+            X-Etcd-Condition: {$ref: '#/components/headers/X-Etcd-Condition'}
+            X-Etcd-Gap: {$ref: '#/components/headers/X-Etcd-Gap'}
+            X-Etcd-Replayed: {$ref: '#/components/headers/X-Etcd-Replayed'}
+            X-Etcd-Prefix: {$ref: '#/components/headers/X-Etcd-Prefix'}
+            X-Etcd-Ignored: {$ref: '#/components/headers/X-Etcd-Ignored'}
+            X-Etcd-Index: {$ref: '#/components/headers/X-Etcd-Index'}
+            X-Etcd-Time: {$ref: '#/components/headers/X-Etcd-Time'}
+            X-Etcd-Cluster-Id: {$ref: '#/components/headers/X-Etcd-Cluster-Id'}
+            X-Raft-Index: {$ref: '#/components/headers/X-Raft-Index'}
+            X-Raft-Term: {$ref: '#/components/headers/X-Raft-Term'}
+            Retry-After: {schema: {type: integer}, description: 'Seconds to wait, with 429 and most of 503.'}
+            Allow: {schema: {type: string}, description: 'The methods of the path, with 405.'}
+            WWW-Authenticate: {schema: {type: string}, description: 'The schemes, with 401.'}
+          content: *health
+
+  /readyz:
+    get:
+      operationId: checkReadiness
+      tags: [monitoring]
+      summary: Run all checks of readiness
+      description: If one fails, the status is 503, with a line for each check. Unknown fields are refused.
+      security: []
+      parameters: &readyParameters
+        - {name: exclude, in: query, schema: {type: string}, description: 'Checks to skip, with commas between them.'}
+        - {name: verbose, in: query, schema: {type: boolean}, description: List the checks.}
+        - $ref: '#/components/parameters/probeTimeout'
+      responses: *text
+
+  /readyz/{check}:
+    parameters:
+      - name: check
+        in: path
+        required: true
+        description: '`data_corruption` is the name that etcd has for `archive_intact`.'
+        schema:
+          type: string
+          enum: [serializable_read, linearizable_read, non_learner, disk_room, disk_writes, archive_intact,
+                 data_corruption, events_stored]
+    get:
+      operationId: runCheck
+      tags: [monitoring]
+      summary: Run one check of readiness
+      description: '`exclude` has no effect here.'
+      security: []
+      parameters: *readyParameters
+      responses:
+        '200': {$ref: '#/components/responses/Text'}
+        '404': {$ref: '#/components/responses/NotFound'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /livez:
+    get:
+      operationId: checkLiveness
+      tags: [monitoring]
+      summary: Check that the process responds
+      security: []
+      responses: *text
+
+  /livez/serializable_read:
+    get:
+      operationId: checkLivenessByName
+      tags: [monitoring]
+      summary: The same as `/livez`
+      security: []
+      responses: *text
+
+  /metrics:
+    get:
+      operationId: getMetrics
+      tags: [monitoring]
+      summary: Get the metrics, in the text format of Prometheus
+      responses: *text
+
+  /v1/backup:
+    post:
+      operationId: backUp
+      tags: [admin socket]
+      summary: Back up the log of this machine (admin socket only)
+      description: Copies as much as the timeout allows. Repeat the request until `all` is true.
+      requestBody:
+        required: true
+        content:
+          application/x-www-form-urlencoded:
+            schema:
+              type: object
+              required: [to]
+              properties:
+                to: {type: string, description: 'A directory, or an `s3://` URL.'}
+                recipient: {type: string, description: Encrypt for this public key of age.}
+                timeout: {$ref: '#/components/schemas/Timeout'}
+      responses:
+        '200':
+          description: How far the backup reaches.
+          headers: *read
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/Backup'}}
+        default: {$ref: '#/components/responses/Error'}
+
+  /v1/damage:
+    get:
+      operationId: getDamage
+      tags: [admin socket]
+      summary: Show the history that would go with a damaged file (admin socket only)
+      responses:
+        '200':
+          description: The file, and the end of that history.
+          headers: *read
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/Damage'}}
+        '409': {$ref: '#/components/responses/Conflict', description: 'There is no damage, or it cannot be deleted.'}
+        default: {$ref: '#/components/responses/Error'}
+    post:
+      operationId: dropDamagedHistory
+      tags: [admin socket]
+      summary: Delete that history (admin socket only)
+      requestBody:
+        required: true
+        content:
+          application/x-www-form-urlencoded:
+            schema:
+              type: object
+              required: [to]
+              properties:
+                to: {$ref: '#/components/schemas/Count', description: 'Its `lastIndex`, as a confirmation.'}
+                timeout: {$ref: '#/components/schemas/Timeout'}
+      responses:
+        '204': {description: The history is deleted., headers: *read}
+        '409': {$ref: '#/components/responses/Conflict'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /v1/auth/authority:
+    post:
+      operationId: rotateAuthority
+      tags: [admin socket]
+      summary: Rotate the certificate authority between machines (admin socket only)
+      parameters:
+        - {name: timeout, in: query, schema: {type: number}, description: Has no effect.}
+      responses:
+        '200':
+          description: The names of the machines.
+          headers: *read
+          content:
+            application/json: {schema: {type: array, items: {type: string}}}
+        '409': {$ref: '#/components/responses/Conflict'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /debug:
+    get:
+      operationId: getDebugState
+      tags: [admin socket]
+      summary: Show the internal state, for bug reports (admin socket only)
+      responses: *text
+
+components:
+  securitySchemes:
+    password: {type: http, scheme: basic, description: Credentials are needed once authentication is enabled.}
+    token: {type: http, scheme: bearer}
+    certificate: {type: mutualTLS, description: The common name of the certificate is the user.}
+
+  parameters:
+    key:
+      name: key
+      in: path
+      required: true
+      description: A key or directory, of up to 4096 bytes and 128 parts. It is normalized, so `a//b/../c` is `/a/c`.
+      schema: {type: string, examples: [app/port]}
+    user: {name: user, in: path, required: true, schema: {$ref: '#/components/schemas/Name'}}
+    role: {name: role, in: path, required: true, schema: {$ref: '#/components/schemas/Name'}}
+    exact:
+      name: exact
+      in: query
+      description: |
+        A key as it is written, for those of etcd v3 that no path names, like `service/web`. The path must be the root.
+        In a read, the empty text stands for all keys.
+      schema: {type: string}
+    prefix:
+      name: prefix
+      in: query
+      description: All keys that begin with these bytes. It is ignored beside a key, `exact` or `children`.
+      schema: {type: string}
+    directory: {name: prefix, in: query, schema: {type: string, default: /}, description: Only this subtree.}
+    children: {name: children, in: query, schema: {type: boolean}, description: Only the direct children.}
+    raw: {name: raw, in: query, schema: {type: boolean}, description: 'The body is the value, byte for byte.'}
+    ttl: {name: ttl, in: query, schema: {$ref: '#/components/schemas/Ttl'}}
+    prevValue: {name: prevValue, in: query, schema: {$ref: '#/components/schemas/PrevValue'}}
+    prevExist: {name: prevExist, in: query, schema: {$ref: '#/components/schemas/PrevExist'}}
+    limit:
+      name: limit
+      in: query
+      description: The entries of a page. Each page but the last has `X-Etcd-Next`.
+      schema: {type: integer, minimum: 1}
+    start:
+      name: start
+      in: query
+      description: The first entry of a page, relative to the directory.
+      schema: {type: string}
+    at: {name: at, in: query, schema: {$ref: '#/components/schemas/PointInTime'}, description: Read an earlier state.}
+    to:
+      name: to
+      in: query
+      description: The end of the span, which is included. By default, now.
+      schema: {$ref: '#/components/schemas/PointInTime'}
+    stale:
+      name: stale
+      in: query
+      description: Read what this machine has, even without a majority. By default, reads are linearizable.
+      schema: {type: boolean}
+    min_index:
+      name: min_index
+      in: query
+      description: Read what this machine has, once it has applied this command.
+      schema: {$ref: '#/components/schemas/Count'}
+    action:
+      name: action
+      in: query
+      description: Only these kinds of events. By default, all but `refresh`.
+      explode: false
+      schema: {type: array, minItems: 1, items: {type: string, enum: [set, delete, expire, refresh]}}
+    bookmarks:
+      name: bookmarks
+      in: query
+      description: In a stream, send a bookmark after 15 s of silence and at the end.
+      schema: {type: boolean}
+    timeout: {name: timeout, in: query, schema: {$ref: '#/components/schemas/Timeout'}}
+    probeTimeout:
+      name: timeout
+      in: query
+      description: Seconds to wait. More than 5 count as 5.
+      schema: {type: number, minimum: 0, default: 0.9}
+    Idempotency-Key:
+      name: Idempotency-Key
+      in: header
+      description: Makes the write take effect only once. A retry gets the first response, for up to ten minutes.
+      schema: {type: string, pattern: '^[!-~]{1,64}$'}
+    If-Match:
+      name: If-Match
+      in: header
+      description: Requires that the key exists.
+      schema: {type: string, enum: ['*']}
+    If-None-Match:
+      name: If-None-Match
+      in: header
+      description: Requires that the key does not exist.
+      schema: {type: string, enum: ['*']}
+    Last-Event-ID:
+      name: Last-Event-ID
+      in: header
+      description: Takes the place of `after`. A browser sends it when it resumes server-sent events.
+      schema: {$ref: '#/components/schemas/Count'}
+
+  requestBodies:
+    Set:
+      required: true
+      content:
+        application/x-www-form-urlencoded:
+          schema:
+            type: object
+            properties:
+              value: {$ref: '#/components/schemas/Value', minLength: 1, description: Required except in a refresh.}
+              ttl: {$ref: '#/components/schemas/Ttl'}
+              prevValue: {$ref: '#/components/schemas/PrevValue'}
+              prevExist: {$ref: '#/components/schemas/PrevExist'}
+              refresh: {type: boolean, description: Only give the key a new `ttl`. This makes no event.}
+        application/octet-stream: {schema: {description: 'The value, with `raw`.'}}
+    TestAndSet:
+      required: true
+      content:
+        application/x-www-form-urlencoded:
+          schema:
+            type: object
+            required: [value, prevValue]
+            properties:
+              value: {$ref: '#/components/schemas/Value', minLength: 1}
+              prevValue: {$ref: '#/components/schemas/PrevValue'}
+              ttl: {$ref: '#/components/schemas/Ttl'}
+        application/octet-stream: {schema: {description: 'The value, with `raw`.'}}
+    Retention:
+      required: true
+      content:
+        application/x-www-form-urlencoded:
+          schema:
+            type: object
+            required: [prefix, seconds]
+            properties:
+              prefix: {type: string, minLength: 1, description: All keys that begin with these bytes.}
+              seconds: {$ref: '#/components/schemas/Count', description: How long a replaced value is kept.}
+    Quota:
+      required: true
+      content:
+        application/x-www-form-urlencoded:
+          schema:
+            type: object
+            required: [bytes]
+            properties:
+              bytes: {type: string, description: 'A size, with or without a unit.', examples: [100MiB]}
+    Authentication:
+      required: true
+      content:
+        application/x-www-form-urlencoded:
+          schema:
+            type: object
+            required: [enabled]
+            properties:
+              enabled: {type: boolean}
+    Grant:
+      required: true
+      content:
+        application/x-www-form-urlencoded:
+          schema:
+            type: object
+            description: Takes one of `key`, `exact`, `range` and `all`.
+            required: [right]
+            properties:
+              right: {type: string, enum: [read, write, readwrite]}
+              key: {type: string, description: This key and those below it.}
+              exact: {type: string, description: The same for a key as it is written.}
+              range: {type: string, description: 'The keys of the range `START,END`.'}
+              all: {type: boolean, description: All keys.}
+
+  headers:
+    X-Etcd-Index:
+      description: |
+        The last command of the state that is shown. Every response has this header and the next four, except while
+        the machine starts, and if the HTTP message is refused.
+      schema: {$ref: '#/components/schemas/Count'}
+    X-Etcd-Time: {schema: {$ref: '#/components/schemas/Time'}, description: The logged time of that state.}
+    X-Etcd-Cluster-Id: {schema: {type: string}, description: The cluster in which indexes and event numbers are valid.}
+    X-Raft-Index: {schema: {$ref: '#/components/schemas/Count'}, description: The last Raft entry of that state.}
+    X-Raft-Term: {schema: {$ref: '#/components/schemas/Count'}, description: The term of that entry.}
+    X-Etcd-Event:
+      description: The `after` for a following watch. Sent after a write of one key, a long poll or a subtree.
+      schema: {$ref: '#/components/schemas/Count'}
+    X-Etcd-Next: {schema: {type: string}, description: The `start` of the next page. It is already percent-encoded.}
+    X-Etcd-Prefix: {schema: {type: boolean}, description: Confirms that `prefix` has selected the keys.}
+    X-Etcd-Ignored: {schema: {type: string}, description: Up to 16 fields that a read has ignored.}
+    X-Etcd-Replayed: {schema: {type: boolean}, description: This is the response to an earlier `Idempotency-Key`.}
+    X-Etcd-Error:
+      description: The code of the error. Codes never change; treat an unknown one like its status.
+      required: true
+      schema: {type: string, examples: [key-not-found]}
+    X-Etcd-Condition: {schema: {type: string}, description: The condition for which `/health` fails.}
+    X-Etcd-Gap: {schema: {$ref: '#/components/schemas/GapCause'}, description: The cause of a gap that a read meets.}
+
+  responses:
+    Changed:
+      description: The change.
+      headers:
+        X-Etcd-Index: {$ref: '#/components/headers/X-Etcd-Index'}
+        X-Etcd-Time: {$ref: '#/components/headers/X-Etcd-Time'}
+        X-Etcd-Cluster-Id: {$ref: '#/components/headers/X-Etcd-Cluster-Id'}
+        X-Raft-Index: {$ref: '#/components/headers/X-Raft-Index'}
+        X-Raft-Term: {$ref: '#/components/headers/X-Raft-Term'}
+        X-Etcd-Event: {$ref: '#/components/headers/X-Etcd-Event'}
+        X-Etcd-Replayed: {$ref: '#/components/headers/X-Etcd-Replayed'}
+      content:
+        application/json: {schema: {$ref: '#/components/schemas/Change'}}
+    Reverted:
+      description: |
+        The result. A dry run responds with JSON lines: the changes, and then the conflicts. Before them comes the
+        `Plan` of an undo, or with `for_source` the `Source`.
+      headers:
+        X-Etcd-Index: {$ref: '#/components/headers/X-Etcd-Index'}
+        X-Etcd-Time: {$ref: '#/components/headers/X-Etcd-Time'}
+        X-Etcd-Cluster-Id: {$ref: '#/components/headers/X-Etcd-Cluster-Id'}
+        X-Raft-Index: {$ref: '#/components/headers/X-Raft-Index'}
+        X-Raft-Term: {$ref: '#/components/headers/X-Raft-Term'}
+        X-Etcd-Replayed: {$ref: '#/components/headers/X-Etcd-Replayed'}
+        X-Etcd-Hazards: {schema: {type: string}, description: 'The changed keys with each hazard: `lease=2,orphan=1`.'}
+        X-Etcd-Steps: {schema: {type: string}, description: 'What to do first outside the store, for people.'}
+        X-Etcd-Permanent: {schema: {type: integer}, description: 'In a dry run, the keys that would lose their lease.'}
+      content:
+        application/x-ndjson:
+          schema:
+            anyOf:
+              - $ref: '#/components/schemas/Plan'
+              - $ref: '#/components/schemas/Source'
+              - $ref: '#/components/schemas/Conflict'
+              - $ref: '#/components/schemas/Difference'
+        application/json: {schema: {$ref: '#/components/schemas/Revert'}}
+    Text:
+      description: Plain text.
+      headers: *read
+      content:
+        text/plain: {schema: {type: string}}
+    Error:
+      description: |
+        An error, as text for people. Any request can get these:
+
+        * 400: the request is invalid, or the keys do not allow it
+        * 401: credentials are missing or wrong
+        * 403: the user, the origin or the host is not permitted, or the keys are read-only
+        * 405: the path does not have this method
+        * 408: the request arrived too slowly
+        * 413: the body exceeds 1 MiB
+        * 415: the body is not a form
+        * 429: too many requests, or too many wrong passwords
+        * 431: the request line and the headers exceed 16 KiB or 100 fields
+        * 500: the machine cannot use its files
+        * 503: the machine or the cluster cannot serve the request now
+      headers: *error
+      content:
+        text/plain: {schema: {type: string}}
+    NotFound:
+      $ref: '#/components/responses/Error'
+      description: The key, name or path does not exist. `X-Etcd-Error` says which.
+    Conflict:
+      $ref: '#/components/responses/Error'
+      description: The state of the keys or the cluster prevents the change, or a plan is outdated.
+    Gone:
+      $ref: '#/components/responses/Error'
+      description: That history is no longer kept, is erased, or is in a gap of a mirror.
+    PreconditionFailed:
+      $ref: '#/components/responses/Error'
+      description: '`If-Match` or `If-None-Match` does not hold.'
+    OutcomeUnknown:
+      $ref: '#/components/responses/Error'
+      description: The write may or may not have happened.
+    NoSpace:
+      $ref: '#/components/responses/Error'
+      description: The disk is nearly full, the data limit is reached, or a quota would be exceeded.
+
+  schemas:
+    Count: {type: integer, format: int64, minimum: 0}
+    Time: {type: string, format: date-time}
+    Key:
+      type: string
+      description: A byte that is not UTF-8 is written as U+241B and two hexadecimal digits in upper case.
+    Value:
+      type: string
+      description: A value that is not UTF-8, or begins with `data:;base64,`, is written as such a data URL.
+    Name: {type: string, minLength: 1, description: The name of a user or a role. It has no control character.}
+    Password: {type: string, format: password, minLength: 1, description: 'At most 1024 bytes, and only in the body.'}
+    Ttl: {type: integer, minimum: 1, description: Seconds after which it expires.}
+    Timeout: {type: number, minimum: 0, description: 'Seconds to wait, by default 5. A stream of keys ends after them.'}
+    PrevValue: {type: string, description: Requires that the key has this value.}
+    PrevExist: {type: boolean, description: '`false` requires that the key does not exist. A refresh takes `true`.'}
+    PointInTime:
+      type: string
+      description: The index of a command, a revision of etcd v3, a logged time (RFC 3339), or a time ago.
+      examples: ['41', 'rev:376', '2026-11-30T00:04:07Z', '-1h30m']
+    Patterns:
+      type: array
+      description: '`*` is any text within one part of a key, and `**` any parts.'
+      items: {type: string, examples: ['/app/*/port']}
+    ServerSentEvents:
+      type: string
+      description: Each `data` is one of the JSON lines, and each `id` an event number.
+
+    Entry:
+      type: object
+      description: A key with its value, or a directory.
+      required: [action, key, index]
+      properties:
+        action: {type: string, enum: [GET]}
+        key: {$ref: '#/components/schemas/Key'}
+        value: {$ref: '#/components/schemas/Value'}
+        dir: {type: boolean}
+        expiration: {$ref: '#/components/schemas/Time'}
+        ttl: {type: integer, description: The whole seconds until it expires.}
+        index: {$ref: '#/components/schemas/Count', description: The last command of the state that is shown.}
+        erased: {$ref: '#/components/schemas/Erased'}
+    Child:
+      type: object
+      required: [Key, Value, Type]
+      properties:
+        Key: {type: string, description: Its name.}
+        Value: {type: string, description: 'Its value, or `.` for a directory.'}
+        Type: {type: string, enum: [f, d]}
+        Erased: {$ref: '#/components/schemas/Erased'}
+    Change:
+      type: object
+      description: The result of a write, or the event of a long poll. An expiry shows as `DELETE`.
+      required: [action, key, index]
+      properties:
+        action: {type: string, enum: [SET, DELETE, REFRESH]}
+        key: {$ref: '#/components/schemas/Key'}
+        prevValue: {$ref: '#/components/schemas/Value'}
+        value: {$ref: '#/components/schemas/Value'}
+        newKey: {type: boolean}
+        dir: {type: boolean}
+        changed: {type: integer, description: The number of keys that a recursive delete has deleted.}
+        expiration: {$ref: '#/components/schemas/Time'}
+        ttl: {type: integer, description: The whole seconds until the key expires.}
+        index: {$ref: '#/components/schemas/Count', description: The index of the command.}
+        prevErased: {$ref: '#/components/schemas/Erased'}
+        erased: {$ref: '#/components/schemas/Erased'}
+    Event:
+      type: object
+      description: A change in a stream or a history. Only a history has the fields from `client` on.
+      required: [action, key, index, event, time]
+      properties:
+        action: {type: string, enum: [SET, DELETE, EXPIRE, REFRESH]}
+        key: {$ref: '#/components/schemas/Key'}
+        prevValue: {$ref: '#/components/schemas/Value'}
+        value: {$ref: '#/components/schemas/Value'}
+        newKey: {type: boolean}
+        dir: {type: boolean}
+        expiration: {$ref: '#/components/schemas/Time'}
+        ttl: {type: integer}
+        prevErased: {$ref: '#/components/schemas/Erased'}
+        erased: {$ref: '#/components/schemas/Erased'}
+        index: {$ref: '#/components/schemas/Count', description: 'Its command; for an expiry, the command before it.'}
+        event: {$ref: '#/components/schemas/Count', description: Its event number.}
+        time: {$ref: '#/components/schemas/Time'}
+        by: {type: string, description: The user who made it.}
+        client: {type: string, description: 'Without a user, the address of the client.'}
+        machine: {type: string, description: The machine that made it.}
+        restored: {$ref: '#/components/schemas/Count', description: 'For a revert, the index that it went back to.'}
+        revision: {$ref: '#/components/schemas/Count', description: Its revision of etcd v3.}
+        manager: {type: string, description: The field manager of Kubernetes.}
+    Erased:
+      type: object
+      description: The command that has erased a value.
+      required: [index]
+      properties:
+        index: {$ref: '#/components/schemas/Count'}
+        by: {type: string}
+        retention: {type: boolean, description: It has enforced a retention setting.}
+    Bookmark:
+      type: object
+      description: A position from which a stream can resume. `STATE` ends the listing of a subtree.
+      required: [action]
+      properties:
+        action: {type: string, enum: [BOOKMARK, STATE]}
+        key: {$ref: '#/components/schemas/Key'}
+        index: {$ref: '#/components/schemas/Count'}
+        event: {$ref: '#/components/schemas/Count', description: Absent while the watch waits for its `index`.}
+        time: {$ref: '#/components/schemas/Time'}
+    StreamError:
+      type: object
+      description: The last line of a response that cannot continue.
+      required: [error]
+      properties:
+        error: {type: string}
+    Pulse:
+      type: object
+      required: [index, event, time, events, keys]
+      properties:
+        index: {$ref: '#/components/schemas/Count'}
+        event: {$ref: '#/components/schemas/Count'}
+        time: {$ref: '#/components/schemas/Time'}
+        leader: {type: string, description: The name of the leader.}
+        events: {type: integer, description: The number of events since the last line.}
+        keys: {type: array, items: {$ref: '#/components/schemas/Key'}, description: Up to 200 of their keys.}
+        more: {type: boolean, description: Other keys have changed too.}
+    CommitLine:
+      type: object
+      description: Has one of these fields. The crate `etcd-projections` defines the parts of a commit.
+      minProperties: 1
+      maxProperties: 1
+      properties:
+        commit:
+          type: object
+          required: [position, revision, digest, result, changes]
+          properties:
+            position:
+              type: object
+              required: [index, event, time]
+              properties:
+                index: {$ref: '#/components/schemas/Count'}
+                event: {$ref: '#/components/schemas/Count'}
+                time: {$ref: '#/components/schemas/Time'}
+            revision: {$ref: '#/components/schemas/Count'}
+            digest: {type: string, description: The digest of the state after it.}
+            result:
+              type: object
+              properties:
+                success: {description: What it did.}
+                refusal: {description: Why it did nothing.}
+            request: {type: object, description: The idempotency key of its command.}
+            changes: {type: array, items: {type: object}}
+        changes: {type: array, items: {type: object}, description: The first changes of a large commit that follows.}
+        heartbeat: {type: object, description: Nothing has happened for 15 s.}
+        gone: {type: string, description: The end. The history lacks the commit of `after`.}
+        error: {type: string, description: The end. Continue on another machine.}
+
+    Difference:
+      type: object
+      description: A key that differs. `from` or `to` is absent where the key does not exist.
+      required: [key]
+      properties:
+        key: {$ref: '#/components/schemas/Key'}
+        from: {$ref: '#/components/schemas/Value'}
+        to: {$ref: '#/components/schemas/Value'}
+        fromErased: {$ref: '#/components/schemas/Erased'}
+        toErased: {$ref: '#/components/schemas/Erased'}
+        modRevision: {$ref: '#/components/schemas/Count', description: 'In a plan for an etcd, its revision there.'}
+        lease: {type: string, description: 'In such a plan, the lease that the key gets, in hexadecimal.'}
+        ttl: {type: integer, description: The lifetime of that lease.}
+    TimelinePart:
+      type: object
+      required: [index, event, time]
+      properties:
+        index: {$ref: '#/components/schemas/Count'}
+        event: {$ref: '#/components/schemas/Count'}
+        time: {$ref: '#/components/schemas/Time'}
+        changes: {type: integer, description: The changes in this part; absent if they were not counted.}
+    Top:
+      type: object
+      required: [writes, data]
+      properties:
+        writes:
+          type: object
+          required: [from, to, sample, exact, changes, bytes, prefixes, keys, users]
+          properties:
+            from: {$ref: '#/components/schemas/TopBound'}
+            to: {$ref: '#/components/schemas/TopBound'}
+            sample: {type: number, description: The share that was read.}
+            exact: {type: boolean, description: 'If false, rows may be too low or missing.'}
+            gaps: {type: array, items: {$ref: '#/components/schemas/Gap'}}
+            changes: {$ref: '#/components/schemas/Count'}
+            bytes: {$ref: '#/components/schemas/Count'}
+            prefixes: {$ref: '#/components/schemas/TopTable'}
+            keys: {$ref: '#/components/schemas/TopTable'}
+            users: {$ref: '#/components/schemas/TopTable'}
+        data:
+          type: object
+          required: [sample, exact, count, bytes, prefixes, keys]
+          properties:
+            sample: {type: number}
+            exact: {type: boolean}
+            count: {$ref: '#/components/schemas/Count'}
+            bytes: {$ref: '#/components/schemas/Count'}
+            prefixes: {$ref: '#/components/schemas/TopTable'}
+            keys: {$ref: '#/components/schemas/TopTable'}
+    TopBound:
+      type: object
+      required: [index, time]
+      properties:
+        index: {$ref: '#/components/schemas/Count'}
+        time: {$ref: '#/components/schemas/Time'}
+    TopTable:
+      type: array
+      items:
+        type: object
+        description: Has one of `prefix`, `key` and `user`.
+        required: [bytes]
+        properties:
+          prefix: {$ref: '#/components/schemas/Key'}
+          key: {$ref: '#/components/schemas/Key'}
+          user: {type: [string, 'null'], description: 'Null for expiries, and without authentication.'}
+          changes: {$ref: '#/components/schemas/Count', description: Only in `writes`.}
+          count: {$ref: '#/components/schemas/Count', description: The keys of a prefix in `data`.}
+          bytes: {$ref: '#/components/schemas/Count'}
+    Decoded:
+      type: object
+      required: [lines, masked]
+      properties:
+        lines:
+          type: array
+          items:
+            type: object
+            required: [sign, text]
+            properties:
+              sign: {type: string, enum: ['-', '+', ' ']}
+              text: {type: string}
+        masked: {type: boolean, description: Secrets were masked.}
+
+    Selection:
+      type: object
+      description: The keys and changes of an undo or a revert. `key`, `exact`, `match` and `all` replace the path.
+      properties:
+        key: {type: array, items: {type: string}, description: These keys and those below them.}
+        exact: {type: array, items: {type: string}, description: The same for keys as they are written.}
+        match: {$ref: '#/components/schemas/Patterns'}
+        all: {type: boolean, description: 'All keys, also those without a leading slash.'}
+        at: {$ref: '#/components/schemas/PointInTime', description: Undo everything after it.}
+        from: {$ref: '#/components/schemas/PointInTime', description: Undo the commands from here on.}
+        to: {$ref: '#/components/schemas/PointInTime', description: 'With `from`, the last of them.'}
+        by: {$ref: '#/components/schemas/Name', description: 'With `from`, only those of this user.'}
+        deleted: {type: boolean, description: Only bring back deleted keys.}
+        leases: {type: boolean, description: Give keys their leases back.}
+        if_index: {$ref: '#/components/schemas/Count', description: Refuse if a key has changed after this command.}
+        dry_run: {type: boolean, description: Only list the changes and the conflicts.}
+        timeout: {type: number, minimum: 0, default: 60, description: Seconds to wait.}
+    Revert:
+      type: object
+      required: [action, key, at, changed, index]
+      properties:
+        action: {type: string, enum: [RESTORE]}
+        key: {type: string, description: The directory that contains the selected keys.}
+        at: {$ref: '#/components/schemas/Count', description: The index that they went back to.}
+        changed: {$ref: '#/components/schemas/Count'}
+        index: {$ref: '#/components/schemas/Count'}
+        permanent: {type: integer, description: The keys that have lost their lease.}
+        conflicts: {type: array, maxItems: 1000, items: {$ref: '#/components/schemas/Conflict'}}
+        moreConflicts: {type: integer}
+    Conflict:
+      type: object
+      description: A key that is left alone.
+      required: [key, conflict]
+      properties:
+        key: {type: string}
+        conflict: {type: string, enum: [changed, expired, erased, held, hazard]}
+        index: {$ref: '#/components/schemas/Count', description: The command that has changed it since.}
+        by: {type: string, description: The user of that command.}
+        hazard: {type: string, enum: [lease, rewritten, encryption, orphan, terminating, taken, unallocated]}
+        reason: {type: string}
+    Plan:
+      type: object
+      required: [plan, before, after, harms]
+      properties:
+        plan: {type: string, description: Its id.}
+        before: {type: array, items: {type: string}, description: What to do outside the store before it is applied.}
+        after: {type: array, items: {type: string}, description: What to do afterwards.}
+        harms: {type: object, additionalProperties: {type: string}, description: What each of its hazards may cause.}
+        lostAfter: {$ref: '#/components/schemas/Count', description: 'With `lost`, the revision before the restore.'}
+        source: {$ref: '#/components/schemas/Source'}
+    Source:
+      type: object
+      description: On a mirror, the etcd that a plan is for.
+      required: [cluster, revision, diverged, time]
+      properties:
+        cluster: {type: string}
+        revision: {$ref: '#/components/schemas/Count'}
+        diverged: {type: boolean}
+        time: {$ref: '#/components/schemas/Time'}
+        found:
+          type: object
+          description: After a divergence, the etcd that the mirror reaches now.
+          required: [urls, cluster, revision]
+          properties:
+            urls: {type: string}
+            cluster: {type: string}
+            revision: {$ref: '#/components/schemas/Count'}
+        unreachable: {type: boolean}
+
+    Erasure:
+      type: object
+      required: [action]
+      properties:
+        action: {type: string, enum: [ERASE]}
+        index: {$ref: '#/components/schemas/Count', description: Absent if an earlier erasure has covered everything.}
+    Erasable:
+      type: object
+      required: [values, keys, current]
+      properties:
+        values: {type: integer, description: The earlier values that would be erased.}
+        keys: {type: array, items: {$ref: '#/components/schemas/Key'}, description: The first 100 of their keys.}
+        more: {type: boolean, description: There are more keys.}
+        current: {type: integer, description: 'The current values, which stay.'}
+        since: {$ref: '#/components/schemas/Count', description: 'If history was deleted, where the count begins.'}
+    Retention:
+      type: object
+      required: [prefix]
+      properties:
+        prefix: {$ref: '#/components/schemas/Key'}
+        seconds: {$ref: '#/components/schemas/Count', description: Absent once the setting is removed.}
+        erased: {$ref: '#/components/schemas/Count', description: The command up to which it has erased.}
+        compacted: {$ref: '#/components/schemas/Count', description: The revision up to which it may erase.}
+    Quota:
+      type: object
+      required: [prefix, bytes, used]
+      properties:
+        prefix: {$ref: '#/components/schemas/Key'}
+        bytes: {$ref: '#/components/schemas/Count'}
+        used: {$ref: '#/components/schemas/Count'}
+    Account:
+      type: object
+      required: [enabled, user, root, writes, readable]
+      properties:
+        enabled: {type: boolean, description: Authentication is enabled.}
+        user: {type: [string, 'null']}
+        root: {type: boolean}
+        writes: {type: boolean, description: The user may write some key.}
+        readable: {type: array, items: {type: string}, description: The readable subtrees. The empty text is all keys.}
+    Token:
+      type: object
+      required: [token, key, index]
+      properties:
+        token: {type: string}
+        key: {type: string, description: The key that stores its hash.}
+        expiration: {$ref: '#/components/schemas/Time'}
+        index: {$ref: '#/components/schemas/Count'}
+
+    Machine:
+      type: object
+      required: [name, id, role, peerUrl, clientUrl]
+      properties:
+        name: {type: string}
+        id: {type: string}
+        role: {type: string, enum: [leader, follower, learner, replica, unreachable, unstarted]}
+        peerUrl: {type: string}
+        clientUrl: {type: string}
+        index: {$ref: '#/components/schemas/Count', description: The last command that it has applied.}
+        lag: {type: integer, description: The commands by which it is behind the most advanced machine.}
+        status: {$ref: '#/components/schemas/MachineStatus'}
+    MachineStatus:
+      type: object
+      required: [version, bytes, authentication, backup, certificates, authorities, faults, warnings]
+      properties:
+        version: {type: string}
+        compatibleWith: {type: string, description: The earlier release that can still take its place.}
+        bytes: {$ref: '#/components/schemas/Count', description: The size of all keys and values.}
+        authentication: {type: boolean}
+        backup:
+          type: [object, 'null']
+          description: Its continuous backup.
+          required: [ageSeconds, intervalSeconds, pending]
+          properties:
+            ageSeconds: {type: integer}
+            intervalSeconds: {type: integer}
+            pending: {type: boolean, description: None has succeeded since the start.}
+            oldestIndex: {$ref: '#/components/schemas/Count'}
+            oldestTime: {$ref: '#/components/schemas/Time'}
+            verifiedSeconds: {type: integer}
+            unusable: {type: string, description: Why the newest state cannot be restored.}
+        certificates:
+          type: object
+          description: When its certificates for `clients` and `peers` expire.
+          additionalProperties: {$ref: '#/components/schemas/Time'}
+        authorities:
+          type: object
+          description: The same for the first trusted certificate authority.
+          additionalProperties: {$ref: '#/components/schemas/Time'}
+        diskFreeBytes: {$ref: '#/components/schemas/Count'}
+        limit:
+          type: object
+          description: The nearest limit for data.
+          required: [kind, usedBytes, maxBytes]
+          properties:
+            kind: {type: string, enum: [memory, data-limit, quota-backend-bytes, quota]}
+            usedBytes: {$ref: '#/components/schemas/Count'}
+            maxBytes: {$ref: '#/components/schemas/Count'}
+        conditions:
+          type: array
+          description: What is wrong.
+          items:
+            type: object
+            required: [code, severity, machine, facts, remedy]
+            properties:
+              code: {type: string}
+              severity: {type: string, enum: [warning, problem, critical]}
+              machine: {type: string, description: Empty if it concerns the whole cluster.}
+              facts: {type: string}
+              remedy: {type: string}
+        faults: {type: array, items: {type: string}}
+        warnings: {type: array, items: {type: string}}
+        erasure:
+          type: object
+          description: The commands of the newest erasure, and of the newest that is done in its files and its backup.
+          required: [newest, done, backup, backupObstacle]
+          properties:
+            newest: {$ref: '#/components/schemas/Count'}
+            done: {$ref: '#/components/schemas/Count'}
+            backup: {type: [integer, 'null']}
+            backupObstacle: {type: [string, 'null'], description: Why an operator has to clean the backup.}
+            dueSeconds: {type: integer, description: The time until a postponed cleaning.}
+        history:
+          type: object
+          required: [oldestIndex, oldestTime, limit, retain, shortfall]
+          properties:
+            oldestIndex: {$ref: '#/components/schemas/Count'}
+            oldestTime: {type: [string, 'null'], format: date-time}
+            limit:
+              type: string
+              description: Why the history begins there.
+              enum: [none, retain, disk, backup, fetching, unavailable]
+            retain: {type: string}
+            shortfall: {type: [string, 'null'], description: Says that `--retain` does not fit the disk.}
+        mirror:
+          type: object
+          required: [state, problem, sourceRevision, lagMillis]
+          properties:
+            state: {$ref: '#/components/schemas/MirrorState'}
+            problem: {type: [string, 'null']}
+            reason: {type: string}
+            sourceRevision: {type: [integer, 'null']}
+            lagMillis: {type: [integer, 'null']}
+            restore: {$ref: '#/components/schemas/Gap'}
+    Health:
+      type: object
+      required: [health]
+      properties:
+        health: {type: string, enum: ['true', 'false']}
+        reason: {type: string}
+    Backup:
+      type: object
+      required: [folder, index, all]
+      properties:
+        folder: {type: string, description: Its directory at the destination.}
+        index: {$ref: '#/components/schemas/Count', description: Its last command.}
+        all: {type: boolean, description: It has all committed commands.}
+    Damage:
+      type: object
+      required: [file, lastIndex, lastTime]
+      properties:
+        file: {type: string}
+        lastIndex: {$ref: '#/components/schemas/Count'}
+        lastTime: {$ref: '#/components/schemas/Time'}
+
+    Mirror:
+      type: object
+      description: What is unknown, or has not happened yet, is null.
+      required: [source, cluster, protected, state, problem, revision, sourceRevision, lagSeconds, verified, gaps,
+                 restore, oldest]
+      properties:
+        source: {type: string, description: 'The URLs of etcd, with commas between them.'}
+        cluster: {type: [string, 'null'], description: Its cluster id.}
+        protected: {type: boolean, description: It needs credentials.}
+        state: {$ref: '#/components/schemas/MirrorState'}
+        problem: {type: [string, 'null'], description: Why the mirror is interrupted or has diverged.}
+        revision: {$ref: '#/components/schemas/Count', description: The last revision that the mirror has completely.}
+        sourceRevision: {type: [integer, 'null']}
+        lagSeconds: {type: [number, 'null'], description: The time for which changes may be missing.}
+        verified:
+          type: [object, 'null']
+          description: The last comparison that has found no difference.
+          required: [revision, keys, time]
+          properties:
+            revision: {$ref: '#/components/schemas/Count'}
+            keys: {$ref: '#/components/schemas/Count'}
+            time: {$ref: '#/components/schemas/Time'}
+        gaps: {type: array, items: {$ref: '#/components/schemas/Gap'}}
+        restore:
+          description: The last gap in which etcd was restored.
+          oneOf: [{$ref: '#/components/schemas/Gap'}, {type: 'null'}]
+        oldest: {$ref: '#/components/schemas/MirroredState', description: The oldest state that this machine keeps.}
+    MirrorState: {type: string, enum: [following, listing, interrupted, diverged]}
+    MirroredState:
+      type: [object, 'null']
+      required: [index, revision]
+      properties:
+        index: {$ref: '#/components/schemas/Count'}
+        revision: {$ref: '#/components/schemas/Count'}
+        time: {$ref: '#/components/schemas/Time'}
+    Gap:
+      type: object
+      description: A span in which a mirror does not know the changes. Only a history has `action` and `index`.
+      required: [cause, since, from, to]
+      properties:
+        action: {type: string, enum: [GAP]}
+        index: {$ref: '#/components/schemas/Count'}
+        cause: {$ref: '#/components/schemas/GapCause'}
+        since: {type: [string, 'null'], format: date-time}
+        from: {$ref: '#/components/schemas/MirroredState', description: 'The state before it, without `time`.'}
+        to: {$ref: '#/components/schemas/MirroredState', description: The state after it; null while it is open.}
+    GapCause: {type: string, enum: [first, compacted, backlog, skipped, unsupported, late]}
+    Comparison:
+      type: object
+      required: [revision, keys, differing, differences]
+      properties:
+        revision: {$ref: '#/components/schemas/Count'}
+        keys: {$ref: '#/components/schemas/Count'}
+        differing: {$ref: '#/components/schemas/Count'}
+        differences:
+          type: array
+          description: The first 20.
+          items:
+            type: object
+            required: [key, difference]
+            properties:
+              key: {$ref: '#/components/schemas/Key'}
+              difference: {type: string}
