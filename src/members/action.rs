@@ -22,6 +22,7 @@ use crate::consensus::HandoverError;
 use crate::peers::{
     CallError, MemberAction, MemberRefusal, PeerRefusal, ProposalError, Request, Response,
 };
+use crate::replica::data_limit::TooLowForVote;
 use crate::replica::proposer::RETRY;
 use crate::replica::{Unavailable, WriteError, authored};
 
@@ -35,6 +36,9 @@ pub enum MemberError {
     /// The leader has refused it.
     #[error(transparent)]
     Refused(#[from] MemberRefusal),
+    /// The leader has refused a promotion, which would stop the writes that add data.
+    #[error("cannot promote the machine: {0}")]
+    DataLimit(TooLowForVote),
     /// It is not permitted, not possible now, or its outcome is unknown.
     #[error(transparent)]
     Write(#[from] WriteError),
@@ -84,6 +88,9 @@ impl Members {
                 Err(MemberError::Write(WriteError::Unavailable(_))) if left() > RETRY => {
                     tokio::time::sleep(RETRY).await;
                 }
+                Err(MemberError::Refused(MemberRefusal::NotCaughtUp)) => {
+                    return Err(self.why_not_promoted(node));
+                }
                 Err(error) => return Err(error),
                 Ok(()) => break,
             }
@@ -91,6 +98,15 @@ impl Members {
         // The action is done, even if this machine cannot show it yet.
         let _in_time = self.barrier.pass(left()).await;
         Ok(())
+    }
+
+    /// Returns why a learner is not ready for a vote. The leader sends one refusal for all causes, since earlier
+    /// releases can read no other.
+    fn why_not_promoted(&self, node: NodeId) -> MemberError {
+        match self.data_limits.too_low_for_vote(node) {
+            Some(limit) => MemberError::DataLimit(limit),
+            None => MemberRefusal::NotCaughtUp.into(),
+        }
     }
 
     async fn ask_to_act(
@@ -122,6 +138,7 @@ impl Members {
         match self.act_as_leader(node, &action, by.as_ref(), CHANGE_TIMEOUT).await {
             Ok(()) => Ok(Response::Done),
             Err(MemberError::Refused(refusal)) => Err(PeerRefusal::Member(refusal)),
+            Err(MemberError::DataLimit(_)) => Err(PeerRefusal::Member(MemberRefusal::NotCaughtUp)),
             Err(MemberError::Write(WriteError::Unknown)) => {
                 Err(PeerRefusal::Proposal(ProposalError::Unknown))
             }
@@ -196,7 +213,7 @@ impl Members {
                 let gets_vote = !has_started && machines.role(node) == MemberRole::Voter;
                 if gets_vote || self.consensus.is_voter(node) {
                     Err(MemberRefusal::NotLearner)
-                } else if self.has_caught_up(node) && self.consensus.probe(node, timeout).await {
+                } else if self.has_caught_up(node) && self.probe_for_vote(node, timeout).await {
                     Ok(())
                 } else {
                     Err(MemberRefusal::NotCaughtUp)

@@ -57,7 +57,7 @@ impl Members {
                 tracing::warn!("cannot list all advertised URLs of this machine: {refusal}");
                 true
             }
-            Err(MemberError::Write(_)) => false,
+            Err(MemberError::DataLimit(_) | MemberError::Write(_)) => false,
         }
     }
 }

@@ -57,8 +57,10 @@ use tokio::sync::{Mutex as AsyncMutex, watch};
 
 use crate::consensus::{Consensus, NodeIdentity};
 use crate::peers::{Peers, Request, Response, Status};
+use crate::replica::data_limit::DataLimits;
 use crate::replica::{Barrier, Proposer, Shutdown};
 use crate::state::published::StateReader;
+use crate::util::rate_limit::RateLimit;
 use crate::util::task;
 use admission::KnownPeers;
 use founding::ListedMachines;
@@ -100,6 +102,7 @@ pub(crate) struct MembersContext {
     pub(crate) published: StateReader,
     pub(crate) proposer: Proposer,
     pub(crate) barrier: Barrier,
+    pub(crate) data_limits: DataLimits,
     pub(crate) shutdown: Shutdown,
 }
 
@@ -126,6 +129,8 @@ struct Inner {
     changing: AsyncMutex<()>,
     /// Held while this machine checks whether it was removed.
     checking_removal: AsyncMutex<()>,
+    /// Limits the log lines about a learner whose data limit is too low.
+    low_limit_warning: RateLimit,
 }
 
 impl Deref for Members {
@@ -164,6 +169,7 @@ impl Members {
             founding: watch::Sender::default(),
             changing: AsyncMutex::default(),
             checking_removal: AsyncMutex::default(),
+            low_limit_warning: RateLimit::default(),
         };
         let members = Self { inner: Arc::new(inner) };
         task::spawn(members.clone().follow_addresses());

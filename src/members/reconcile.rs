@@ -5,7 +5,7 @@
 //!   └─▶ a node that is not in the log? ─▶ remove it, and notify it
 //!         └─▶ a machine that is not in the group? ─▶ add it as a learner
 //!               └─▶ another address? ─▶ update it
-//!                     └─▶ a learner that has caught up, and is to vote? ─▶ make it a voter
+//!                     └─▶ a learner that is to vote, has caught up, and has room for the data? ─▶ make it a voter
 //! ```
 //!
 //! Each step is computed from the current state alone. It does not matter which leader took the
@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use etcd_log::{MemberRole, Membership, NodeId, RaftIndex};
 use etcd_projections::Machines;
+use futures_util::future::join;
 
 use super::{GROUP_INTERVAL, Members, RESPONSE_TIMEOUT};
 use crate::consensus::ConsensusError;
@@ -58,7 +59,7 @@ impl Members {
         let Some(step) = self.next_step() else { return };
         // The barrier has shown a majority of the voters. The new one may be needed for the next.
         if let MembershipStep::Promote(node) = step
-            && !self.consensus.probe(node, RESPONSE_TIMEOUT).await
+            && !self.probe_for_vote(node, RESPONSE_TIMEOUT).await
         {
             return;
         }
@@ -79,9 +80,26 @@ impl Members {
         let machines = self.published.machines();
         // Before the founder has registered, the log names no members.
         machines.iter().next()?;
-        let is_near = |node| self.has_caught_up(node);
-        let may_promote = self.may_promote(is_near);
-        next_step(&membership, &machines, |node| may_promote && is_near(node))
+        let is_ready = |node| self.check_data_limit(node) && self.has_caught_up(node);
+        let may_promote = self.may_promote(is_ready);
+        next_step(&membership, &machines, |node| may_promote && is_ready(node))
+    }
+
+    /// Returns `false`, and logs why, if the data limit of a learner is known to be too low for a vote.
+    fn check_data_limit(&self, node: NodeId) -> bool {
+        let Some(limit) = self.data_limits.too_low_for_vote(node) else { return true };
+        if self.inner.low_limit_warning.is_due() {
+            tracing::warn!("machine {} gets no vote: {limit}", self.name_of(node));
+        }
+        false
+    }
+
+    /// Returns whether a learner responds to this leader now, and has a data limit that allows it a vote.
+    pub(super) async fn probe_for_vote(&self, node: NodeId, timeout: Duration) -> bool {
+        let probing = self.consensus.probe(node, timeout);
+        let asking = self.data_limits.allows_vote(&self.peers, node);
+        let (responds, has_room) = join(probing, asking).await;
+        responds && has_room
     }
 
     /// Returns whether a learner responds to this leader, and has nearly all of its entries.

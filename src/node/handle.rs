@@ -123,6 +123,7 @@ impl Node {
             published: published.clone(),
             proposer: proposer.clone(),
             barrier: reads.barrier.clone(),
+            data_limits: data_limits.clone(),
             shutdown: closes.into(),
         });
         let inner = Inner {
@@ -287,7 +288,14 @@ impl Node {
     /// Waits until this machine has its vote, unless it is not meant to have one. Before that, the
     /// cluster may not survive the loss of another machine.
     pub async fn until_in_role(&self) {
+        let me = self.inner.consensus.me();
+        let warning = RateLimit::default();
         while !self.has_vote() && self.role() == MemberRole::Voter {
+            if let Some(limit) = self.inner.data_limits.too_low_for_vote(me)
+                && warning.is_due()
+            {
+                tracing::warn!("this machine gets no vote: {limit}");
+            }
             tokio::time::sleep(VOTE_INTERVAL).await;
         }
     }

@@ -63,7 +63,7 @@ pub use crate::past::{
 pub use crate::peers::{
     Details, GapStatus, MemberAction, MemberRefusal, MirrorState, MirrorStatus,
 };
-pub use crate::replica::data_limit::Limits;
+pub use crate::replica::data_limit::{Limits, TooLowForVote};
 pub use crate::replica::{ReadError, ReadPermit, Shutdown, Unavailable, View, WriteError};
 
 pub(crate) use crate::past::{Measure, StateError, Top, TopQuery, check_complete};

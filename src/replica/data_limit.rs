@@ -8,6 +8,8 @@
 //! list the alarms. The limit of a voter that is down still counts: it must be able to return. The
 //! leader applies the limit in `proposer/growth.rs`.
 //!
+//! A machine whose limit the data has already reached gets no vote, since that would stop the writes of all others.
+//!
 //! The quota of etcd's settings counts keys and values alone. It limits the footprint to what those may have, plus
 //! what the state counts besides them at the moment.
 //!
@@ -47,6 +49,10 @@ const ROUNDS: u64 = 5;
 
 /// How long another machine may take to respond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A new voter may lower the limit of the cluster by one part in so many, however full the store is. Computers of
+/// one size differ a little in their memory, and a full cluster must be able to replace a machine.
+const TOLERANCE: u64 = 16;
 
 /// How much data a machine takes, in bytes.
 #[derive(Clone, Copy, Debug)]
@@ -103,6 +109,16 @@ impl DataLimit {
         let part = |one: Self, of: Self| u128::from(one.used) * u128::from(of.max);
         if part(other, self) > part(self, other) { other } else { self }
     }
+}
+
+/// The data limit of a machine that must not get a vote yet.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+#[error(
+    "the data exceeds the machine's data limit: {used} of {max} used; restart it with more memory or a higher limit, or delete keys"
+)]
+pub struct TooLowForVote {
+    used: ByteSize,
+    max: ByteSize,
 }
 
 /// The data limits of all machines, as far as this one knows them. Clones share them.
@@ -195,6 +211,40 @@ impl DataLimits {
             ..one.min(other).fuller(one.max(other))
         };
         self.all().reduce(lower).unwrap_or_else(|| self.own())
+    }
+
+    /// Returns the limit of a machine, if it is known and a vote for that machine would stop the writes that add data.
+    pub(crate) fn too_low_for_vote(&self, machine: NodeId) -> Option<TooLowForVote> {
+        let limits = if machine == self.consensus.me() {
+            Some(self.own)
+        } else {
+            lock(&self.others).get(&machine).copied().flatten()
+        };
+        let state = self.published.summary();
+        let limit = limits?.applied_to(&state, machine);
+        if state.footprint < limit.bytes {
+            return None;
+        }
+
+        let of_cluster = self.lowest().bytes;
+        if limit.bytes >= of_cluster - of_cluster / TOLERANCE {
+            return None;
+        }
+        Some(TooLowForVote { used: ByteSize(limit.used), max: ByteSize(limit.max) })
+    }
+
+    /// Returns whether the limit of another machine allows it a vote. If the last response does not, it asks again: the
+    /// machine may just have started.
+    pub(crate) async fn allows_vote(&self, peers: &Peers, machine: NodeId) -> bool {
+        if !self.is_known_to_allow_vote(machine) {
+            self.ask(peers, machine).await;
+        }
+        self.is_known_to_allow_vote(machine)
+    }
+
+    fn is_known_to_allow_vote(&self, machine: NodeId) -> bool {
+        let has_responded = lock(&self.others).contains_key(&machine);
+        has_responded && self.too_low_for_vote(machine).is_none()
     }
 
     /// Returns the largest footprint that all voters have the memory for.

@@ -297,3 +297,63 @@ fn refusal_names_the_quota_of_another_machine() {
         reply.body == "Data Limit Reached: Delete Keys, Or Raise --quota-backend-bytes\n"
     });
 }
+
+/// Starts a cluster with about 1.5 MiB of data below `/a`.
+fn start_with_data(machines: usize, args: &[&str]) -> Cluster {
+    let cluster = Cluster::start(machines, args);
+    for number in 0..3 {
+        assert!(set_large(cluster.server(0), &format!("/a/{number}")));
+    }
+    cluster
+}
+
+#[test]
+fn new_machine_gets_no_vote_while_the_data_exceeds_its_limit() {
+    let mut cluster = start_with_data(1, &[]);
+    let dir = TempDir::new().unwrap();
+    let mut command = etcd(&["-c", "0", "-s", "0", "-n", "small", "--data-limit", "1MiB"]);
+    command.arg("-C").arg(cluster.peer_address(0)).arg("-d").arg(dir.path());
+    let mut small = Server::launch(&mut command);
+
+    let why = "gets no vote: the data exceeds the machine's data limit: 1.5 MiB of 1.0 MiB used";
+    small.wait_for_log(&format!("WARN this machine {why}"));
+    cluster.wait_for_log(0, &format!("WARN machine small {why}"));
+    let first = cluster.server(0);
+    assert_eq!(put_error(first), Value::Null);
+    until_condition(first, "small", "data-limit-near");
+
+    assert_eq!(delete_below(first, "/a"), 3);
+    small.wait_until_ready();
+    assert_eq!(small.get("/readyz").status, 200);
+}
+
+#[test]
+fn replica_is_not_promoted_while_the_data_exceeds_its_limit() {
+    let mut cluster = start_with_data(2, &[]);
+    cluster.change_own_args(|_| ["--replica", "--data-limit", "1MiB"].map(str::to_owned).to_vec());
+    cluster.add();
+
+    for through in 0..3 {
+        eventually("the refusal names the limit", || {
+            cluster.machine("promote", 2, through).unwrap_err().contains("1.5 MiB of 1.0 MiB used")
+        });
+    }
+    let replica = json!({"ID": cluster.id(2).to_string()});
+    let refusal = Caller::of(&cluster.server(0).url).fail("cluster/member/promote", &replica);
+    assert!(refusal.contains("whose data limit exceeds"), "{refusal}");
+    assert_eq!(put_error(cluster.server(0)), Value::Null);
+
+    assert_eq!(delete_below(cluster.server(0), "/a"), 3);
+    eventually("the promotion", || cluster.machine("promote", 2, 0).is_ok());
+}
+
+#[test]
+fn full_cluster_gives_a_vote_to_a_machine_with_nearly_its_limit() {
+    let mut cluster = start_with_data(1, &[]);
+    cluster.change_own_args(|at| vec!["--data-limit".to_owned(), format!("{}KiB", 1000 - 20 * at)]);
+    cluster.restart(0);
+    assert_eq!(put_error(cluster.server(0)), NO_SPACE);
+
+    cluster.add();
+    assert_eq!(cluster.server(1).get("/readyz").status, 200);
+}

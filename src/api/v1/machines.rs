@@ -63,6 +63,7 @@ async fn act(
     client.manage_member(node, action, timeout).await.map_err(|error| match error {
         MemberError::Refused(MemberRefusal::NotFound) => Problem::unknown_name(),
         MemberError::Refused(refusal) => Problem::new(ErrorCode::Conflict, refusal.to_string()),
+        MemberError::DataLimit(_) => Problem::new(ErrorCode::Conflict, error.to_string()),
         MemberError::Write(error) => error.into(),
     })
 }

@@ -20,6 +20,10 @@ use crate::v3_messages::{
 
 const MEMBER_NOT_FOUND: Failure = Failure(NotFound, "etcdserver: member not found");
 const UNHEALTHY: Failure = Failure(Unavailable, "etcdserver: unhealthy cluster");
+const LIMIT_TOO_LOW: Failure = Failure(
+    FailedPrecondition,
+    "etcdserver: can only promote a learner member whose data limit exceeds the size of the data",
+);
 const TOO_FEW_MEMBERS: Failure =
     Failure(Unknown, "etcdserver: re-configuration failed due to not enough started members");
 
@@ -39,6 +43,7 @@ impl From<MemberError> for Failure {
     fn from(error: MemberError) -> Self {
         let refusal = match error {
             MemberError::Refused(refusal) => refusal,
+            MemberError::DataLimit(_) => return LIMIT_TOO_LOW,
             MemberError::Write(error) => return error.into(),
         };
         let refused = |text| Self(FailedPrecondition, text);
