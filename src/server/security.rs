@@ -52,10 +52,12 @@ impl Security {
         };
         let files = tls.peers.clone().or_else(|| auto_files(is_unverified));
         let peers = files.map(|files| peer_tls(options, files)).transpose()?;
-        if let Some(objection) =
-            peers.as_ref().and_then(|it| it.objection_of_peers(&options.peer_address()))
-        {
-            tracing::warn!("{objection}");
+        if let Some(peers) = &peers {
+            let address = options.peer_address();
+            if let Some(objection) = peers.objection_of_peers(&address) {
+                tracing::warn!("{objection}");
+            }
+            peers.check_renewals_for(address);
         }
         if tls.clients.iter().chain(&tls.peers).any(|it| it.are_of_etcd && it.ca.is_some()) {
             tracing::info!(

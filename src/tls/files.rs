@@ -83,6 +83,9 @@ pub enum TlsFault {
     /// The key does not match the certificate.
     #[error("not the key of {}", .0.display())]
     KeyMismatch(PathBuf),
+    /// Other machines accept the certificate that is in use, and would refuse this one.
+    #[error("{0}")]
+    RefusedByPeers(String),
 }
 
 /// The contents of the files when they were last read.
@@ -124,6 +127,20 @@ impl Contents {
     /// Returns whether the certificate authorities and revocation lists are unchanged.
     pub(super) fn has_same_authorities(&self, other: &Self) -> bool {
         (&self.ca, &self.crl, &self.ca_of_others) == (&other.ca, &other.crl, &other.ca_of_others)
+    }
+
+    /// Returns these contents, with the revocation lists of others.
+    pub(super) fn with_lists_of(&self, other: &Self) -> Self {
+        Self { crl: other.crl.clone(), ..self.clone() }
+    }
+
+    /// Returns when the first of the revocation lists is due to be replaced.
+    pub(super) fn next_update(&self) -> Option<SystemTime> {
+        let file = self.crl.as_deref()?;
+        match revoked(file) {
+            Ok(in_pem) => in_pem.iter().filter_map(|list| identity::next_update(list)).min(),
+            Err(_) => identity::next_update(file),
+        }
     }
 }
 

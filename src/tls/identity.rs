@@ -102,6 +102,12 @@ pub(super) fn revoked(list: &[u8]) -> Option<Vec<Vec<u8>>> {
     Some(serials.collect())
 }
 
+/// Returns when a revocation list in DER is due to be replaced; `None` if it does not say, or is malformed.
+pub(super) fn next_update(list: &[u8]) -> Option<SystemTime> {
+    let (_, list) = CertificateRevocationList::from_der(list).ok()?;
+    Some(time(list.next_update()?.timestamp()))
+}
+
 impl CertificateIdentity {
     /// Parses a certificate in DER; `None` if it is malformed.
     pub(super) fn of(certificate: &[u8]) -> Option<Self> {

@@ -1,9 +1,10 @@
 //! The TLS configuration of a port, which is replaced when its files change. If the new files are
-//! invalid, the previous configuration stays in use.
+//! invalid, the previous configuration stays in use. So it does if other machines would refuse the new certificate:
+//! the cluster would stop once its connections are replaced. New revocation lists apply in both cases.
 
 use std::fmt;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
 use rustls::client::Resumption;
@@ -121,6 +122,8 @@ pub struct ReloadableTls(Arc<Inner>);
 struct Inner {
     files: TlsFiles,
     purpose: Purpose,
+    /// The `host:port` at which other machines connect, if new certificates are checked for it.
+    peer_address: OnceLock<String>,
     current: watch::Sender<Arc<Current>>,
 }
 
@@ -138,6 +141,8 @@ pub(super) struct Current {
     until: SystemTime,
     /// When the first of its CAs expires.
     authority_until: Option<SystemTime>,
+    /// When the first of its revocation lists is due to be replaced.
+    lists_until: Option<SystemTime>,
     /// Counts the changes of certificate authorities and revocation lists.
     pub(super) authorities_changed: u64,
     /// Whether the certificates of machines must name them.
@@ -154,13 +159,23 @@ impl ReloadableTls {
     /// If a file is missing or invalid.
     pub fn open(files: TlsFiles, purpose: Purpose) -> Result<Self, TlsFileError> {
         let current = Arc::new(Current::make(&files, files.read()?, &purpose, None)?);
-        Ok(Self(Arc::new(Inner { files, purpose, current: watch::Sender::new(current) })))
+        let current = watch::Sender::new(current);
+        Ok(Self(Arc::new(Inner { files, purpose, peer_address: OnceLock::new(), current })))
+    }
+
+    /// Refuses new certificates from now on that other machines would refuse at `host:port`.
+    pub(crate) fn check_renewals_for(&self, address: String) {
+        self.0.peer_address.get_or_init(|| address);
     }
 
     /// Returns why machines with the same settings would refuse the certificate of this peer port, if they reach
     /// it at `host:port`.
     pub(crate) fn objection_of_peers(&self, address: &str) -> Option<String> {
         let current = Arc::clone(&self.0.current.borrow());
+        self.objection_to(&current, address)
+    }
+
+    fn objection_to(&self, current: &Current, address: &str) -> Option<String> {
         let ((own, between), now) = (current.chain.split_first()?, UnixTime::now());
         let (host, identity) = (host_of(address).ok()?, CertificateIdentity::of(own)?);
         let as_server = current.servers.as_ref()?.verify_server_cert(own, between, &host, &[], now);
@@ -260,11 +275,14 @@ impl ReloadableTls {
     /// Checks the files periodically and on SIGHUP, and applies changes. Each error is logged once.
     pub async fn watch_files(self, metrics: Metrics) {
         let mut hangup = signal(SignalKind::hangup()).ok();
-        let (mut refused, mut own, mut authority) =
-            (None, Reminder::default(), Reminder::default());
+        let mut refused = None;
+        let mut own = Reminder::default();
+        let mut authority = Reminder::default();
+        let mut lists = Reminder::default();
         loop {
             self.warn_of_expiry(&mut own);
             self.warn_of_authority_expiry(&mut authority);
+            self.warn_of_outdated_lists(&mut lists);
             let port = self.0.purpose.to_string();
             metrics.certificate(&port, self.0.current.borrow().until);
             metrics.authority(&port, self.0.current.borrow().authority_until);
@@ -314,15 +332,35 @@ impl ReloadableTls {
 
     /// Reads the files. Returns whether they have changed.
     fn reload(&self) -> Result<bool, TlsFileError> {
-        let Inner { files, purpose, current } = &*self.0;
-        let contents = files.read()?;
-        let before = Arc::clone(&current.borrow());
+        let contents = self.0.files.read()?;
+        let before = Arc::clone(&self.0.current.borrow());
         if before.contents == contents {
             return Ok(false);
         }
-        let next = Current::make(files, contents, purpose, Some(&before))?;
+
+        let with_new_lists = before.contents.with_lists_of(&contents);
+        let Err(error) = self.load(contents, &before) else { return Ok(true) };
+        // A revoked certificate must not stay valid because of a fault in another file.
+        if with_new_lists != before.contents && self.load(with_new_lists, &before).is_ok() {
+            tracing::info!("TLS for {}: loaded new revocation lists", self.0.purpose);
+        }
+        Err(error)
+    }
+
+    /// Replaces the configuration, unless the contents are invalid.
+    fn load(&self, contents: Contents, before: &Current) -> Result<(), TlsFileError> {
+        let Inner { files, purpose, peer_address, current } = &*self.0;
+        let next = Current::make(files, contents, purpose, Some(before))?;
+        if let Some(address) = peer_address.get()
+            && !before.contents.has_same_certificate(&next.contents)
+            && let Some(objection) = self.objection_to(&next, address)
+            && self.objection_to(before, address).is_none()
+        {
+            let fault = TlsFault::RefusedByPeers(objection);
+            return Err(TlsFileError { path: files.cert.clone(), fault });
+        }
         current.send_replace(Arc::new(next));
-        Ok(true)
+        Ok(())
     }
 
     fn warn_of_expiry(&self, reminder: &mut Reminder) {
@@ -349,6 +387,20 @@ impl ReloadableTls {
             Expiry::Past => tracing::warn!(
                 "TLS for {purpose}: a CA in {path} expired at {until}, and is still trusted; replace or remove it"
             ),
+        }
+    }
+
+    /// An outdated list stays in use: refusing all certificates of its CA would stop the cluster.
+    fn warn_of_outdated_lists(&self, reminder: &mut Reminder) {
+        let Some(path) = &self.0.files.crl else { return };
+        let Some(until) = self.0.current.borrow().lists_until else { return };
+        if reminder.due(until) == Some(Expiry::Past) {
+            tracing::warn!(
+                "TLS for {}: a revocation list in {} is outdated since {}, so later revocations have no effect; replace it",
+                self.0.purpose,
+                path.display(),
+                written(until)
+            );
         }
     }
 }
@@ -418,6 +470,7 @@ impl Current {
         let is_strict = check.as_ref().is_some_and(|it| it.needs_name(&identity, is_shared));
         let acceptor = TlsAcceptor::from(Arc::new(server));
         let authorities_changed = 0;
+        let lists_until = contents.next_update();
         Ok(Self {
             contents,
             chain,
@@ -427,6 +480,7 @@ impl Current {
             servers,
             until,
             authority_until,
+            lists_until,
             authorities_changed,
             is_strict,
             check,

@@ -237,6 +237,49 @@ fn revocation_is_effective_although_the_server_certificate_has_expired() {
     assert!(watch.ends_with_error(), "the certificate is revoked");
 }
 
+/// Starts a machine with a revocation list. Its client has the serial number 7.
+fn start_with_list(dir: &TempDir, ca: &Ca, own: &Signed, list: &std::path::Path) -> Server {
+    let client = ca.sign("carol", &CertSpec { name: "carol", serial: 7, ..CertSpec::default() });
+    let ca_file = ca.file();
+    let more = ["--client-ca-file", text(&ca_file), "--client-crl", text(list)];
+    start(dir, own, &more, ca.trust(Some(&client)))
+}
+
+#[test]
+fn revocation_is_effective_although_another_file_is_invalid() {
+    let ca = Ca::new();
+    let dir = TempDir::new().unwrap();
+    let own = ca.sign("own", &CertSpec::default());
+    let mut server = start_with_list(&dir, &ca, &own, &ca.revoke(&[66]));
+    let trust = server.trust.clone().unwrap();
+    assert_eq!(version(&server, trust.clone()), Some(200));
+
+    std::fs::write(&own.key, "nonsense").unwrap();
+    ca.revoke(&[66, 7]);
+    server.signal("-HUP");
+    server.wait_for_log("TLS for clients: loaded new revocation lists");
+    assert_eq!(version(&server, trust), None);
+
+    let other = ca.sign("dave", &CertSpec { name: "dave", serial: 8, ..CertSpec::default() });
+    assert_eq!(version(&server, ca.trust(Some(&other))), Some(200));
+}
+
+#[test]
+fn outdated_revocation_list_is_logged_and_still_applies() {
+    let ca = Ca::new();
+    let dir = TempDir::new().unwrap();
+    let own = ca.sign("own", &CertSpec::default());
+    let mut server = start_with_list(&dir, &ca, &own, &ca.revoke_until(&[66], -1));
+    let warning = "revoked.crl is outdated since";
+    if !server.startup_log.iter().any(|line| line.contains(warning)) {
+        server.wait_for_log(warning);
+    }
+
+    assert_eq!(server.get("/version").status, 200);
+    let revoked = ca.sign("dave", &CertSpec { name: "dave", serial: 66, ..CertSpec::default() });
+    assert_eq!(version(&server, ca.trust(Some(&revoked))), None);
+}
+
 /// A connection ends when the client's certificate expires, even if no file changes.
 #[test]
 #[ignore = "slow"]

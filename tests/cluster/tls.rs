@@ -12,7 +12,7 @@ use etcd::tls::{PeerCheck, Purpose, ReloadableTls, TlsFiles};
 use etcd_log::{LogFormat, Machine, NodeId, Term, Vote};
 use tokio::io::AsyncReadExt as _;
 
-use rcgen::ExtendedKeyUsagePurpose::ServerAuth;
+use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
 use tempfile::TempDir;
 
 use crate::cluster::cluster_faults::{
@@ -440,4 +440,35 @@ fn revoked_machine_is_cut_off() {
     let mut reply = agent(WAIT_TIMEOUT).get(format!("{peers}/version")).call().unwrap();
     let body = reply.body_mut().read_to_string().unwrap();
     assert_eq!(body, "This Port Is For Machines Of The Cluster\n");
+}
+
+#[test]
+fn renewed_certificate_that_other_machines_would_refuse_is_not_loaded() {
+    let ca = Ca::new();
+    let certs = machines(&ca, 2);
+    let own = certs[0].clone();
+    let file = ca.file();
+    let mut cluster = Cluster::start_each(2, move |at| args(&certs[at], &file), None);
+    let valid = CertSpec { uri: Some("etcd:node1"), serial: 9, ..CertSpec::default() };
+
+    for (spec, why) in [
+        (CertSpec { usages: &[ClientAuth], ..valid.clone() }, "server authentication"),
+        (CertSpec { address: "127.0.0.2", ..valid.clone() }, "not valid for name"),
+        (CertSpec { usages: &[ServerAuth], ..valid.clone() }, "client authentication"),
+    ] {
+        own.replace(&ca.sign("renewed", &spec));
+        cluster.server(0).signal("-HUP");
+        cluster.wait_for_log(0, why);
+    }
+    cluster.wait_for_log(0, "keeping the old ones");
+
+    // The other machine needs new connections.
+    cluster.restart(1);
+    for server in cluster.running() {
+        eventually("a write", || server.post("/v1/keys/a", &[("value", "1")]).status == 200);
+    }
+
+    own.replace(&ca.sign("renewed", &valid));
+    cluster.server(0).signal("-HUP");
+    cluster.wait_for_log(0, "TLS for peers: loaded new certificates");
 }

@@ -124,6 +124,11 @@ impl Ca {
 
     /// Writes a revocation list with these serial numbers.
     pub fn revoke(&self, serials: &[u64]) -> PathBuf {
+        self.revoke_until(serials, 30)
+    }
+
+    /// The same, for a list that is due to be replaced this many days from now.
+    pub fn revoke_until(&self, serials: &[u64], days: i32) -> PathBuf {
         let revoked = serials.iter().map(|serial| RevokedCertParams {
             serial_number: SerialNumber::from(*serial),
             revocation_time: day(-1).into(),
@@ -131,8 +136,8 @@ impl Ca {
             invalidity_date: None,
         });
         let params = CertificateRevocationListParams {
-            this_update: day(-1).into(),
-            next_update: day(30).into(),
+            this_update: day(days - 31).into(),
+            next_update: day(days).into(),
             crl_number: SerialNumber::from(1),
             issuing_distribution_point: None,
             revoked_certs: revoked.collect(),
