@@ -21,7 +21,8 @@ fn run() -> ExitCode {
         #[cfg(all(target_os = "linux", target_env = "gnu"))]
         etcd::server::configure_allocator();
         // Handle SIGHUP early: a service manager may request a reload right after the start.
-        if let Err(error) = etcd::server::survive_hangup() {
+        let handled = etcd::server::survive_hangup();
+        if let Err(error) = handled.and_then(|()| etcd::server::survive_file_size_limit()) {
             etcd::cli::print_error(&error);
             return ExitCode::FAILURE;
         }

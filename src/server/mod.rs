@@ -92,7 +92,7 @@ pub use options::{EtcdFeatures, ListenAddresses, Options, TlsOptions};
 pub use plan::{PlanError, StartPlan};
 pub use prepare::{StartTools, ToolResult};
 pub(crate) use security::{client_tls, peer_tls};
-pub use signals::survive_hangup;
+pub use signals::{survive_file_size_limit, survive_hangup};
 
 /// How long the log may take to close.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);

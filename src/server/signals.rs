@@ -19,6 +19,15 @@ pub fn survive_hangup() -> io::Result<()> {
     survive(SignalKind::hangup())
 }
 
+/// Keeps a write beyond `ulimit -f` from ending this process. The write then fails, as on a full disk.
+///
+/// # Errors
+///
+/// If the operating system refuses.
+pub fn survive_file_size_limit() -> io::Result<()> {
+    survive(SignalKind::from_raw(rustix::process::Signal::XFSZ.as_raw()))
+}
+
 /// Keeps a signal from ending this process.
 pub(super) fn survive(kind: SignalKind) -> io::Result<()> {
     let runtime = Builder::new_current_thread().enable_io().build()?;

@@ -65,9 +65,11 @@ enum Probing {
 }
 
 impl Probing {
-    fn of(dir: &Path, kind: FileSystemKind) -> Self {
-        // In memory, a probe would count as memory of this process. Beyond a limit of file sizes, it would end it.
-        if kind == FileSystemKind::InMemory || getrlimit(Resource::Fsize).current.is_some() {
+    fn of(dir: &Path, kind: FileSystemKind, reserve: u64) -> Self {
+        let max_file = getrlimit(Resource::Fsize).current.unwrap_or(u64::MAX);
+        let max_probe = reserve.saturating_mul(RESERVES_AHEAD);
+        // In memory, a probe would count as memory of this process. Beyond a limit of file sizes, it would fail.
+        if kind == FileSystemKind::InMemory || max_file < max_probe {
             return Self::Never;
         }
         let is_unsupported = |error: io::Error| error.kind() == io::ErrorKind::Unsupported;
@@ -105,7 +107,7 @@ impl FileSystem {
             dir: dir.to_owned(),
             kind,
             reserve,
-            probing: Probing::of(dir, kind),
+            probing: Probing::of(dir, kind, reserve),
             probed: Mutex::default(),
             unnamed_bytes: AtomicU64::new(0),
         }

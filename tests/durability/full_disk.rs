@@ -14,7 +14,7 @@ use xxhash_rust::xxh3::xxh3_128;
 use crate::support::conditions::{until_condition, until_healthy};
 use crate::support::require::{RELEASE_0_6, STRACE, require};
 use crate::support::small_disk::SmallDisk;
-use crate::support::{Server, WAIT_TIMEOUT, etcd, eventually, program};
+use crate::support::{Server, WAIT_TIMEOUT, etcd, etcd_with_limit, eventually, program};
 
 const ARGS: [&str; 16] = [
     "-c",
@@ -304,6 +304,33 @@ fn hidden_quota_shortens_the_history() {
     let server = Server::start_with(&disk.data(), &ARGS[..14]);
     overwrite(&server, 700);
     check(&server, 700);
+}
+
+#[test]
+#[ignore = "needs root, to mount a small disk"]
+fn hidden_quota_is_found_under_a_limit_of_file_sizes() {
+    let disk = SmallDisk::btrfs(1 << 30);
+    disk.set_quota("80M");
+    let mut command = etcd_with_limit("-f 1000000", &ARGS);
+    let server = Server::start_command(command.arg("-d").arg(disk.data()));
+    let acknowledged = write_until_refused(&server);
+    check(&server, acknowledged);
+}
+
+#[test]
+fn checkpoint_beyond_the_limit_of_file_sizes_stops_no_writes() {
+    let dir = tempfile::tempdir().unwrap();
+    // In blocks of 512 bytes: 3 MiB.
+    let mut command = etcd_with_limit("-f 6144", &ARGS[..12]);
+    command.args(["--ballast-bytes", "1000000", "-d"]).arg(dir.path());
+    let mut server = Server::start_command(&mut command);
+
+    for number in 0..50 {
+        let reply = server.post(&format!("/v1/keys/{number}"), &[("value", &value(number))]);
+        assert_eq!(reply.status, 200, "write {number}: {}", reply.body);
+    }
+    server.wait_for_log("File too large");
+    assert_eq!(server.post("/v1/keys/k", &[("value", "1")]).status, 200);
 }
 
 #[test]

@@ -78,7 +78,8 @@ pub fn etcd_with_memory(mebibytes: u64, args: &[&str]) -> Command {
     etcd_with_limit(&format!("-d {}", mebibytes << 10), args)
 }
 
-fn etcd_with_limit(limit: &str, args: &[&str]) -> Command {
+/// The current program with these arguments, after `ulimit` with this option and value.
+pub fn etcd_with_limit(limit: &str, args: &[&str]) -> Command {
     let script = format!(r#"ulimit {limit} && exec "$0" "$@""#);
     program(Path::new("sh"), &[&["-c", &script, env!("CARGO_BIN_EXE_etcd")], args].concat())
 }
