@@ -97,7 +97,7 @@ impl Metrics {
         Self::new(&registry);
 
         let mut all = registry.into_descriptions();
-        all.extend(catalog::READINGS.iter().map(|reading| Description::clone(reading)));
+        all.extend(catalog::READINGS.iter().copied().cloned());
         all.sort_by(|one, other| one.name.cmp(&other.name));
         all
     }
