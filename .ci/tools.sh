@@ -26,6 +26,9 @@ zig_tools() {
   PATH="$python:$PATH"
 }
 
+# It brings jsonschema and PyYAML, which tests/openapi imports.
+openapi_validator() { pypi openapi-spec-validator openapi-spec-validator==0.9.0; }
+
 cargo_deb() {
   PATH="$PATH:$target/cargo-deb/bin"
   cargo deb --version >/dev/null 2>&1 || cargo install --locked --debug --root "$target/cargo-deb" cargo-deb@3.8.0

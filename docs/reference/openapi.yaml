@@ -1427,6 +1427,7 @@ components:
     PointInTime:
       type: string
       description: The index of a command, a revision of etcd v3, a logged time (RFC 3339), or a time ago.
+      pattern: '^([0-9]+|rev:[0-9]+|[0-9]{4}-.+|-([0-9]+[smhdw])+)$'
       examples: ['41', 'rev:376', '2026-11-30T00:04:07Z', '-1h30m']
     Patterns:
       type: array

@@ -27,7 +27,7 @@ use crate::util::printable::Printable;
 use crate::util::rate_limit::RateLimit;
 
 /// The routes that are counted separately; the last one stands for all others.
-pub(super) const ROUTES: [&str; 40] = [
+pub(super) const ROUTES: [&str; 41] = [
     "/v1/keys",
     "/v1/testAndSet",
     "/v1/list",
@@ -51,6 +51,7 @@ pub(super) const ROUTES: [&str; 40] = [
     "/v1/mirror",
     "/v1/machines",
     "/v1/leader",
+    "/v1/openapi.yaml",
     "/etcdserverpb.KV",
     "/etcdserverpb.Watch",
     "/etcdserverpb.Lease",

@@ -11,7 +11,6 @@ use hyper::header::{self, HeaderValue};
 use super::access_log::AccessLogEntry;
 use super::clients::{Clients, Port, Service};
 use super::error_form::ErrorForm;
-use super::page;
 use super::same_origin::is_preflight;
 use super::transport::body::skip_rest;
 use super::transport::connection_state::ConnectionState;
@@ -22,6 +21,7 @@ use super::v1::api_request::ApiRequest;
 use super::v1::problem::Problem;
 use super::v1::{self, Reply};
 use super::v3::{self, GatewayError, Metadata};
+use super::{openapi, page};
 
 /// The path of the metrics.
 const METRICS: &str = "/metrics";
@@ -65,8 +65,8 @@ pub(super) async fn respond(
     HandlerResult::Deferred(Box::pin(deferred.map(move |response| framing.finish(&port, response))))
 }
 
-/// Routes an accepted request: CORS preflights, the web page, then the API. Authenticates its user
-/// and applies the rate limits.
+/// Routes an accepted request: CORS preflights, the OpenAPI description, the web page, then the API.
+/// Authenticates its user and applies the rate limits.
 async fn route(
     clients: &Clients,
     request: &mut ApiRequest,
@@ -76,6 +76,9 @@ async fn route(
         return Ok(Reply::Response(Response::preflight()));
     }
     let path = request.uri().path();
+    if path == openapi::PATH {
+        return openapi::respond(request.method()).map(Reply::Response);
+    }
     let has_page = clients.port.config.has_page && !path.starts_with("/v1/");
     if has_page && let Some(response) = page::respond(request) {
         return Ok(Reply::Response(response));

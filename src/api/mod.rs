@@ -24,6 +24,7 @@ mod etcd_peer;
 mod monitoring;
 mod multiplexed;
 mod new_machine;
+mod openapi;
 mod page;
 mod peer_port;
 mod reserve_slots;

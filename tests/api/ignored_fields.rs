@@ -27,6 +27,7 @@ fn read_names_exactly_the_fields_without_effect() {
         ("/v1/timeline?prefix=/d&limit=1&from=1", "from"),
         ("/v1/top?prefix=/d&from=1&to=3&limit=1&sort=bytes&depth=1&by=bob", "by"),
         ("/v1/quotas/?exact=d", "exact"),
+        ("/v1/retention?timeout=5&prefix=/d", "prefix"),
         ("/v1/machines?detail=true&role=leader", "role"),
         ("/version?x=1", "x"),
         ("/v1/watch/d?index=3&children=true&action=set", ""),

@@ -100,7 +100,9 @@ fn reads_of_route(route: &str, Then { index, revision }: Then) -> Vec<Read> {
         ],
         // These write, or read no keys.
         "/v1/testAndSet" | "/v1/decode" | "/v1/auth" | "/v1/backup" | "/v1/damage"
-        | "/v1/pulse" | "/health" | "/v1/mirror" | "/debug" | "other" => vec![],
+        | "/v1/pulse" | "/health" | "/v1/mirror" | "/v1/openapi.yaml" | "/debug" | "other" => {
+            vec![]
+        }
         service if service.contains("pb.") => vec![],
         _ => panic!("which reads has {route}?"),
     }

@@ -10,7 +10,7 @@ use etcd_projections::Position;
 use http_body_util::{Either, Full, StreamBody};
 use hyper::StatusCode;
 use hyper::body::Frame;
-use hyper::header::{self, HeaderName, HeaderValue};
+use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use tokio_stream::Stream;
 
 use super::connection_state::ConnectionState;
@@ -33,10 +33,11 @@ pub struct TruncatedBody;
 pub type Body = Either<Full<Bytes>, StreamBody<Pieces>>;
 
 const JSON: &str = "application/json";
+const NDJSON: &str = "application/x-ndjson";
 const BYTES: &str = "application/octet-stream";
 const TEXT: &str = "text/plain; charset=utf-8";
 const METRICS: &str = "text/plain; version=0.0.4";
-const EVENT_STREAM: &str = "text/event-stream";
+pub(in crate::api) const EVENT_STREAM: &str = "text/event-stream";
 
 /// The methods that pages of allowed origins may use.
 const METHODS: HeaderValue = HeaderValue::from_static("GET, HEAD, POST, PUT, DELETE");
@@ -71,12 +72,23 @@ pub struct Response {
     headers: Vec<(HeaderName, HeaderValue)>,
     /// Whether the body is a stream that may wait long between its pieces.
     lasts: bool,
+    /// Whether the body is any number of lines of JSON, and not one document.
+    is_json_lines: bool,
 }
 
 impl Response {
     fn new(status: StatusCode, content_type: Option<&'static str>, body: Body) -> Self {
-        let (event, read_at, index, headers) = (None, None, None, Vec::new());
-        Self { status, content_type, body, event, read_at, index, headers, lasts: false }
+        Self {
+            status,
+            content_type,
+            body,
+            event: None,
+            read_at: None,
+            index: None,
+            headers: Vec::new(),
+            lasts: false,
+            is_json_lines: false,
+        }
     }
 
     /// Creates a response with status 200 and a complete body.
@@ -168,8 +180,24 @@ impl Response {
         let content_type = if server_sent_events { EVENT_STREAM } else { JSON };
         let body = Either::Right(StreamBody::new(pieces));
         let response = Self::new(StatusCode::OK, Some(content_type), body);
-        Self { lasts: true, ..response }
+        Self { lasts: true, is_json_lines: !server_sent_events, ..response }
             .with(header::CACHE_CONTROL, HeaderValue::from_static("no-cache"))
+    }
+
+    /// Marks the body as any number of lines of JSON.
+    pub(in crate::api) fn of_json_lines(self) -> Self {
+        Self { is_json_lines: true, ..self }
+    }
+
+    /// Labels lines of JSON as such, if the request asks for that. By default they are `application/json`,
+    /// which clients of earlier versions expect.
+    #[inline]
+    pub(in crate::api) fn label_json_lines(&mut self, request: &HeaderMap) {
+        if self.is_json_lines && prefers(request, NDJSON) {
+            self.content_type = Some(NDJSON);
+            // The default label needs no `Vary`: it is right for any client.
+            self.headers.push((header::VARY, HeaderValue::from_static("accept")));
+        }
     }
 
     /// Replaces the body by one line of JSON, and appends the newline.
@@ -297,6 +325,12 @@ impl Response {
         (*response.status_mut(), *response.headers_mut()) = (self.status, headers);
         response
     }
+}
+
+/// Returns whether the `Accept` of a request begins with a content type.
+pub(in crate::api) fn prefers(request: &HeaderMap, content_type: &str) -> bool {
+    let accept = request.get(header::ACCEPT);
+    accept.is_some_and(|accept| accept.as_bytes().starts_with(content_type.as_bytes()))
 }
 
 /// Ends a line. Keys and field names in it may contain any text; control characters are escaped so

@@ -102,7 +102,7 @@ pub(super) async fn retention(
             let all = client.retention(timeout).await?;
             let lines: Vec<_> =
                 all.iter().map(|(it, erased)| line(&it.range, Some(it.seconds), *erased)).collect();
-            return Ok(Response::json(lines.join(&b'\n')));
+            return Ok(Response::json(lines.join(&b'\n')).of_json_lines());
         }
         Method::POST | Method::PUT => {
             fields.allow_only(&["prefix", "seconds", "timeout"])?;

@@ -24,21 +24,22 @@ use crate::util::blocking::busy;
 use crate::util::scope::Scope;
 
 /// Responds to a request from a fixed state.
-pub async fn respond(state: &State, request: Request<Incoming>) -> hyper::Response<Body> {
-    let response = route(state, request).await.unwrap_or_else(Problem::into_response);
+pub async fn respond(state: &State, mut request: Request<Incoming>) -> hyper::Response<Body> {
+    let mut response = route(state, &mut request).await.unwrap_or_else(Problem::into_response);
+    response.label_json_lines(request.headers());
     response.read_at(state.position(), None).into_http_of(Some(&cluster(state)))
 }
 
-async fn route(state: &State, mut request: Request<Incoming>) -> Result<Response, Problem> {
+async fn route(state: &State, request: &mut Request<Incoming>) -> Result<Response, Problem> {
     // This is a local tool: only loopback host names, and no web pages of other origins.
-    SameOrigin::new(Vec::new(), Vec::new(), true).check(&request)?;
+    SameOrigin::new(Vec::new(), Vec::new(), true).check(request)?;
 
     if let Some(path) = below(request.uri().path(), "/v1/watch") {
         let key = request::key(path)?;
-        return frozen_watch::watch(state, key, &mut request).await;
+        return frozen_watch::watch(state, key, request).await;
     }
-    let response = busy(true, || handle(state, &request))?;
-    let ignored = ignored::of_read(&request, false);
+    let response = busy(true, || handle(state, request))?;
+    let ignored = ignored::of_read(request, false);
     Ok(conditional_response(response, request.headers()).with_ignored(ignored))
 }
 

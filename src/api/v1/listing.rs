@@ -113,7 +113,7 @@ impl ListingKind {
         self.unlisted(found, view.key(), view.position().0.index, || view.time())
     }
 
-    /// Adds the position of the state, and the start of the next part.
+    /// Adds the position of the state and the start of the next part, and marks lines of JSON.
     fn described(
         self,
         response: Response,
@@ -122,6 +122,7 @@ impl ListingKind {
     ) -> Response {
         let is_subtree = matches!(self, Self::Subtree { .. });
         let event = is_subtree.then_some(position.event);
+        let response = if is_subtree { response.of_json_lines() } else { response };
         response.read_at(position, applied).with_event(event).with_next(next)
     }
 }

@@ -70,7 +70,8 @@ pub(super) type Deferred = Pin<Box<dyn Future<Output = Result<Response, Problem>
 /// Routes a request by its path.
 pub(super) async fn route(client: &Client, request: &mut ApiRequest) -> Result<Reply, Problem> {
     let Some(path) = below(request.uri().path(), "/v1/watch") else {
-        let response = respond(client, request).await?;
+        let mut response = respond(client, request).await?;
+        response.label_json_lines(request.headers());
         let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
         return Ok(Reply::Response(if is_read {
             finish_read(response, request)

@@ -112,7 +112,7 @@ pub(super) async fn history(
             Response::pieces(slow_readers::spawn_writer(connection, None, hold, write))
         }
     };
-    Ok(response.read_at(newest, applied).with_prefix(scope.is_prefix()))
+    Ok(response.of_json_lines().read_at(newest, applied).with_prefix(scope.is_prefix()))
 }
 
 /// The lines of a history, read on demand.
@@ -232,7 +232,8 @@ pub(super) async fn diff(
     let (client, hold) = (client.clone(), diff.hold());
     let write = |output| send_changes(client, diff.lasting(RESPONSE_TIMEOUT), output);
     let pieces = slow_readers::spawn_writer(connection, Some(RESPONSE_TIMEOUT), hold, write);
-    Ok(Response::pieces(pieces).read_at(position, applied).with_prefix(scope.is_prefix()))
+    let response = Response::pieces(pieces).of_json_lines();
+    Ok(response.read_at(position, applied).with_prefix(scope.is_prefix()))
 }
 
 /// Sends the lines of a difference. After damage, it waits for the repair, and continues behind the last key.
@@ -271,7 +272,7 @@ pub(super) async fn timeline<B>(
     let parts = parts.map_err(|error| Problem::past("Timeline", error))?;
     let lines: Vec<_> =
         parts.iter().map(|(end, changes)| json::timeline_part(*end, *changes)).collect();
-    Ok(Response::json(lines.join(&b"\n"[..])))
+    Ok(Response::json(lines.join(&b"\n"[..])).of_json_lines())
 }
 
 /// Returns the line of a key that differs.

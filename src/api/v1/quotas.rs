@@ -49,5 +49,5 @@ async fn list<B>(
     let now = client.read_current(prefix, fields.freshness()?, timeout).await?;
     let covered = now.state.quotas().iter().filter(|quota| prefix.covers(&quota.prefix));
     let lines: Vec<_> = covered.map(json::quota).collect();
-    Ok(Response::json(lines.join(&b"\n"[..])).read_from(&now))
+    Ok(Response::json(lines.join(&b"\n"[..])).of_json_lines().read_from(&now))
 }

@@ -270,6 +270,6 @@ pub(super) fn preview(
         let _permit = permit;
         send_lines(lines, &output).await
     });
-    let response = Response::pieces(pieces).read_at(position, applied);
+    let response = Response::pieces(pieces).of_json_lines().read_at(position, applied);
     with_review(response, &review).with(X_ETCD_PERMANENT, permanent)
 }

@@ -23,13 +23,14 @@ pub(super) async fn state(client: &Client, request: &ApiRequest) -> Result<Respo
     let state = client.state_at(at, fields.freshness()?, timeout.unwrap_or(REQUEST_TIMEOUT));
     let state = state.await.map_err(problem)?;
     let (connection, hold) = (Arc::clone(&request.connection), state.hold());
-    Ok(Response::pieces(written_by(connection, hold, move |out| {
+    let pieces = written_by(connection, hold, move |out| {
         write_line(out, &state.header)?;
         for item in state.items() {
             write_line(out, &item.map_err(io::Error::other)?)?;
         }
         Ok(())
-    })))
+    });
+    Ok(Response::pieces(pieces).of_json_lines())
 }
 
 fn write_line(out: &mut dyn Write, line: &impl Serialize) -> io::Result<()> {

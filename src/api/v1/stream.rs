@@ -17,8 +17,8 @@ use bytes::Bytes;
 use etcd_log::EventNumber;
 use etcd_projections::TreeEvent;
 use futures_util::{StreamExt as _, stream};
+use hyper::Request;
 use hyper::body::Frame;
-use hyper::{Request, header};
 use tokio::time::Instant;
 
 use super::gap_text::watch_at_gap;
@@ -26,7 +26,7 @@ use super::json;
 use super::problem::{Problem, before_restore, history_expired, not_permitted};
 use super::watch::problem;
 use crate::api::transport::connection_state::ConnectionState;
-use crate::api::transport::response::{Pieces, TruncatedBody};
+use crate::api::transport::response::{EVENT_STREAM, Pieces, TruncatedBody, prefers};
 use crate::api::transport::slow_readers::{Counted, PIECE_BYTES, counted};
 use crate::node::{Seen, Watch, WatchError};
 use crate::util::blocking::{LARGE_BYTES, busy};
@@ -82,8 +82,7 @@ pub(super) struct EventStream {
 impl StreamFormat {
     /// Returns whether a request accepts server-sent events.
     pub(super) fn is_requested_by<B>(request: &Request<B>) -> bool {
-        let accept = request.headers().get(header::ACCEPT);
-        accept.is_some_and(|accept| accept.as_bytes().starts_with(b"text/event-stream"))
+        prefers(request.headers(), EVENT_STREAM)
     }
 
     /// Formats a line that is not an event.

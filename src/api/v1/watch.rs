@@ -52,7 +52,8 @@ pub(super) async fn watch(
     let connection = Arc::clone(&request.connection);
     if streams {
         let stream = EventStream::begin(watch, deadline, format).await?;
-        let response = Response::stream(stream.into_pieces(connection), server_sent_events);
+        let mut response = Response::stream(stream.into_pieces(connection), server_sent_events);
+        response.label_json_lines(request.headers());
         return Ok(Reply::Response(response.with_ignored(ignored).with_prefix(is_prefix)));
     }
     let response = async move {

@@ -186,7 +186,7 @@ fn assert_closed(server: &Server) {
     assert_eq!(server.post("/v1/auth/users/eve", &[("password", "own")]).status, 403);
     let range = json!({"key": bytes("/a"), "serializable": true});
     assert!(Caller::of(&server.url).fail("kv/range", &range).contains(ADVICE));
-    for path in ["/version", "/livez", "/page/main.js"] {
+    for path in ["/version", "/livez", "/page/main.js", "/v1/openapi.yaml"] {
         assert_eq!(server.get(path).status, 200, "{path}");
     }
     assert!(server.peer_url.starts_with("https://"), "{}", server.peer_url);
