@@ -33,7 +33,7 @@ macro_rules! files {
 }
 
 /// The files of the page: path, content type and content.
-static FILES: [(&str, &str, &str); 36] = files! {
+static FILES: [(&str, &str, &str); 41] = files! {
     "index.html": HTML,
     "style.css": STYLE,
     "icon.svg": "image/svg+xml",
@@ -70,6 +70,11 @@ static FILES: [(&str, &str, &str); 36] = files! {
     "leases.js": SCRIPT,
     "users.js": SCRIPT,
     "mirror.js": SCRIPT,
+    "entries.js": SCRIPT,
+    "entry.js": SCRIPT,
+    "focus.js": SCRIPT,
+    "lists.js": SCRIPT,
+    "shortcuts.js": SCRIPT,
 };
 
 /// The contents of [`FILES`] in gzip. Each is compressed at its first request.

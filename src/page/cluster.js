@@ -2,7 +2,7 @@
 
 import { ask } from "./api.js";
 import { showConditions } from "./banner.js";
-import { byId, el, faint, fill, head, time } from "./dom.js";
+import { byId, el, faint, fill, head, time, whileLoading } from "./dom.js";
 import { overview } from "./mirror.js";
 
 const ROLES = {
@@ -63,7 +63,8 @@ export class Cluster {
 
   /** Reloads the machines, and the numbers of the overview while it is visible. */
   async load() {
-    await Promise.all([this.machines(), this.element.isConnected ? this.numbers() : null]);
+    const loaded = Promise.all([this.machines(), this.element.isConnected ? this.numbers() : null]);
+    await (this.rows.childElementCount === 0 ? whileLoading(this.element, loaded) : loaded);
   }
 
   async machines() {

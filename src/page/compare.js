@@ -1,7 +1,7 @@
 // Values and their differences, as the machine decodes them: by field or by line, with Secrets masked.
 
 import { ask } from "./api.js";
-import { button, el, failure, faint, fill, shown } from "./dom.js";
+import { button, el, failure, faint, fill, shown, whileLoading } from "./dom.js";
 
 /** The latest responses. Views are rendered again after each change of any key, and should neither flicker nor mask again. */
 const cache = new Map();
@@ -14,7 +14,7 @@ function rendered(fields, note) {
   const load = async (unmask) => {
     if (unmask || !cache.has(id)) cache.set(id, ask("POST", "/v1/decode", { ...fields, show_secrets: unmask }).then((response) => response.json()));
     try {
-      const { lines, masked } = await cache.get(id);
+      const { lines, masked } = await whileLoading(element, cache.get(id));
       fill(element, lines.length > 0 ? el("pre", { tabIndex: 0 }, lines.map(row)) : faint("p", note),
         masked ? el("p", button({ onclick: () => load(true) }, "Show secrets")) : null);
     } catch (error) {

@@ -1,6 +1,6 @@
 // The children of a directory, with their values and latest changes.
 
-import { button, el, faint, head, peek, shown } from "./dom.js";
+import { button, el, faint, grid, head, peek, shown } from "./dom.js";
 import { isSystem } from "./events.js";
 import { ALL, name } from "./keys.js";
 import { Latest } from "./latest.js";
@@ -32,10 +32,15 @@ export class Directory {
     const cells = new Map();
     const rows = children.map((child) => this.row(child, cells));
     this.latest.fill(this.key, at, cells, signal);
-    const more = () => { this.count += 4 * PART; this.renew(); };
+    const more = () => {
+      // The button may disappear, and the new rows follow this one.
+      rows.at(-1)?.querySelector("button").focus();
+      this.count += 4 * PART;
+      this.renew();
+    };
     return [
       children.length === 0 ? el("p.faint", { id: "empty" }, at === null ? "This directory is empty." : "There were no keys.")
-        : el("table.list", { id: "children" },
+        : el("table.list", { id: "children", ...grid(`keys ${this.key}`, "Keys") },
           head("Key", "Value", "Last change"), el("tbody", rows)),
       next === null ? null : el("p", button({ id: "more", onclick: more }, "Show more"),
         faint("span", ` ${children.length.toLocaleString()} are listed. Search finds the others.`)),
@@ -46,7 +51,7 @@ export class Directory {
     const cell = el("td");
     cells.set(key, cell);
     const label = this.key === ALL ? key : name(key) || key;
-    return el("tr",
+    return el("tr", { "data-row": key },
       el("td.key", button({ className: "plain key", onclick: () => this.go({ key }) }, shown(label, 200), dir ? "/" : "")),
       el("td.value.key", value === undefined ? faint("span", "directory") : peek(value, PEEK)), cell);
   }

@@ -36,9 +36,18 @@ export const faint = (name, ...children) => el(`${name}.faint`, ...children);
 /** Creates the head of a table. */
 export const head = (...titles) => el("thead", el("tr", titles.map((title) => el("th", title))));
 
-/** Creates a table from the titles of its columns, and rows of cells. */
-export const list = (id, titles, rows) =>
-  el("table.list", { id }, head(...titles), el("tbody", rows.map((cells) => el("tr", cells.map((cell) => el("td", cell))))));
+/** Returns the attributes of a table that is one stop for Tab. Its `name` tells it from other lists. */
+export const grid = (name, label) => ({ role: "grid", ariaLabel: label, "data-list": name });
+
+/** Creates a table from the titles of its columns, and rows of cells. If it has links, it is one stop for Tab. */
+export function list(id, titles, rows) {
+  const body = el("tbody", rows.map((cells) => el("tr", cells.map((cell) => el("td", cell)))));
+  const attributes = body.querySelector("button") ? grid(id, titles.join(", ")) : {};
+  return el("table.list", { id, ...attributes }, head(...titles), body);
+}
+
+/** Creates the heading of a view, which gets the focus when the view is opened. */
+export const heading = (...children) => el("h1", { id: "heading", tabIndex: -1 }, ...children);
 
 /** Creates a row of named values. */
 export const facts = (id, values) =>
@@ -60,6 +69,27 @@ export function fillKeepingFocus(element, ...children) {
   const now = focused?.isConnected ? focused : focused?.id ? byId(focused.id) : null;
   /** @type {HTMLElement | null} */ (now)?.focus({ preventScroll: true });
   now?.scrollTo({ top: scrollTop });
+}
+
+/** The number of loads in progress, for each element. */
+const loads = new WeakMap();
+
+/** Shows that an element is loading until a promise settles, and returns its result. */
+export async function whileLoading(element, promise) {
+  const note = () => element.querySelector(":scope > .loading");
+  loads.set(element, (loads.get(element) ?? 0) + 1);
+  element.ariaBusy = "true";
+  if (!note()) element.prepend(el("p.loading", el("span", "Loading…")));
+
+  try {
+    return await promise;
+  } finally {
+    loads.set(element, loads.get(element) - 1);
+    if (loads.get(element) === 0) {
+      element.ariaBusy = "false";
+      note()?.remove();
+    }
+  }
 }
 
 export function svg(name, attributes = {}, ...children) {
@@ -141,11 +171,13 @@ export async function copy(text) {
     await navigator.clipboard.writeText(text);
   } catch {
     // Pages without TLS may only copy a selection.
+    const focused = /** @type {HTMLElement} */ (document.activeElement);
     const area = el("textarea", { value: text });
     (document.querySelector("dialog") ?? document.body).append(area);
     area.select();
     document.execCommand("copy");
     area.remove();
+    focused.focus();
   }
   notify("Copied.");
 }

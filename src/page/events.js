@@ -9,14 +9,14 @@ const WORDS = { SET: "set", DELETE: "deleted", EXPIRE: "expired" };
 export const isSystem = (key) => key === "/_etcd" || key.startsWith("/_etcd/");
 
 /** Renders the word for what an event did. */
-export function what({ action, restored }) {
+export function what({ action, restored = undefined }) {
   const word = WORDS[action] ?? action.toLowerCase();
   const text = restored === undefined ? word : `${word} by a revert to #${restored}`;
   return el("span", { className: action === "SET" ? "verb" : "verb bad" }, text);
 }
 
 /** Renders the time of an event, and who made the change: a user, a machine, or the address of a client. In a gap, it is not the time of the change. */
-export function when({ key, index, time: at, by, machine, client }) {
+export function when({ key, index, time: at, by = undefined, machine = undefined, client = undefined }) {
   const [who, gap] = [by ?? machine ?? client, !isSystem(key) && gapOf(index)];
   const note = gap ? (gap.cause === "late" ? "arrived late" : "found by listing") : who && `by ${who}`;
   const from = [machine && `machine ${machine}`, client && `client ${client}`].filter(Boolean).join(", ");

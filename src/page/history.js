@@ -2,7 +2,7 @@
 
 import { ask, inPath, lines } from "./api.js";
 import { difference } from "./compare.js";
-import { button, el, faint, fill, head, peek } from "./dom.js";
+import { button, el, faint, fill, grid, head, peek } from "./dom.js";
 import { isIn, what, when } from "./events.js";
 import { beside, gapLine, isGap, joinGaps } from "./mirror.js";
 
@@ -48,13 +48,22 @@ export function table(recorded, { at, from }, go) {
   const draw = () => fill(differences,
     el("h2", pick.from === null ? alone : `Compare #${pick.from.index} with #${pick.to.index}`),
     difference(pick.from?.value, pick.to.value));
-  const radio = (side, change) => el("input", {
-    type: "radio", name: side, checked: pick[side] === change, ariaLabel: `${side === "from" ? "Compare" : "With"} #${change.index}`,
-    onchange: () => { pick[side] = change; draw(); },
-  });
+  // The buttons have no `name`: in a group, Tab would skip all but the checked one.
+  const radios = { from: [], to: [] };
+  const radio = (side, change) => {
+    const onchange = () => {
+      for (const other of radios[side]) other.checked = other === input;
+      pick[side] = change;
+      draw();
+    };
+    const ariaLabel = `${side === "from" ? "Compare" : "With"} #${change.index}`;
+    const input = el("input", { type: "radio", checked: pick[side] === change, ariaLabel, onchange });
+    radios[side].push(input);
+    return input;
+  };
   const link = (index) => button({ className: "plain", title: "Show all keys after this change", onclick: () => go({ at: beside(index, "to") }) }, `#${index}`);
   const marked = { className: "current", "aria-current": "true" };
-  const row = (change) => el("tr", at !== null && change === current ? marked : {},
+  const row = (change) => el("tr", { "data-row": change.event, ...(at !== null && change === current ? marked : {}) },
     el("td", changes.length > 1 ? [radio("from", change), radio("to", change)] : null),
     el("td", link(change.index)),
     el("td.value.key", what(change), " ", change.erased ? `(erased in #${change.erased.index})` : peek(change.value)),
@@ -62,7 +71,7 @@ export function table(recorded, { at, from }, go) {
   draw();
   const wide = (content) => el("tr", el("td", { colSpan: 4 }, content));
   return el("div", el("h2", "History"),
-    el("table.list", { id: "changes" },
+    el("table.list", { id: "changes", ...grid("history", "History") },
       head(el("span", { className: changes.length > 1 ? null : "hidden" }, "Compare"), "Index", "Change", "Time"),
       el("tbody", joinGaps(recorded).flatMap((line) => [line.isAfterCut && wide(faint("span", "…")), isGap(line) ? wide(gapLine(line)) : row(line)]))),
     changes.length > 1 || pick.from !== null ? differences : null);

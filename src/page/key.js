@@ -3,7 +3,7 @@
 import { account } from "./account.js";
 import { ask, binary, inPath, lines, restart, streamed } from "./api.js";
 import { Directory } from "./directory.js";
-import { button, el, facts, failure, faint, fillKeepingFocus, isKubernetes, keyLink, notify, plain, shown, time } from "./dom.js";
+import { button, el, facts, failure, faint, fillKeepingFocus, heading, isKubernetes, keyLink, notify, plain, shown, time, whileLoading } from "./dom.js";
 import { download, Edit } from "./edit.js";
 import { before, isSystem } from "./events.js";
 import { First } from "./first.js";
@@ -40,7 +40,12 @@ export class Key {
   }
 
   /** Shows a key at a point in time, and its differences from another one. */
-  async show(key, moments) {
+  show(key, moments) {
+    return whileLoading(this.element, this.update(key, moments));
+  }
+
+  /** Does the same without a sign of loading, which would flicker with each live change. */
+  async update(key, moments) {
     this.waits += 1;
     try {
       return await this.load(key, moments);
@@ -77,7 +82,7 @@ export class Key {
       : problem ? [this.missing(key, at, changes, signal), at === null && this.editOf(key)?.isChanged ? this.edit.element : null]
         : [found && isKubernetes(found.value) ? decoded(found.value) : null, found && this.file(key, at, found), ...(listed ? this.directoryOf(key, at, listed, found !== null, signal) : [])];
     fillKeepingFocus(this.element,
-      el("h1", this.way(key, at)), revisions,
+      heading(el("span", { "data-list": "path" }, this.way(key, at))), revisions,
       at === null ? null : this.past(key, at, logged, problem === null),
       isUnreadable ? failure(problem) : null,
       changed, ...content,
@@ -205,9 +210,10 @@ export class Key {
       const link = (changed) => keyLink(changed, this.go);
       const count = changes.length === 1 ? "1 key" : changes.length > CHANGED ? `more than ${CHANGED} keys` : `${changes.length} keys`;
       const details = changes.filter((it) => it.from && it.to && (isKubernetes(it.to) || /^[[{]|\n./.test(it.to))).slice(0, DETAILED)
-        .flatMap((it) => [el("p", link(it.key)), difference(it.from, it.to)]);
+        .map((it) => el("li", { "data-row": it.key }, el("p", link(it.key)), difference(it.from, it.to)));
       return el("div", { id: "changed" }, el("h2", `Compare #${from} with ${to === null ? "now" : `#${to}`}: ${count}`),
-        changes.length === 0 ? faint("p", "No difference.") : changeTable(changes.slice(0, CHANGED), CHANGED, link), details, command("GET", path, fields));
+        changes.length === 0 ? faint("p", "No difference.") : changeTable(changes.slice(0, CHANGED), CHANGED, link),
+        details.length > 0 && el("ul.differences", { "data-list": "differences" }, details), command("GET", path, fields));
     } catch (error) {
       return error.name === "AbortError" ? null : failure(error);
     }

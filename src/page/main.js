@@ -4,12 +4,15 @@ import { account, isLimited, loadAccount } from "./account.js";
 import { Activity } from "./activity.js";
 import { ask, inPath, lines } from "./api.js";
 import { Cluster } from "./cluster.js";
-import { ask as dialog, byId, el, mark, notify, throttled } from "./dom.js";
+import { byId, mark, notify, throttled } from "./dom.js";
+import { bookmark, elementAt, enter, keepFocus, placeOf } from "./focus.js";
 import { Key } from "./key.js";
 import { ALL, below, entryOf, isReadable, scopeOf } from "./keys.js";
+import { manageLists } from "./lists.js";
 import { Live } from "./live.js";
 import { beside, firstCopy, isGap } from "./mirror.js";
 import { revert } from "./revert.js";
+import { listen, showHelp } from "./shortcuts.js";
 import { Time } from "./time.js";
 import { Tree } from "./tree.js";
 import { changedDraft, mayDiscard } from "./unsaved.js";
@@ -17,7 +20,10 @@ import { VIEWS, Views } from "./views.js";
 import { askForPoints, resolve } from "./when.js";
 
 const search = /** @type {HTMLInputElement} */ (byId("search"));
+const detail = byId("detail");
 const typed = new URLSearchParams(location.search);
+manageLists();
+keepFocus();
 await loadAccount();
 let shown = read();
 
@@ -40,8 +46,8 @@ function address({ key, at, from, match, view, options }) {
 
 const cluster = new Cluster();
 const activity = new Activity(go);
-const key = new Key(byId("detail"), cluster, go);
-const views = new Views(byId("detail"), go);
+const key = new Key(detail, cluster, go);
+const views = new Views(detail, go);
 const tree = new Tree(byId("tree"), (chosen) => go({ key: chosen }));
 const time = new Time(byId("time"), go);
 
@@ -56,8 +62,31 @@ async function go(change) {
   const before = shown;
   shown = next;
   const isSliding = change.at !== undefined && before.at !== null && shown.at !== null;
-  history[isSliding || address(shown) === address(before) ? "replaceState" : "pushState"](null, "", address(shown));
+  const isReplaced = isSliding || address(shown) === address(before);
+  const focused = /** @type {HTMLElement} */ (document.activeElement);
+  // The browser's Back returns the focus to this element.
+  if (!isReplaced && detail.contains(focused)) history.replaceState({ focus: placeOf(focused, detail) }, "");
+  history[isReplaced ? "replaceState" : "pushState"](null, "", address(shown));
+  await open(before);
+}
+
+/** Draws the view. If that replaces the one with the focus, the focus goes to a `place` in the new one, or to its heading. */
+async function open(before, place = null) {
+  const content = (state) => address({ ...state, at: null, from: null, match: "" });
+  const focused = document.activeElement;
+  // A button that sets an option stays in its view.
+  const isOption = before.view === shown.view && focused.hasAttribute("aria-pressed");
+  const isLeft = content(before) !== content(shown) && !isOption && (detail.contains(focused) || focused === document.body);
+  // The element of all views holds the focus meanwhile.
+  if (isLeft) detail.focus({ preventScroll: true });
+
+  const opened = shown;
   await draw(before);
+  // The user may have gone on.
+  if (shown !== opened || document.activeElement !== detail) return;
+  const element = place && elementAt(place, detail);
+  if (element) element.focus();
+  else enter(detail, { preventScroll: !isLeft });
 }
 
 async function draw(before) {
@@ -78,10 +107,11 @@ async function draw(before) {
     tree.show(shown.at, shown.match, scope).then(() => tree.reveal(shown.key, isEntered && isLimited() && shown.key === scope));
   } else tree.reveal(shown.key);
   if (before === null || before.key !== shown.key) time.load(isReadable(shown.key) ? shown.key : scope);
-  if (before === null || before.options !== shown.options) views.show(shown.view, shown.options);
+  const viewed = (before === null || before.options !== shown.options) && views.show(shown.view, shown.options);
   if (shown.view !== null) {
     key.hide();
-    return cluster.load();
+    cluster.load();
+    return viewed;
   }
   const logged = await key.show(shown.key, shown);
   if (logged) time.set(shown, logged);
@@ -115,7 +145,7 @@ async function renew() {
   try {
     while (isStale && key.waits === 0 && shown.at === null && shown.view === null) {
       isStale = false;
-      await throttled(() => key.show(shown.key, shown));
+      await throttled(() => key.update(shown.key, shown));
     }
   } finally {
     isRenewing = false;
@@ -164,33 +194,74 @@ search.addEventListener("input", () => {
   clearTimeout(typing);
   typing = setTimeout(() => go({ match: search.value }), 200);
 });
+search.addEventListener("keydown", (event) => {
+  if (!["Enter", "ArrowDown"].includes(event.key) || event.isComposing) return;
+  event.preventDefault();
+  tree.element.focus();
+});
+byId("skip-detail").addEventListener("click", () => enter(detail));
+byId("skip-revert").addEventListener("click", () => byId("revert").click());
 byId("new").addEventListener("click", () => account.writes && key.writes.createIn(shown.key));
 byId("revert").addEventListener("click", () => revert(shown.key, scopeOf(shown.key)));
-byId("help").addEventListener("click", () => help());
-window.addEventListener("popstate", async () => {
+byId("help").addEventListener("click", () => showHelp(shortcuts));
+window.addEventListener("popstate", async ({ state }) => {
   const next = read();
   if (losesChanges(next) && !(await mayDiscard())) return history.pushState(null, "", address(shown));
   const before = shown;
   shown = next;
   search.value = shown.match;
-  draw(before);
+  open(before, state?.focus);
 });
 
-const keys = {
-  "/": ["Search", () => search.focus()],
-  "[": ["Previous change", () => time.onstep(-1)],
-  "]": ["Next change", () => time.onstep(1)],
-  g: ["Go to an index or a time", () => moment()],
-  d: ["Compare two points in time", () => time.toggle()],
-  n: ["New key", () => byId("new").click()],
-  t: ["Go to the tree (arrows, Enter)", () => tree.element.focus()],
-  Escape: ["Return to the present", () => go({ at: null, from: null })],
-  "?": ["Show this help", () => help()],
-};
+/** Returns the focus to where it was before the shortcut of the search. @type {(() => void) | null} */
+let leaveSearch = null;
 
-function help() {
-  dialog("Keyboard shortcuts", (form) => form.append(el("table", Object.entries(keys).map(([name, [what]]) =>
-    el("tr", el("td", el("code", name)), el("td", what))))));
+/** @type {import("./shortcuts.js").Shortcuts} */
+const shortcuts = new Map([
+  ["/", ["Search", startSearch]],
+  ["n", ["New key", () => byId("new").click()]],
+  ["e", ["Edit the value", () => (byId("value") ?? byId("file"))?.focus()]],
+  ["r", ["Find and revert", () => byId("revert").click()]],
+  ["u", ["Go to Undo in the message", () => byId("undo")?.focus()]],
+  ["t", ["Go to the tree", () => tree.element.focus()]],
+  ["v", ["Go to the details", () => enter(detail)]],
+  ["a", ["Go to the activity", () => inKeysView(() => activity.focus())]],
+  ["l", ["Go to the timeline", () => inKeysView(() => time.slider.focus())]],
+  ["[", ["Previous change", () => time.onstep(-1)]],
+  ["]", ["Next change", () => time.onstep(1)]],
+  ["g", ["Go to an index or a time", () => moment()]],
+  ["d", ["Compare two points in time", () => time.toggle()]],
+  ["Escape", ["Return to the present", () => go({ at: null, from: null })]],
+  ["1", ["Show the keys", () => openView(null)]],
+  ["2", ["Show Top", () => openView("top")]],
+  ["3", ["Show the leases", () => openView("leases")]],
+  ["4", ["Show users and roles", () => openView("users")]],
+  ["?", ["Show this help", () => showHelp(shortcuts)]],
+]);
+listen(shortcuts, { isEnabled: () => live.scope !== undefined, leave });
+
+function startSearch() {
+  leaveSearch = bookmark();
+  search.focus();
+  search.addEventListener("blur", () => { leaveSearch = null; }, { once: true });
+}
+
+/** Takes the focus out of a field, so that the shortcuts work. */
+function leave(field) {
+  if (field === search && leaveSearch !== null) leaveSearch();
+  else if (field === activity.action) activity.focus();
+  else enter(detail, { preventScroll: true });
+}
+
+function openView(view) {
+  detail.focus({ preventScroll: true });
+  return go({ view, options: {} });
+}
+
+/** Moves the focus to a part of the page that only the view of the keys has. */
+async function inKeysView(focus) {
+  if (shown.view !== null) await go({ view: null });
+  focus();
 }
 
 async function moment() {
@@ -207,16 +278,6 @@ async function goTo(texts) {
     notify(error.message);
   }
 }
-
-document.addEventListener("keydown", (event) => {
-  const target = /** @type {HTMLElement} */ (event.target);
-  const isTyping = target.matches("input:not([type=range]):not([type=radio]), textarea, select");
-  if (event.ctrlKey || event.metaKey || event.altKey || document.querySelector("dialog") || live.scope === undefined) return;
-  if (isTyping && event.key === "Escape") return target.blur();
-  if (isTyping || !(event.key in keys)) return;
-  event.preventDefault();
-  keys[event.key][1]();
-});
 
 draw(null);
 // A link may have other points in time than indexes.

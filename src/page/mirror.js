@@ -49,7 +49,7 @@ function draw({ source, state, problem, revision, sourceRevision, lagSeconds, ve
 }
 
 /** Whether a line of a history is a gap, and no change. */
-export const isGap = ({ action }) => action === "GAP";
+export const isGap = (line) => line.action === "GAP";
 
 export const cause = (gap) => `${gap.cause === "first" ? "First copy" : "Gap"}: ${CAUSES[gap.cause] ?? gap.cause}`;
 

@@ -3,7 +3,7 @@
 import { account, login } from "./account.js";
 import { ask, lines } from "./api.js";
 import { difference } from "./compare.js";
-import { ask as dialog, button, el, fill, fillKeepingFocus, notify, shown } from "./dom.js";
+import { ask as dialog, button, el, fill, fillKeepingFocus, notify, shown, whileLoading } from "./dom.js";
 import { mirror, undoCommand, withoutSending } from "./mirror.js";
 
 /** The number of listed changes, and of listed conflicts. */
@@ -47,7 +47,7 @@ export class Plan {
 
     this.rows = new Map();
     this.summary = el("div", { role: "status" });
-    this.changed = el("ul");
+    this.changed = el("ul", { "data-list": "plan" });
     this.left = el("ul");
     this.choices = el("div");
     this.element = el("div.plan", this.summary, el("div.wide", { tabIndex: 0 }, this.changed, this.left), this.choices);
@@ -78,7 +78,7 @@ export class Plan {
     this.isCurrent = false;
     this.onchange();
     this.choices.querySelector("#command")?.remove();
-    this.load().catch(({ message }) => fill(this.summary, el("p.bad", message)));
+    whileLoading(this.element, this.load()).catch(({ message }) => fill(this.summary, el("p.bad", message)));
   }
 
   draw() {

@@ -1,6 +1,6 @@
 // Finds changes by key, user and time, or deleted keys, and undoes those that stay selected in the preview.
 
-import { ask as dialog, el, fill, notify } from "./dom.js";
+import { ask as dialog, el, fill, notify, whileLoading } from "./dom.js";
 import { firstCopy, mirror, withoutSending } from "./mirror.js";
 import { Plan } from "./plan.js";
 import { parse, position } from "./when.js";
@@ -34,6 +34,7 @@ export async function revert(key, scope) {
   let plan = new Plan({});
   const isSent = await dialog("Find and revert changes", (form, button, _, cancel) => {
     const result = el("div", { id: "found" });
+    const preview = el("div.preview", result);
     if (mirror.source) withoutSending(button, cancel);
     const field = (label, name, more = {}) => el("label", label, el("input", { name, ...more }));
     // A plan is only valid for the form as it was.
@@ -44,12 +45,15 @@ export async function revert(key, scope) {
       fill(result);
       return plan;
     };
+    const load = async (own) => {
+      own.selection = await selectionOf(form.elements, scope);
+      await own.load();
+    };
     const onclick = async (event) => {
       event.preventDefault();
       const own = clear();
       try {
-        own.selection = await selectionOf(form.elements, scope);
-        await own.load();
+        await whileLoading(preview, load(own));
         if (own === plan) fill(result, own.element);
       } catch (error) {
         if (own === plan) fill(result, failed(error));
@@ -59,7 +63,7 @@ export async function revert(key, scope) {
       field("Key or pattern", "keys", { value: key, placeholder: "all, or /a/*/b/**" }), !mirror.source && field("User", "by", { placeholder: "any" }),
       field("From", "from", { value: "-1h" }), field("To", "to", { placeholder: "now" }),
       field("Only deleted keys", "deleted", { type: "checkbox" })),
-    el("button", { onclick }, "Preview"), result);
+    el("button", { onclick }, "Preview"), preview);
     clear();
   });
   if (isSent) await plan.apply().catch((error) => notify(error.message));

@@ -2,13 +2,14 @@
 
 import { ask, lines } from "./api.js";
 import { chart, ticks } from "./chart.js";
-import { button, el, fill, svg, time } from "./dom.js";
+import { button, el, fill, svg, time, whileLoading } from "./dom.js";
 
 const PARTS = 120;
 
 export class Time {
   /** Calls `go` with the selected points in time, `{ at, from }`; null is the current state. */
   constructor(element, go) {
+    this.element = element;
     this.go = go;
     this.parts = [];
     this.at = null;
@@ -36,13 +37,19 @@ export class Time {
     this.compare = tool("Compare", "d", () => this.toggle());
     this.track = el("div.track", { onpointerdown: (event) => this.grab(event) }, this.names, this.bars, this.slider, this.other, this.ticks);
     element.append(
-      el("div.bar", tool("◀", "[", () => this.onstep(-1), "Previous change"), tool("▶", "]", () => this.onstep(1), "Next change"),
+      el("div.bar", { role: "toolbar", ariaLabel: "Point in time", "data-list": "time" }, tool("◀", "[", () => this.onstep(-1), "Previous change"), tool("▶", "]", () => this.onstep(1), "Next change"),
         this.now, tool("Go to…", "g", () => this.onask()), this.compare, this.status, el("span.scale", "Scale: index, not time")), this.track);
     new ResizeObserver(() => this.draw()).observe(this.track);
   }
 
-  async load(prefix) {
+  /** Loads the changes below a prefix. Only another prefix shows that it is loading. */
+  load(prefix) {
+    const isOther = prefix !== this.prefix;
     this.prefix = prefix;
+    return isOther ? whileLoading(this.element, this.read(prefix)) : this.read(prefix);
+  }
+
+  async read(prefix) {
     const answer = await ask("GET", `/v1/timeline?exact=${encodeURIComponent(prefix)}`, { limit: PARTS }).catch(() => null);
     if (!answer || this.prefix !== prefix) return;
     this.parts = await lines(answer);
@@ -118,8 +125,9 @@ export class Time {
     const when = this.logged ?? near?.time;
     const name = (index) => (index === null ? "now" : `#${index}`);
     const [older, newer] = this.from !== null && this.at !== null && this.from > this.at ? [this.at, this.from] : [this.from, this.at];
+    const now = this.newest === undefined ? "Now" : `Now, after #${at}`;
     fill(this.status, (this.from !== null ? [`Compare ${name(older)} with ${name(newer)}`]
-      : this.at === null ? [`Now, after #${at}`] : [`After #${at}`, ...(when ? [", ", time(when)] : [])]));
+      : this.at === null ? [now] : [`After #${at}`, ...(when ? [", ", time(when)] : [])]));
     this.slider.setAttribute("aria-valuetext", this.status.textContent);
     this.other.setAttribute("aria-valuetext", name(this.from));
     if (width === 0) return;

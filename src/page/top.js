@@ -17,7 +17,7 @@ const counted = (count, noun) => `${number(count)} ${noun}${count === 1 ? "" : "
 /** Renders the choice of the span and of the order. */
 function choices({ since = "", until = "", sort = "changes" }, set) {
   const choice = (id, isChosen, onclick, text) => button({ id, ariaPressed: String(isChosen), onclick }, text);
-  const group = (name, ...buttons) => el("div.actions", { role: "group", ariaLabel: name }, faint("span", name), ...buttons);
+  const group = (name, ...buttons) => el("div.actions", { role: "toolbar", ariaLabel: name, "data-list": name }, faint("span", name), ...buttons);
   const other = async () => {
     const texts = await askForSpan([since, until]);
     if (texts) set({ since: texts[0].trim(), until: texts[1].trim() });
@@ -35,7 +35,7 @@ function way(prefix, set) {
     const to = all.slice(0, at + 1).join("");
     return to === prefix || !isReadable(to) ? el("span", shown(part, 200)) : link(shown(part, 200), to);
   });
-  return el("p", { id: "prefix" }, link("All keys", null), " › ", el("span.key", parts));
+  return el("p", { id: "prefix", "data-list": "prefix" }, link("All keys", null), " › ", el("span.key", parts));
 }
 
 /** Renders a table. Each row has a bar for its share of `total`, in the field `by`. */

@@ -2,7 +2,7 @@
 
 import { isLimited } from "./account.js";
 import { ask, inPath, lines, restart } from "./api.js";
-import { el, fill, peek, shown, throttled } from "./dom.js";
+import { el, fill, peek, shown, throttled, whileLoading } from "./dom.js";
 import { isSystem } from "./events.js";
 import { ALL, ancestors, children, isReadable, listedIn, name, nextPart } from "./keys.js";
 
@@ -65,7 +65,8 @@ export class Tree {
     const fields = { limit: PART, start: node.next, at: this.at };
     try {
       const { signal } = this.stop;
-      const { found, next } = await (this.search ? matches(this.scope, this.search, fields, signal) : children(node.key, fields, signal));
+      const request = this.search ? matches(this.scope, this.search, fields, signal) : children(node.key, fields, signal);
+      const { found, next } = await whileLoading(this.element, request);
       node.children.push(...found.map((child) => nodeOf(child, node.level + 1)));
       node.next = next;
       this.problem = null;
@@ -185,6 +186,7 @@ export class Tree {
     }
     const chosen = this.space.querySelector("[aria-selected=true]");
     if (chosen) this.element.setAttribute("aria-activedescendant", chosen.id);
+    else this.element.removeAttribute("aria-activedescendant");
   }
 
   row(node, at, count) {

@@ -1,7 +1,7 @@
 // The views other than that of a key, and the buttons that select them. A view is loaded on demand, and does not follow changes.
 
 import { restart } from "./api.js";
-import { button, byId, el, fill, fillKeepingFocus } from "./dom.js";
+import { button, byId, el, fill, fillKeepingFocus, heading, whileLoading } from "./dom.js";
 import { leases } from "./leases.js";
 import { top } from "./top.js";
 import { users } from "./users.js";
@@ -26,24 +26,22 @@ export class Views {
   /** Shows a view; null leaves the element to the selected key. */
   async show(view, options) {
     const signal = restart(this);
-    this.element.ariaBusy = String(view !== null);
     for (const [name, one] of this.buttons) one.ariaCurrent = name === view ? "page" : null;
     const isEntered = view !== this.view;
     this.view = view;
     if (view === null) return;
     const { title, render } = VIEWS[view];
     const set = (change) => this.go({ view, options: Object.fromEntries(Object.entries({ ...options, ...change }).filter(([, value]) => value)) });
-    const heading = el("div.title", el("h1", title), button({ id: "refresh", onclick: () => set({}) }, "Refresh"));
-    if (isEntered) fill(this.element, heading);
+    const bar = el("div.title", heading(title), button({ id: "refresh", onclick: () => set({}) }, "Refresh"));
+    if (isEntered) fill(this.element, bar);
     let content;
     try {
-      content = await render(options, { go: this.go, set, signal });
+      content = await whileLoading(this.element, render(options, { go: this.go, set, signal }));
     } catch (error) {
       content = [el("p.problem", error.message)];
     }
     if (signal.aborted) return;
-    this.element.ariaBusy = "false";
-    fillKeepingFocus(this.element, heading, ...content);
+    fillKeepingFocus(this.element, bar, ...content);
     this.element.scrollIntoView();
     this.element.scrollTop = 0;
   }

@@ -2,7 +2,7 @@
 
 import { ask, curl, inPath } from "./api.js";
 import { difference } from "./compare.js";
-import { ask as dialog, button, copy, el, head, notify, peek, shown } from "./dom.js";
+import { ask as dialog, button, byId, copy, el, grid, head, notify, peek, shown, whileLoading } from "./dom.js";
 import { remaining, supervise } from "./edit.js";
 import { leaseOf, swap } from "./gateway.js";
 import { ALL, below, listedIn } from "./keys.js";
@@ -17,11 +17,11 @@ export function command(method, path, fields) {
 
 /** Renders changed keys with their values before and after. */
 export function changeTable(changes, most, name = (key) => shown(key, 200)) {
-  const row = ({ key, from, to }) => el("tr", el("td.key", name(key)),
+  const row = ({ key, from, to }) => el("tr", { "data-row": key }, el("td.key", name(key)),
     el("td.value.key", from === undefined ? "" : el("span.del", peek(from))),
     el("td.value.key", to === undefined ? "" : el("span.add", peek(to))));
   const rest = changes.length > most ? el("tr", el("td", { colSpan: 3, className: "faint" }, `and ${(changes.length - most).toLocaleString()} more`)) : "";
-  return el("table.list", head("Key", "Before", "After"),
+  return el("table.list", grid("changed", "Changed keys"), head("Key", "Before", "After"),
     el("tbody", changes.slice(0, most).map(row), rest));
 }
 
@@ -163,7 +163,7 @@ export class Writes {
     const name = key || "all keys";
     const plan = new Plan({ ...keys, at });
     try {
-      await plan.load();
+      await whileLoading(byId("detail"), plan.load());
       if (plan.changes.length + plan.conflicts.length === 0) notify("Nothing to revert: the state is the same.");
       else if (await plan.confirm(`Revert ${name} to the state after #${at}`, name)) await plan.apply(() => this.go({ key, at: null, from: null }));
     } catch (error) {

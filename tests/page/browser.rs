@@ -19,6 +19,20 @@ use crate::support::{WAIT_TIMEOUT, agent, eventually};
 /// The key of an element's id in responses.
 const ELEMENT: &str = "element-6066-11e4-a52e-4f735466cecf";
 
+/// The characters that stand for keys in [`Window::press`].
+pub(crate) mod key {
+    pub(crate) const TAB: &str = "\u{e004}";
+    pub(crate) const ENTER: &str = "\u{e007}";
+    pub(crate) const ESCAPE: &str = "\u{e00c}";
+    pub(crate) const PAGE_DOWN: &str = "\u{e00f}";
+    pub(crate) const END: &str = "\u{e010}";
+    pub(crate) const HOME: &str = "\u{e011}";
+    pub(crate) const LEFT: &str = "\u{e012}";
+    pub(crate) const UP: &str = "\u{e013}";
+    pub(crate) const RIGHT: &str = "\u{e014}";
+    pub(crate) const DOWN: &str = "\u{e015}";
+}
+
 /// Runs the driver until the tests end and thereby close its input. Then it ends its process group, and
 /// removes the files of the browser.
 const DRIVER: &str = r#"dir=$(mktemp -d); TMPDIR=$dir chromedriver --port="$0" &
@@ -134,6 +148,13 @@ impl Window<'_> {
         self.ask("goog/cdp/execute", &command);
     }
 
+    /// Runs a script in each page that is opened later, before the scripts of the page.
+    pub(crate) fn run_first(&self, script: &str) {
+        let params = json!({ "source": script });
+        let command = json!({ "cmd": "Page.addScriptToEvaluateOnNewDocument", "params": params });
+        self.ask("goog/cdp/execute", &command);
+    }
+
     /// Sends a `WebDriver` command.
     pub(crate) fn ask(&self, what: &str, with: &Value) -> Value {
         post(&self.url(what), with)
@@ -158,6 +179,17 @@ impl Window<'_> {
     /// Types into an element.
     pub(crate) fn write(&self, what: &str, text: &str) {
         self.act(what, "value", &json!({ "text": text }));
+    }
+
+    /// Presses keys one after the other, wherever the focus is.
+    pub(crate) fn press(&self, keys: &[&str]) {
+        let mut actions = Vec::new();
+        for key in keys.concat().chars() {
+            actions.push(json!({ "type": "keyDown", "value": key }));
+            actions.push(json!({ "type": "keyUp", "value": key }));
+        }
+        let keyboard = json!({ "type": "key", "id": "keyboard", "actions": actions });
+        self.ask("actions", &json!({ "actions": [keyboard] }));
     }
 
     /// Performs an action on an element. Retries if the page has redrawn the element meanwhile.

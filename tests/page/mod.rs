@@ -1,12 +1,16 @@
 //! The web page in a real browser: current keys, past states and restores.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod activity;
 mod any_keys;
 mod banner;
 mod browser;
 mod editor;
 mod files;
+mod focus;
+mod keyboard;
 mod leases;
+mod loading;
 mod mirror;
 mod points_in_time;
 mod reverts;
@@ -49,6 +53,34 @@ fn value(server: &Server, key: &str) -> String {
 /// Waits until the element of a selector contains a text.
 fn shows(window: &Window<'_>, selector: &str, text: &str) {
     window.until(&format!("document.querySelector('{selector}').textContent.includes('{text}')"));
+}
+
+/// Waits until the element with the focus matches a selector, and its text begins with `text`.
+fn has_focus(window: &Window<'_>, selector: &str, text: &str) {
+    let focused = "document.activeElement";
+    let selector = json!(selector);
+    let text = json!(text);
+    window.until(&format!(
+        "{focused}.matches({selector}) && {focused}.textContent.startsWith({text})"
+    ));
+}
+
+/// Waits until the page shows a view and its activity, and nothing is loading.
+fn has_loaded(window: &Window<'_>) {
+    window.until(
+        "document.querySelector('#detail h1') && document.querySelector('#events li') \
+         && !document.querySelector('[aria-busy=true]')",
+    );
+}
+
+/// Sets the keys `/many/000` and so on, each with a command of its own.
+fn set_many(server: &Server, count: usize) {
+    for number in 0..count {
+        assert_eq!(
+            server.put(&format!("/v1/keys/many/{number:03}"), &[("value", "x")]).status,
+            200
+        );
+    }
 }
 
 /// The text in the middle of the page.
@@ -259,8 +291,7 @@ fn page_is_accessible() {
     ] {
         window.go(&format!("{}{page}", server.url));
         window.until("document.querySelectorAll('#machines li').length === 1");
-        window
-            .until("document.querySelector('#detail h1') && document.querySelector('#events li')");
+        has_loaded(&window);
         match opened {
             "" => {}
             "restore" => window.click("Revert to this state…"),
@@ -270,7 +301,7 @@ fn page_is_accessible() {
     }
 }
 
-/// `UPDATE_GOLDENFILES=1` takes the screenshots of docs/history.md again.
+/// `UPDATE_GOLDENFILES=1` takes the screenshots of docs/start/web-page.md again.
 #[test]
 #[ignore = "needs Chromium"]
 fn page_fits_windows_of_all_sizes() {
