@@ -247,8 +247,9 @@ fn both_start_with_odd_values() {
 fn manual_lists_the_settings_with_which_only_etcd_starts() {
     let [etcd, own] = programs();
     let host = Host::new();
-    let (_, manual) =
-        include_str!("../../docs/reference/etcd-settings.md").split_once("## Refused settings").unwrap();
+    let (_, manual) = include_str!("../../docs/reference/etcd-settings.md")
+        .split_once("## Refused settings")
+        .unwrap();
     let file = "listen-client-urls: http://$HEALTH\nadvertise-client-urls: http://$HEALTH\nname: default\n\
         listen-peer-urls: http://$PEER\ninitial-advertise-peer-urls: http://$PEER\ninitial-cluster: default=http://$PEER";
     for flags in DIFFERENCES {
