@@ -86,7 +86,12 @@ impl Members {
     }
 
     /// Returns `false`, and logs why, if the data limit of a learner is known to be too low for a vote.
+    ///
+    /// A new cluster serves no client until a majority has a vote, so none could delete keys. There, any limit will do.
     fn check_data_limit(&self, node: NodeId) -> bool {
+        if self.is_founding() {
+            return true;
+        }
         let Some(limit) = self.data_limits.too_low_for_vote(node) else { return true };
         if self.inner.low_limit_warning.is_due() {
             tracing::warn!("machine {} gets no vote: {limit}", self.name_of(node));
@@ -97,6 +102,9 @@ impl Members {
     /// Returns whether a learner responds to this leader now, and has a data limit that allows it a vote.
     pub(super) async fn probe_for_vote(&self, node: NodeId, timeout: Duration) -> bool {
         let probing = self.consensus.probe(node, timeout);
+        if self.is_founding() {
+            return probing.await;
+        }
         let asking = self.data_limits.allows_vote(&self.peers, node);
         let (responds, has_room) = join(probing, asking).await;
         responds && has_room

@@ -102,6 +102,21 @@ fn restore_member(file: &Path, dir: &TempDir, name: &str, [a, b]: [u16; 2]) -> C
     command
 }
 
+/// Without its vote, the cluster would never begin, and no client could delete keys.
+#[test]
+fn restored_member_gets_its_vote_although_the_data_exceeds_its_limit() {
+    let dir = TempDir::new().unwrap();
+    let (file, expected) = own_snapshot(&dir);
+    let ports = [(); 2].map(|()| kept_port());
+    let mut first = Server::launch(&mut restore_member(&file, &dir, "a", ports));
+    let mut small = restore_member(&file, &dir, "b", ports);
+
+    let second = Server::start_command(small.args(["--data-limit", "1MiB"]));
+    first.wait_until_ready();
+    assert_eq!(keys_at(&Caller::of(&second.url), 0), expected);
+    assert_eq!(first.delete("/v1/keys/large").status, 200);
+}
+
 #[test]
 #[ignore = "slow"]
 fn leases_do_not_end_while_the_first_member_waits_for_the_others() {
