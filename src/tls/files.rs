@@ -129,9 +129,13 @@ impl Contents {
         (&self.ca, &self.crl, &self.ca_of_others) == (&other.ca, &other.crl, &other.ca_of_others)
     }
 
-    /// Returns these contents, with the revocation lists of others.
-    pub(super) fn with_lists_of(&self, other: &Self) -> Self {
-        Self { crl: other.crl.clone(), ..self.clone() }
+    /// Returns these contents with the revocation lists of others, if those differ. Lists that come with other
+    /// authorities are not taken: they may lack what the present ones have revoked.
+    pub(super) fn with_new_lists_of(&self, other: &Self) -> Option<Self> {
+        if self.ca != other.ca || self.crl == other.crl {
+            return None;
+        }
+        Some(Self { crl: other.crl.clone(), ..self.clone() })
     }
 
     /// Returns when the first of the revocation lists is due to be replaced.

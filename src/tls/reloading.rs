@@ -1,6 +1,7 @@
 //! The TLS configuration of a port, which is replaced when its files change. If the new files are
 //! invalid, the previous configuration stays in use. So it does if other machines would refuse the new certificate:
-//! the cluster would stop once its connections are replaced. New revocation lists apply in both cases.
+//! the cluster would stop once its connections are replaced. New revocation lists apply in both cases, unless the
+//! file of CAs has changed too.
 
 use std::fmt;
 use std::io;
@@ -338,10 +339,12 @@ impl ReloadableTls {
             return Ok(false);
         }
 
-        let with_new_lists = before.contents.with_lists_of(&contents);
+        let with_new_lists = before.contents.with_new_lists_of(&contents);
         let Err(error) = self.load(contents, &before) else { return Ok(true) };
-        // A revoked certificate must not stay valid because of a fault in another file.
-        if with_new_lists != before.contents && self.load(with_new_lists, &before).is_ok() {
+        // A revoked certificate must not stay valid because of a fault in the port's own certificate or key.
+        if let Some(contents) = with_new_lists
+            && self.load(contents, &before).is_ok()
+        {
             tracing::info!("TLS for {}: loaded new revocation lists", self.0.purpose);
         }
         Err(error)

@@ -246,7 +246,7 @@ fn start_with_list(dir: &TempDir, ca: &Ca, own: &Signed, list: &std::path::Path)
 }
 
 #[test]
-fn revocation_is_effective_although_another_file_is_invalid() {
+fn revocation_is_effective_although_the_key_is_invalid() {
     let ca = Ca::new();
     let dir = TempDir::new().unwrap();
     let own = ca.sign("own", &CertSpec::default());
@@ -262,6 +262,27 @@ fn revocation_is_effective_although_another_file_is_invalid() {
 
     let other = ca.sign("dave", &CertSpec { name: "dave", serial: 8, ..CertSpec::default() });
     assert_eq!(version(&server, ca.trust(Some(&other))), Some(200));
+}
+
+/// The lists of a new CA say nothing of the certificates of the one that stays in use.
+#[test]
+fn revocation_outlasts_a_failed_change_of_the_ca() {
+    let ca = Ca::new();
+    let dir = TempDir::new().unwrap();
+    let own = ca.sign("own", &CertSpec::default());
+    let list = ca.revoke(&[66]);
+    let mut server = start_with_list(&dir, &ca, &own, &list);
+
+    let next = Ca::new();
+    std::fs::write(&own.key, "nonsense").unwrap();
+    std::fs::copy(next.file(), ca.file()).unwrap();
+    std::fs::copy(next.revoke(&[1]), &list).unwrap();
+    server.signal("-HUP");
+    server.wait_for_log("keeping the old ones");
+
+    assert_eq!(server.get("/version").status, 200);
+    let revoked = ca.sign("dave", &CertSpec { name: "dave", serial: 66, ..CertSpec::default() });
+    assert_eq!(version(&server, ca.trust(Some(&revoked))), None);
 }
 
 #[test]

@@ -452,9 +452,9 @@ fn renewed_certificate_that_other_machines_would_refuse_is_not_loaded() {
     let valid = CertSpec { uri: Some("etcd:node1"), serial: 9, ..CertSpec::default() };
 
     for (spec, why) in [
-        (CertSpec { usages: &[ClientAuth], ..valid.clone() }, "server authentication"),
+        (CertSpec { usages: &[ClientAuth], ..valid.clone() }, "for server authentication"),
         (CertSpec { address: "127.0.0.2", ..valid.clone() }, "not valid for name"),
-        (CertSpec { usages: &[ServerAuth], ..valid.clone() }, "client authentication"),
+        (CertSpec { usages: &[ServerAuth], ..valid.clone() }, "for client authentication"),
     ] {
         own.replace(&ca.sign("renewed", &spec));
         cluster.server(0).signal("-HUP");
