@@ -25,7 +25,7 @@ archive() {
   install -D -m 644 "$generated/etcd.bash" "$share/bash-completion/completions/etcd"
   install -D -m 644 -t "$share/zsh/site-functions" "$generated/_etcd"
   install -D -m 644 -t "$share/doc/etcd" "$generated"/DEPENDENC*
-  cp -rL --parents LICENSE ./*.md docs tests/page/*.png ops/{alerts.yml,chart,dashboard.json,etcd*,kubeadm-mirror.yaml} "$share/doc/etcd"
+  cp -rL --parents LICENSE ./*.md docs examples/{go,javascript,python} tests/page/*.png ops/{alerts.yml,chart,dashboard.json,etcd*,kubeadm-mirror.yaml} "$share/doc/etcd"
   sed -i 's|^ExecStart=[^ ]*|ExecStart=/usr/local/bin/etcd|' "$share"/doc/etcd/ops/*.service
   tar -C "$staging" --sort=name --owner=0 --group=0 --mode=go+rX,go-w -czf "$out/$name.tar.gz" "$name"
 }
