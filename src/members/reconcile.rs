@@ -80,8 +80,8 @@ impl Members {
         let machines = self.published.machines();
         // Before the founder has registered, the log names no members.
         machines.iter().next()?;
+        let may_promote = self.may_promote(|node| self.has_caught_up(node));
         let is_ready = |node| self.check_data_limit(node) && self.has_caught_up(node);
-        let may_promote = self.may_promote(is_ready);
         next_step(&membership, &machines, |node| may_promote && is_ready(node))
     }
 
