@@ -48,8 +48,8 @@ ask() {
     printf "GET /readyz?exclude=archive_intact HTTP/1.0\r\n\r\n" >&3; cat <&3' ask "${1/://}" 2>/dev/null || true
 }
 
-# Takes the lines of all pods, each with the number of its pod in front. Ends the script if this pod
-# has restored, and otherwise says what it waits for.
+# Takes the lines of all pods, each with the number of its pod in front. Restores if this pod
+# has the backup to take, and otherwise says what it waits for.
 choose() {
   local pod last time cluster machine other_last other_time other_cluster other_machine
   read -r pod _ last time cluster machine < <(printf %s "$1" | sort -k3,3nr -k1,1n) || true
@@ -64,8 +64,7 @@ choose() {
     report "waiting for pod $pod, which has the newest backup"
   else
     if [ "$(cut -d ' ' -f 4 <<<"$series" | sort -u | wc -l)" -gt 1 ]; then place+=/$cluster; fi
-    etcd restore "$place" -n "$POD_NAME" -d "$ETCD_DATA_DIR"
-    exit 0
+    exec etcd restore "$place" -n "$POD_NAME" -d "$ETCD_DATA_DIR"
   fi
 }
 
@@ -77,32 +76,39 @@ report() {
   reported=$1
 }
 
+# Asks all pods each second, until this one has restored or can join another.
+restore_or_join() {
+  while sleep 1; do
+    kill -0 "$server"
+    all='' missing='' number=0
+    for address; do
+      response=$(ask "$address")
+      case $response in
+        HTTP/1.?\ 200*)
+          echo "not restoring: joining the cluster of pod $number"
+          exit 0
+          ;;
+        *'end of offer')
+          while read -r line; do all+="$number $line"$'\n'; done < <(grep '^series ' <<<"$response")
+          ;;
+        *) missing+=" $number" ;;
+      esac
+      number=$((number + 1))
+    done
+    if [ -n "$missing" ]; then
+      report "waiting for pods that are not running, or have data:$missing"
+    else
+      choose "$all"
+    fi
+  done
+}
+
 series=$(list_series)
 offer "$series" &
 server=$!
-trap 'kill "$server"; wait' EXIT
+# This shell only waits: bash 5.2 fails to run a trap whose signal arrives while it parses a command substitution.
+restore_or_join &
+worker=$!
+trap 'kill "$server" "$worker" 2>/dev/null || true; wait' EXIT
 trap 'exit 1' INT TERM
-
-while sleep 1; do
-  kill -0 "$server"
-  all='' missing='' number=0
-  for address; do
-    response=$(ask "$address")
-    case $response in
-      HTTP/1.?\ 200*)
-        echo "not restoring: joining the cluster of pod $number"
-        exit 0
-        ;;
-      *'end of offer')
-        while read -r line; do all+="$number $line"$'\n'; done < <(grep '^series ' <<<"$response")
-        ;;
-      *) missing+=" $number" ;;
-    esac
-    number=$((number + 1))
-  done
-  if [ -n "$missing" ]; then
-    report "waiting for pods that are not running, or have data:$missing"
-  else
-    choose "$all"
-  fi
-done
+wait "$worker"
