@@ -23,10 +23,10 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio_rustls::{TlsAcceptor, TlsConnector, server};
 
-use super::expiry::{Expiry, Reminder};
+use super::expiry::{Deadlines, Reminders};
 use super::files::{Contents, Material, TlsFault, TlsFileError, TlsFiles, TrustedAuthorities};
 use super::flag_names::PortKind;
-use super::identity::{CertificateIdentity, written};
+use super::identity::CertificateIdentity;
 use super::peer_check::{AnyCertificate, PeerCheck};
 use super::protocols::ClientProtocols;
 use super::refusal::{HandshakeAddresses, RefusalCause};
@@ -138,12 +138,7 @@ pub(super) struct Current {
     connector: Option<TlsConnector>,
     pub(super) clients: Option<Arc<dyn ClientCertVerifier>>,
     pub(super) servers: Option<Arc<dyn ServerCertVerifier>>,
-    /// When the port's certificate expires.
-    until: SystemTime,
-    /// When the first of its CAs expires.
-    authority_until: Option<SystemTime>,
-    /// When the first of its revocation lists is due to be replaced.
-    lists_until: Option<SystemTime>,
+    deadlines: Deadlines,
     /// Counts the changes of certificate authorities and revocation lists.
     pub(super) authorities_changed: u64,
     /// Whether the certificates of machines must name them.
@@ -277,16 +272,13 @@ impl ReloadableTls {
     pub async fn watch_files(self, metrics: Metrics) {
         let mut hangup = signal(SignalKind::hangup()).ok();
         let mut refused = None;
-        let mut own = Reminder::default();
-        let mut authority = Reminder::default();
-        let mut lists = Reminder::default();
+        let mut reminders = Reminders::default();
+        let port = self.0.purpose.to_string();
         loop {
-            self.warn_of_expiry(&mut own);
-            self.warn_of_authority_expiry(&mut authority);
-            self.warn_of_outdated_lists(&mut lists);
-            let port = self.0.purpose.to_string();
-            metrics.certificate(&port, self.0.current.borrow().until);
-            metrics.authority(&port, self.0.current.borrow().authority_until);
+            let deadlines = self.0.current.borrow().deadlines;
+            reminders.log_due(&port, &self.0.files, deadlines);
+            metrics.certificate(&port, deadlines.certificate);
+            metrics.authority(&port, deadlines.authority);
             let hung_up = async {
                 match &mut hangup {
                     Some(hangup) => hangup.recv().await,
@@ -365,47 +357,6 @@ impl ReloadableTls {
         current.send_replace(Arc::new(next));
         Ok(())
     }
-
-    fn warn_of_expiry(&self, reminder: &mut Reminder) {
-        let until = self.0.current.borrow().until;
-        let Some(expiry) = reminder.due(until) else { return };
-        let (purpose, path, until) = (&self.0.purpose, self.0.files.cert.display(), written(until));
-        match expiry {
-            Expiry::Soon => {
-                tracing::warn!("TLS for {purpose}: certificate {path} expires at {until}");
-            }
-            Expiry::Past => {
-                tracing::error!("TLS for {purpose}: certificate {path} expired at {until}");
-            }
-        }
-    }
-
-    fn warn_of_authority_expiry(&self, reminder: &mut Reminder) {
-        let until = self.0.current.borrow().authority_until;
-        let (Some(until), Some(path)) = (until, &self.0.files.ca) else { return };
-        let Some(expiry) = reminder.due(until) else { return };
-        let (purpose, path, until) = (&self.0.purpose, path.display(), written(until));
-        match expiry {
-            Expiry::Soon => tracing::warn!("TLS for {purpose}: a CA in {path} expires at {until}"),
-            Expiry::Past => tracing::warn!(
-                "TLS for {purpose}: a CA in {path} expired at {until}, and is still trusted; replace or remove it"
-            ),
-        }
-    }
-
-    /// An outdated list stays in use: refusing all certificates of its CA would stop the cluster.
-    fn warn_of_outdated_lists(&self, reminder: &mut Reminder) {
-        let Some(path) = &self.0.files.crl else { return };
-        let Some(until) = self.0.current.borrow().lists_until else { return };
-        if reminder.due(until) == Some(Expiry::Past) {
-            tracing::warn!(
-                "TLS for {}: a revocation list in {} is outdated since {}, so later revocations have no effect; replace it",
-                self.0.purpose,
-                path.display(),
-                written(until)
-            );
-        }
-    }
 }
 
 impl Current {
@@ -435,8 +386,12 @@ impl Current {
 
     fn of(material: Material, contents: Contents, purpose: &Purpose) -> Result<Self, TlsFault> {
         let Material { own, identity, authorities, is_shared } = material;
-        let (until, chain) = (identity.until, own.cert.clone());
-        let authority_until = authorities.as_ref().and_then(|it| it.certificates.first_expiry());
+        let deadlines = Deadlines {
+            certificate: identity.until,
+            authority: authorities.as_ref().and_then(|it| it.certificates.first_expiry()),
+            revocation_list: contents.next_update(),
+        };
+        let chain = own.cert.clone();
         let own = Arc::new(SingleCertAndKey::from(own));
         let clients = purpose.client_verifier(authorities.as_ref())?;
         let (versions, provider) = purpose.versions_and_provider();
@@ -473,7 +428,6 @@ impl Current {
         let is_strict = check.as_ref().is_some_and(|it| it.needs_name(&identity, is_shared));
         let acceptor = TlsAcceptor::from(Arc::new(server));
         let authorities_changed = 0;
-        let lists_until = contents.next_update();
         Ok(Self {
             contents,
             chain,
@@ -481,9 +435,7 @@ impl Current {
             connector,
             clients,
             servers,
-            until,
-            authority_until,
-            lists_until,
+            deadlines,
             authorities_changed,
             is_strict,
             check,
