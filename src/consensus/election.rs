@@ -109,8 +109,11 @@ impl Consensus {
     }
 
     /// Returns whether this machine is fit to lead, or no other machine has become leader for a
-    /// long time.
+    /// long time. Just after its start, a machine with a longer log goes first.
     fn may_stand(&self, begun: Instant) -> bool {
+        if self.awaits_longer_log_than(self.last_entry()) {
+            return false;
+        }
         let (shortest, longest) = self.timing.election;
         let wait = if !self.is_fit_to_lead() {
             longest * 3
@@ -273,7 +276,7 @@ impl Consensus {
         let now = Instant::now();
         let is_voting = self.voting_until() >= Some(now);
         let is_free = !self.stays_out() && !self.hears_leader() && !is_voting;
-        let granted = is_free && last >= self.last_entry();
+        let granted = is_free && last >= self.last_entry() && !self.awaits_longer_log_than(last);
         let following = leader.and_then(|node| self.following(node));
         Response::PreVote { granted, following }
     }

@@ -2,8 +2,8 @@
 
 use std::fmt;
 use std::ops::Deref;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use etcd_log::{Batch, LogState, NodeId, RaftIndex};
 use futures_util::FutureExt as _;
@@ -21,6 +21,7 @@ use super::exclusion::Exclusion;
 use super::incoming_checkpoints::IncomingCheckpoints;
 use super::leader_validation::LeaderValidation;
 use super::liveness::Liveness;
+use super::longest_log::LongestLog;
 use super::message_validation::MessageValidator;
 use super::patience::Patience;
 use super::permanent_failure::PermanentFailure;
@@ -74,6 +75,7 @@ pub struct ConsensusParts {
     pub(super) heartbeats: Arc<Semaphore>,
     /// Whether the other members were asked what this machine has acknowledged (`exclusion`).
     pub(super) is_checked: watch::Sender<bool>,
+    pub(super) longest_log: OnceLock<LongestLog>,
     /// The permit for asking a leader why its append does not fit.
     pub(super) conflict_check: Arc<Semaphore>,
     /// Shared by all that adds entries to the log of a leader, and exclusive during a handover.

@@ -16,14 +16,14 @@
 //! Not here: how a second process is found once consensus runs (`members::duplicates`), and the record on disk
 //! (`storage::excluded`).
 //!
-//! *Limit*: only a running process that has led knows what was acknowledged to it.
+//! *Limit*: only a running process that has led knows what was acknowledged to it. Without one, `longest_log`
+//! keeps the writes.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_log::{LogId, LogState, NodeId};
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 
 use super::engine::Consensus;
 use crate::peers::{Acknowledgement, CallError, Request, Response, is_from_expected};
@@ -79,16 +79,17 @@ impl Consensus {
     pub(super) async fn check_at_start(self) {
         let at_start = (self.log_state)();
         let mut timer = self.idle_timer();
-        let mut responded = BTreeSet::new();
+        let first_round = self.ask_witnesses(self.other_voters(), &at_start);
+        let (mut responded, ()) = join(first_round, self.find_longest_log(RESPONSE_TIMEOUT)).await;
+        self.is_checked.send_replace(true);
         loop {
-            let mut unasked = self.other_voters();
-            unasked.retain(|node| !responded.contains(node));
-            responded.extend(self.ask_witnesses(unasked, &at_start).await);
-            self.is_checked.send_replace(true);
             timer.next(RETRY_INTERVAL).await;
             if self.has_stopped() {
                 return;
             }
+            let mut unasked = self.other_voters();
+            unasked.retain(|node| !responded.contains(node));
+            responded.extend(self.ask_witnesses(unasked, &at_start).await);
         }
     }
 

@@ -30,6 +30,7 @@ mod incoming_checkpoints;
 mod leader_validation;
 mod liveness;
 pub mod log_store;
+mod longest_log;
 mod membership;
 mod message_validation;
 mod patience;

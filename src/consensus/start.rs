@@ -1,7 +1,7 @@
 //! The start of the engine: creating a group, the check of the directory, and the background tasks.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use etcd_log::{LogId, LogStorage};
@@ -103,6 +103,7 @@ impl Consensus {
             backlog: Backlog::default(),
             heartbeats: Arc::new(Semaphore::new(MAX_HEARTBEATS)),
             is_checked: watch::Sender::new(false),
+            longest_log: OnceLock::new(),
             conflict_check: Arc::new(Semaphore::new(1)),
             proposing: RwLock::default(),
             witnesses: Witnesses::default(),

@@ -52,6 +52,7 @@ impl Handler for Node {
                 Ok(Response::OnlyHears(consensus.only_hears(leader).await))
             }
             Request::Acknowledged => Ok(Response::Acknowledged(consensus.acknowledged_by(sender))),
+            Request::LastEntry => Ok(Response::LastEntry(consensus.last_entry())),
             Request::PreVote { last, address } => self.pre_vote(sender, last, &address).await,
             Request::Checkpoint { vote, applied, index, event, bytes } => {
                 let offer = CheckpointHeader { applied, index, event, bytes };

@@ -67,6 +67,8 @@ pub enum Request {
     },
     /// Ask what the sender has last acknowledged to the receiver. Earlier versions refuse this request.
     Acknowledged,
+    /// Ask for the last entry in the receiver's log. Earlier versions refuse this request.
+    LastEntry,
     /// Ask for a pre-vote (Raft dissertation, section 9.6), and for the current leader.
     #[serde(rename = "wouldVote")]
     PreVote {

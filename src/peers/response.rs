@@ -36,6 +36,8 @@ pub enum Response {
     OnlyHears(bool),
     /// What the sender has last acknowledged to this process; absent if nothing.
     Acknowledged(Option<Acknowledgement>),
+    /// The last entry in the responder's log; absent if that is empty.
+    LastEntry(Option<LogId>),
     /// Whether the pre-vote was granted.
     #[serde(rename = "wouldVote")]
     PreVote {

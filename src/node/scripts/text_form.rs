@@ -40,6 +40,7 @@ pub(super) fn request(request: &Request, payload: &[u8]) -> Option<String> {
         Request::Removed => "removed".to_owned(),
         Request::Checkpoint { .. }
         | Request::Acknowledged
+        | Request::LastEntry
         | Request::Founding
         | Request::Move { .. }
         | Request::Knows { .. }
