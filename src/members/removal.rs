@@ -25,7 +25,6 @@ use tokio::time::Instant;
 use super::change::MembershipChange;
 use super::{CHANGE_TIMEOUT, GROUP_INTERVAL, LEADER_RESPONSE_TIMEOUT, Members, RESPONSE_TIMEOUT};
 use crate::peers::{CallError, PeerRefusal, ProposalError, Request, Response};
-use crate::replica::proposer::RETRY;
 use crate::replica::{Unavailable, WriteError, authored};
 use crate::util::task;
 
@@ -85,28 +84,8 @@ impl From<LeaveError> for PeerRefusal {
 }
 
 impl Members {
-    /// Removes a machine from the cluster. Any machine may execute this. Retries while there is no leader, as
-    /// after the handover by a leader that is to leave.
+    /// Removes a machine from the cluster. Any machine may execute this.
     pub(crate) async fn remove(
-        &self,
-        name: &Arc<str>,
-        by: Option<UserName>,
-        timeout: Duration,
-    ) -> Result<(), LeaveError> {
-        let deadline = Instant::now() + timeout;
-        let left = || deadline.saturating_duration_since(Instant::now());
-        loop {
-            match self.try_to_remove(name, by.clone(), left()).await {
-                Err(LeaveError::Write(WriteError::Unavailable(_))) if left() > RETRY => {
-                    tokio::time::sleep(RETRY).await;
-                }
-                done => return done,
-            }
-        }
-    }
-
-    /// Has the current leader remove a machine.
-    async fn try_to_remove(
         &self,
         name: &Arc<str>,
         by: Option<UserName>,
@@ -144,7 +123,7 @@ impl Members {
         by: Option<UserName>,
     ) -> Result<Response, PeerRefusal> {
         self.consensus.check_leads()?;
-        self.try_to_remove(name, by, CHANGE_TIMEOUT).await?;
+        self.remove(name, by, CHANGE_TIMEOUT).await?;
         Ok(Response::Done)
     }
 

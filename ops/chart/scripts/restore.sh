@@ -76,7 +76,7 @@ report() {
   reported=$1
 }
 
-# Asks all pods each second, until this one has restored or can join another.
+# Asks the pods at these addresses each second, until this one has restored or can join another.
 restore_or_join() {
   while sleep 1; do
     kill -0 "$server"
@@ -107,7 +107,7 @@ series=$(list_series)
 offer "$series" &
 server=$!
 # This shell only waits: bash 5.2 fails to run a trap whose signal arrives while it parses a command substitution.
-restore_or_join &
+restore_or_join "$@" &
 worker=$!
 trap 'kill "$server" "$worker" 2>/dev/null || true; wait' EXIT
 trap 'exit 1' INT TERM
