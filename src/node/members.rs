@@ -4,13 +4,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_log::{MemberRole, NodeId};
+use tokio::time::{Instant, sleep};
 
 use super::client::Client;
 use super::handle::Node;
 use super::reads::Freshness;
 use crate::members::{LeaveError, MemberError, Reconfiguration, peer_urls};
 use crate::peers::MemberAction;
-use crate::replica::error::ReadError;
+use crate::replica::error::{ReadError, WriteError};
+use crate::replica::proposer::RETRY;
+
+/// The time that a further attempt at a removal needs. One that is cut short would have an unknown outcome.
+const MIN_ATTEMPT: Duration = Duration::from_millis(500);
 
 /// A member, which may not have started yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -106,7 +111,8 @@ impl Client {
         self.node.inner.members.act(node, &action, by.as_ref(), timeout).await
     }
 
-    /// Removes a machine from the cluster. Any machine may execute this.
+    /// Removes a machine from the cluster. Any machine may execute this. Retries while there is no leader, as
+    /// just after the handover by a leader that is to leave.
     ///
     /// # Errors
     ///
@@ -114,7 +120,16 @@ impl Client {
     /// within `timeout`.
     pub async fn leave(&self, name: &Arc<str>, timeout: Duration) -> Result<(), LeaveError> {
         let by = self.author(&self.node.current().state);
-        let removal = Box::pin(self.node.inner.members.remove(name, by, timeout));
-        self.node.logging_lost_history(name, removal).await
+        let deadline = Instant::now() + timeout;
+        let left = || deadline.saturating_duration_since(Instant::now());
+        loop {
+            let removal = Box::pin(self.node.inner.members.remove(name, by.clone(), left()));
+            match self.node.logging_lost_history(name, removal).await {
+                Err(LeaveError::Write(WriteError::Unavailable(_))) if left() > MIN_ATTEMPT => {
+                    sleep(RETRY).await;
+                }
+                done => return done,
+            }
+        }
     }
 }
