@@ -111,7 +111,7 @@ impl Consensus {
     /// Returns whether this machine is fit to lead, or no other machine has become leader for a
     /// long time. Just after its start, a machine with a longer log goes first.
     fn may_stand(&self, begun: Instant) -> bool {
-        if self.awaits_longer_log_than(self.last_entry()) {
+        if self.longest_log.goes_before(self.last_entry()) {
             return false;
         }
         let (shortest, longest) = self.timing.election;
@@ -271,12 +271,13 @@ impl Consensus {
     ///
     /// The term does not matter. A candidate in a past term learns the current one, and stands
     /// again in a later one.
-    pub fn pre_vote(&self, last: Option<LogId>) -> Response {
+    pub fn pre_vote(&self, candidate: NodeId, last: Option<LogId>) -> Response {
+        self.note_last_entry(candidate, last);
         let leader = self.leader();
         let now = Instant::now();
         let is_voting = self.voting_until() >= Some(now);
         let is_free = !self.stays_out() && !self.hears_leader() && !is_voting;
-        let granted = is_free && last >= self.last_entry() && !self.awaits_longer_log_than(last);
+        let granted = is_free && last >= self.last_entry() && !self.longest_log.goes_before(last);
         let following = leader.and_then(|node| self.following(node));
         Response::PreVote { granted, following }
     }

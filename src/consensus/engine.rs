@@ -2,8 +2,8 @@
 
 use std::fmt;
 use std::ops::Deref;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
 
 use etcd_log::{Batch, LogState, NodeId, RaftIndex};
 use futures_util::FutureExt as _;
@@ -75,7 +75,7 @@ pub struct ConsensusParts {
     pub(super) heartbeats: Arc<Semaphore>,
     /// Whether the other members were asked what this machine has acknowledged (`exclusion`).
     pub(super) is_checked: watch::Sender<bool>,
-    pub(super) longest_log: OnceLock<LongestLog>,
+    pub(super) longest_log: LongestLog,
     /// The permit for asking a leader why its append does not fit.
     pub(super) conflict_check: Arc<Semaphore>,
     /// Shared by all that adds entries to the log of a leader, and exclusive during a handover.

@@ -17,7 +17,7 @@
 //! (`storage::excluded`).
 //!
 //! *Limit*: only a running process that has led knows what was acknowledged to it. Without one, `longest_log`
-//! keeps the writes.
+//! keeps the writes, if a voter that has them is in reach.
 
 use std::sync::Arc;
 use std::time::Duration;

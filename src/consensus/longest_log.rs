@@ -5,49 +5,70 @@
 //! of that time has been restarted (`exclusion`). With a member that lags, it would elect a log without that write.
 //!
 //! ```text
-//! start ─▶ "what is your last entry?" ─▶ for some seconds, a shorter log gets no pre-vote and does not campaign
+//! start ─▶ "what is your last entry?" ──┐
+//! a voter that starts later campaigns ──┴─▶ for some seconds, a shorter log gets no pre-vote and does not campaign
 //! ```
 //!
 //! The wait is bounded, since the machine with that log may be unable to lead.
 //!
-//! *Limit*: if no voter with the write responds, the others cannot tell that it was ever made.
+//! *Limit*: if no voter with the write is heard before the election, the others cannot tell that it was ever made.
 
+use std::sync::Mutex;
 use std::time::Duration;
 
-use etcd_log::LogId;
+use etcd_log::{LogId, NodeId};
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use super::engine::Consensus;
+use super::timing::Timing;
 use crate::peers::{Request, Response};
+use crate::util::lock::lock;
 
-/// The longest log that the other voters had at the start of this machine.
+/// The longest log that other voters have reported since the start of this machine.
+#[derive(Debug, Default)]
+pub(super) struct LongestLog(Mutex<Option<Awaited>>);
+
 #[derive(Clone, Copy, Debug)]
-pub(super) struct LongestLog {
-    last: LogId,
+struct Awaited {
+    /// The last entry of that log.
+    last: Option<LogId>,
     /// From then on, a shorter log may be elected.
-    awaited_until: Instant,
+    until: Instant,
 }
 
-impl Consensus {
-    /// Asks the other voters for their last entries, and remembers the latest.
-    pub(super) async fn find_longest_log(&self, timeout: Duration) {
-        // Time for three campaigns of its machine: just after a start, voters refuse the first ones.
-        let awaited_until = Instant::now() + self.timing.election.1 * 5 / 2;
-        let asking = self.other_voters().into_iter().map(async |node| {
-            match self.peers.ask(node, &Request::LastEntry, &[], timeout).await {
-                Ok(Response::LastEntry(last)) => last,
-                Ok(_) | Err(_) => None,
-            }
-        });
-        if let Some(last) = join_all(asking).await.into_iter().flatten().max() {
-            self.longest_log.get_or_init(|| LongestLog { last, awaited_until });
-        }
+impl LongestLog {
+    /// Begins the wait. It has time for three campaigns, since voters that have just started refuse the first ones.
+    fn begin(&self, timing: &Timing) {
+        let until = Instant::now() + timing.election.1 * 5 / 2;
+        *lock(&self.0) = Some(Awaited { last: None, until });
     }
 
     /// Returns whether a log that ends with this entry has to leave the election to a longer one.
-    pub(super) fn awaits_longer_log_than(&self, last: Option<LogId>) -> bool {
-        let Some(longest) = self.longest_log.get() else { return false };
-        last < Some(longest.last) && Instant::now() < longest.awaited_until
+    pub(super) fn goes_before(&self, last: Option<LogId>) -> bool {
+        lock(&self.0).is_some_and(|awaited| last < awaited.last && Instant::now() < awaited.until)
+    }
+}
+
+impl Consensus {
+    /// Asks the other voters for their last entries.
+    pub(super) async fn find_longest_log(&self, timeout: Duration) {
+        self.longest_log.begin(&self.timing);
+        let asking = self.other_voters().into_iter().map(async |node| {
+            let response = self.peers.ask(node, &Request::LastEntry, &[], timeout).await;
+            if let Ok(Response::LastEntry(last)) = response {
+                self.note_last_entry(node, last);
+            }
+        });
+        join_all(asking).await;
+    }
+
+    /// Notes the last entry of another machine. Only a voter can be elected.
+    pub(super) fn note_last_entry(&self, node: NodeId, last: Option<LogId>) {
+        if self.is_voter(node)
+            && let Some(awaited) = lock(&self.longest_log.0).as_mut()
+        {
+            awaited.last = awaited.last.max(last);
+        }
     }
 }

@@ -1,7 +1,7 @@
 //! The start of the engine: creating a group, the check of the directory, and the background tasks.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_log::{LogId, LogStorage};
@@ -22,6 +22,7 @@ use super::heartbeat;
 use super::incoming_checkpoints::IncomingCheckpoints;
 use super::leader_validation::LeaderValidation;
 use super::log_store::{LogStart, LogStore};
+use super::longest_log::LongestLog;
 use super::message_validation::{MessageValidator, check_stored_vote};
 use super::patience::Patience;
 use super::purge::Unreadable;
@@ -103,7 +104,7 @@ impl Consensus {
             backlog: Backlog::default(),
             heartbeats: Arc::new(Semaphore::new(MAX_HEARTBEATS)),
             is_checked: watch::Sender::new(false),
-            longest_log: OnceLock::new(),
+            longest_log: LongestLog::default(),
             conflict_check: Arc::new(Semaphore::new(1)),
             proposing: RwLock::default(),
             witnesses: Witnesses::default(),

@@ -130,7 +130,7 @@ impl Node {
         members.check_candidate(from, address).await?;
         // A machine with a suspicious entry, or that could not be reached as the leader, counts as one with an empty log.
         let is_suspect = consensus.leader_validation.suspects(from) || consensus.shuns(from);
-        Ok(consensus.pre_vote(last.filter(|_| !is_suspect)))
+        Ok(consensus.pre_vote(from, last.filter(|_| !is_suspect)))
     }
 
     /// Gives a response that takes long, unless the machine shuts down.
