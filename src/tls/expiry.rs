@@ -51,7 +51,7 @@ impl Reminders {
         match expiry {
             Expiry::Soon => tracing::warn!("TLS for {port}: certificate {path} expires at {until}"),
             Expiry::Past => {
-                tracing::error!("TLS for {port}: certificate {path} expired at {until}")
+                tracing::error!("TLS for {port}: certificate {path} expired at {until}");
             }
         }
     }
