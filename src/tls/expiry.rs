@@ -47,7 +47,8 @@ impl Reminders {
 
     fn of_certificate(&mut self, port: &str, path: &Path, until: SystemTime) {
         let Some(expiry) = self.certificate.due(until) else { return };
-        let (path, until) = (path.display(), written(until));
+        let path = path.display();
+        let until = written(until);
         match expiry {
             Expiry::Soon => tracing::warn!("TLS for {port}: certificate {path} expires at {until}"),
             Expiry::Past => {
@@ -58,7 +59,8 @@ impl Reminders {
 
     fn of_authority(&mut self, port: &str, path: &Path, until: SystemTime) {
         let Some(expiry) = self.authority.due(until) else { return };
-        let (path, until) = (path.display(), written(until));
+        let path = path.display();
+        let until = written(until);
         match expiry {
             Expiry::Soon => tracing::warn!("TLS for {port}: a CA in {path} expires at {until}"),
             Expiry::Past => tracing::warn!(
