@@ -129,15 +129,6 @@ impl Contents {
         (&self.ca, &self.crl, &self.ca_of_others) == (&other.ca, &other.crl, &other.ca_of_others)
     }
 
-    /// Returns these contents with the revocation lists of others, if those differ. Lists that come with other
-    /// authorities are not taken: they may lack what the present ones have revoked.
-    pub(super) fn with_new_lists_of(&self, other: &Self) -> Option<Self> {
-        if self.ca != other.ca || self.crl == other.crl {
-            return None;
-        }
-        Some(Self { crl: other.crl.clone(), ..self.clone() })
-    }
-
     /// Returns when the first of the revocation lists is due to be replaced.
     pub(super) fn next_update(&self) -> Option<SystemTime> {
         let file = self.crl.as_deref()?;
@@ -159,6 +150,27 @@ impl TlsFiles {
             crl: self.crl.as_ref().map(read).transpose()?,
             ca_of_others: self.ca_of_others.as_ref().map(read).transpose()?,
         })
+    }
+
+    /// Returns the contents in use with the revocation lists that are in their file now, if those are new.
+    ///
+    /// Lists that come with other authorities may lack what the present ones have revoked, so they are only added.
+    /// A file in DER has room for just one list.
+    pub(super) fn with_new_lists(&self, in_use: &Contents) -> Option<Contents> {
+        let old = in_use.crl.as_deref()?;
+        let new = read(self.crl.as_deref()?).ok()?;
+        if old.ends_with(&new) {
+            return None;
+        }
+
+        let lists = if read(self.ca.as_deref()?).ok() == in_use.ca {
+            new
+        } else if revoked(old).is_ok() && revoked(&new).is_ok() {
+            [old, b"\n", &new].concat()
+        } else {
+            return None;
+        };
+        Some(Contents { crl: Some(lists), ..in_use.clone() })
     }
 
     /// Parses the contents of the files.

@@ -1,7 +1,6 @@
 //! The TLS configuration of a port, which is replaced when its files change. If the new files are
-//! invalid, the previous configuration stays in use. So it does if other machines would refuse the new certificate:
-//! the cluster would stop once its connections are replaced. New revocation lists apply in both cases, unless the
-//! file of CAs has changed too.
+//! missing or invalid, the previous configuration stays in use. So it does if other machines would refuse the new certificate:
+//! the cluster would stop once its connections are replaced. New revocation lists apply in both cases.
 
 use std::fmt;
 use std::io;
@@ -325,21 +324,25 @@ impl ReloadableTls {
 
     /// Reads the files. Returns whether they have changed.
     fn reload(&self) -> Result<bool, TlsFileError> {
-        let contents = self.0.files.read()?;
         let before = Arc::clone(&self.0.current.borrow());
-        if before.contents == contents {
-            return Ok(false);
-        }
-
-        let with_new_lists = before.contents.with_new_lists_of(&contents);
-        let Err(error) = self.load(contents, &before) else { return Ok(true) };
-        // A revoked certificate must not stay valid because of a fault in the port's own certificate or key.
-        if let Some(contents) = with_new_lists
+        let reloaded = self.reload_all(&before);
+        // A revoked certificate must not stay valid because of a fault in another file.
+        if reloaded.is_err()
+            && let Some(contents) = self.0.files.with_new_lists(&before.contents)
             && self.load(contents, &before).is_ok()
         {
             tracing::info!("TLS for {}: loaded new revocation lists", self.0.purpose);
         }
-        Err(error)
+        reloaded
+    }
+
+    fn reload_all(&self, before: &Current) -> Result<bool, TlsFileError> {
+        let contents = self.0.files.read()?;
+        if before.contents == contents {
+            return Ok(false);
+        }
+        self.load(contents, before)?;
+        Ok(true)
     }
 
     /// Replaces the configuration, unless the contents are invalid.
