@@ -68,6 +68,11 @@ impl Liveness {
         *earliest = (vote.term, vote.node).min(*earliest);
     }
 
+    /// Returns whether this process has ever heard from a leader.
+    pub(super) fn has_heard_any_leader(&self) -> bool {
+        lock(&self.heard).earliest_leader.is_some()
+    }
+
     /// Returns whether all leaders that this process has heard from were elected after this one. It then has
     /// acknowledged nothing to that one.
     pub(super) fn has_heard_only_after(&self, leader: Vote) -> bool {

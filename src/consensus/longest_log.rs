@@ -5,11 +5,12 @@
 //! of that time has been restarted (`exclusion`). With a member that lags, it would elect a log without that write.
 //!
 //! ```text
-//! start ─▶ "what is your last entry?" ──┐
-//! a voter that starts later campaigns ──┴─▶ for some seconds, a shorter log gets no pre-vote and does not campaign
+//! start ─▶ "what is your last entry?" ─┐
+//! a voter that returns later campaigns ┴─▶ for some seconds, a shorter log gets no pre-vote and does not campaign
 //! ```
 //!
-//! The wait is bounded, since the machine with that log may be unable to lead.
+//! Each log is awaited only once, since its machine may be unable to lead. Once this machine has heard from a
+//! leader, it begins no further wait.
 //!
 //! *Limit*: if no voter with the write is heard before the election, the others cannot tell that it was ever made.
 
@@ -21,11 +22,10 @@ use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use super::engine::Consensus;
-use super::timing::Timing;
 use crate::peers::{Request, Response};
 use crate::util::lock::lock;
 
-/// The longest log that other voters have reported since the start of this machine.
+/// The longest log that other voters have reported between the start of this machine and its first leader.
 #[derive(Debug, Default)]
 pub(super) struct LongestLog(Mutex<Option<Awaited>>);
 
@@ -38,10 +38,12 @@ struct Awaited {
 }
 
 impl LongestLog {
-    /// Begins the wait. It has time for three campaigns, since voters that have just started refuse the first ones.
-    fn begin(&self, timing: &Timing) {
-        let until = Instant::now() + timing.election.1 * 5 / 2;
-        *lock(&self.0) = Some(Awaited { last: None, until });
+    /// Begins a wait for the log that ends with this entry, if it is the longest so far.
+    fn note(&self, last: Option<LogId>, wait: Duration) {
+        let mut longest = lock(&self.0);
+        if longest.is_none_or(|longest| longest.last < last) {
+            *longest = Some(Awaited { last, until: Instant::now() + wait });
+        }
     }
 
     /// Returns whether a log that ends with this entry has to leave the election to a longer one.
@@ -53,7 +55,6 @@ impl LongestLog {
 impl Consensus {
     /// Asks the other voters for their last entries.
     pub(super) async fn find_longest_log(&self, timeout: Duration) {
-        self.longest_log.begin(&self.timing);
         let asking = self.other_voters().into_iter().map(async |node| {
             let response = self.peers.ask(node, &Request::LastEntry, &[], timeout).await;
             if let Ok(Response::LastEntry(last)) = response {
@@ -65,10 +66,9 @@ impl Consensus {
 
     /// Notes the last entry of another machine. Only a voter can be elected.
     pub(super) fn note_last_entry(&self, node: NodeId, last: Option<LogId>) {
-        if self.is_voter(node)
-            && let Some(awaited) = lock(&self.longest_log.0).as_mut()
-        {
-            awaited.last = awaited.last.max(last);
+        if self.is_voter(node) && !self.liveness.has_heard_any_leader() {
+            // Time for three campaigns, since voters that have just started refuse the first ones.
+            self.longest_log.note(last, self.timing.election.1 * 5 / 2);
         }
     }
 }

@@ -8,7 +8,7 @@ use std::process::Command;
 use tempfile::TempDir;
 
 use super::erasing::{run, set};
-use super::old_history::{SMALL, write_history};
+use super::old_history::{SMALL, until_history_is_deleted, write_history};
 use crate::support::cluster::Cluster;
 use crate::support::conditions::until_healthy;
 use crate::support::proxy::Cut;
@@ -40,6 +40,11 @@ fn last_words(cluster: &mut Cluster, at: usize) -> String {
 
 /// Lets node1 lead, and node2 forget `/k=new`, which node3 never got. Both followers are stopped afterwards.
 fn set_node2_back(cluster: &mut Cluster) {
+    set_node2_back_after(cluster, |_| {});
+}
+
+/// The same, with further writes that node2 forgets.
+fn set_node2_back_after(cluster: &mut Cluster, write: impl Fn(&Server)) {
     let aside = TempDir::new().unwrap();
     set(cluster.server(0), "/k", "old");
     cluster.kill(1);
@@ -50,6 +55,7 @@ fn set_node2_back(cluster: &mut Cluster) {
     cluster.make_leader(0, 0);
     cluster.kill(2);
     set(cluster.server(0), "/k", "new");
+    write(cluster.server(0));
     cluster.kill(1);
     put_back(&aside.path().join("copy"), &cluster.dir(1));
 }
@@ -116,6 +122,39 @@ fn member_on_an_older_copy_does_not_catch_up_by_a_checkpoint() {
     write_history(cluster.server(0));
     cluster.launch(1, &[]);
     assert!(last_words(&mut cluster, 1).contains("this machine has lost entry "));
+}
+
+/// Restarts all machines, so that none knows what node2 has forgotten. The two that lack the write campaign first.
+fn assert_write_survives_a_restart_of_all(cluster: &mut Cluster) {
+    cluster.kill(0);
+    cluster.launch(0, &["--election", "9000-10000"]);
+    cluster.wait_for_log(0, "no leader");
+    cluster.launch(1, &["--election", "2000-8000"]);
+    cluster.launch(2, &["--election", "2000-8000"]);
+
+    for at in 0..3 {
+        cluster.wait(at);
+        assert_eq!(value(cluster.server(at), "/k"), "new");
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn older_copy_that_no_machine_detects_loses_no_write() {
+    let mut cluster = Cluster::start(3, &[]);
+    set_node2_back(&mut cluster);
+    assert_write_survives_a_restart_of_all(&mut cluster);
+}
+
+#[test]
+#[ignore = "slow"]
+fn older_copy_that_no_machine_detects_loses_no_write_whose_entry_is_deleted() {
+    let mut cluster = Cluster::start(3, &[&SMALL[..], &["--retain", "100KiB"]].concat());
+    set_node2_back_after(&mut cluster, |leader| {
+        write_history(leader);
+        until_history_is_deleted(leader);
+    });
+    assert_write_survives_a_restart_of_all(&mut cluster);
 }
 
 #[test]

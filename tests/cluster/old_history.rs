@@ -47,14 +47,17 @@ fn until_reads(server: &Server, count: usize) {
     eventually(&format!("{count} changes are readable"), || changes(server) >= Some(count));
 }
 
+/// Waits until a machine has deleted the oldest quarter of the changes.
+pub(super) fn until_history_is_deleted(server: &Server) {
+    eventually("history is deleted", || changes(server).is_some_and(|it| it < CHANGES * 3 / 4));
+}
+
 /// Starts machines that have deleted their oldest history, and from then on delete none. Returns how many
 /// changes all of them can read.
 fn old_cluster(machines: usize) -> (Cluster, usize) {
     let mut cluster = Cluster::start_each(1, |_| retain("100KiB"), None);
     write_history(cluster.server(0));
-    eventually("history is deleted", || {
-        changes(cluster.server(0)).is_some_and(|it| it < CHANGES * 3 / 4)
-    });
+    until_history_is_deleted(cluster.server(0));
     cluster.change_own_args(|_| retain("1MiB"));
     cluster.restart(0);
     until_reads(cluster.server(0), CHANGES / 4);
