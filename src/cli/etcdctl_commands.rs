@@ -11,7 +11,7 @@ use std::ffi::{OsStr, OsString};
 
 use clap::error::ErrorKind;
 
-use super::etcdctl::global_flag;
+use super::etcdctl_flags::SplitLine;
 
 /// A command of etcdctl or etcdutl that this program lacks.
 #[derive(Clone, Copy, Debug)]
@@ -69,20 +69,10 @@ pub const FOREIGN_COMMANDS: &[ForeignCommand] = &[
     etcdctl("version", "to print the version, run etcd --version"),
 ];
 
-/// Refuses a command line that runs such a command, with what to do instead.
+/// Refuses a command line that runs such a command, or asks for its help, with what to do instead.
 pub(super) fn refuse_line(line: &[OsString]) -> Result<(), clap::Error> {
-    let mut words = Vec::new();
-    let mut rest = line.iter().skip(1);
-    while let Some(word) = rest.next() {
-        match global_flag(word) {
-            Some((_, true)) => {
-                let _value = rest.next();
-            }
-            Some((_, false)) => {}
-            None => words.push(word.as_os_str()),
-        }
-    }
-    refuse(&words)
+    let words = SplitLine::of(line).words;
+    refuse(words.strip_prefix(&[OsStr::new("help")]).unwrap_or(&words))
 }
 
 /// Refuses words that begin with such a command.

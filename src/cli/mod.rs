@@ -15,6 +15,7 @@ mod erase;
 mod etcd_settings;
 mod etcdctl;
 mod etcdctl_commands;
+mod etcdctl_flags;
 mod help;
 mod history;
 mod home_dir;
@@ -263,7 +264,8 @@ impl Cli {
             if matches!(error.kind(), DisplayHelp | DisplayHelpOnMissingArgumentOrSubcommand) {
                 help::laid_out(unparsed, line).get_matches_from(line);
             }
-            suggestions::harmless(error).exit()
+            let of_flag = error.use_stderr().then(|| etcdctl_flags::error_of(&command, line));
+            of_flag.flatten().unwrap_or_else(|| suggestions::harmless(error)).exit()
         });
         Self::from_arg_matches(&matches).unwrap_or_else(|error| error.format(&mut command).exit())
     }

@@ -29,9 +29,33 @@ fn command_of_etcdctl_names_its_equivalent() {
         ("user passwd root", "run etcd user password USER"),
         ("check perf", "see etcd bench --help"),
         ("snapshot --at 3 save", "run etcd snapshot FILE"),
+        ("-w table endpoint status", "run etcd status"),
+        ("--dial-timeout 3s --command-timeout=5s lease list", "lease is a command of etcdctl"),
+        ("help defrag", "defrag is a command of etcdctl"),
     ] {
         let error = refusal(line);
         assert!(error.contains(expected) && error.lines().count() == 1, "{line}: {error}");
+    }
+}
+
+#[test]
+fn flag_of_etcdctl_names_what_to_do_instead() {
+    for (line, expected) in [
+        ("member list -w table", "-w is a flag of etcdctl; leave it out, or try --json"),
+        ("-w json get /a", "-w is a flag of etcdctl"),
+        ("--endpoints a:1 --dial-timeout=3s get /a", "--dial-timeout is a flag of etcdctl"),
+        ("get /a --user root --password p", "use --user USER:PASSWORD"),
+    ] {
+        let error = refusal(line);
+        assert!(error.contains(expected) && error.lines().count() == 1, "{line}: {error}");
+    }
+}
+
+#[test]
+fn flag_of_a_machine_or_of_a_locked_command_is_not_taken_for_one_of_etcdctl() {
+    for line in ["-w none", "--max-request-bytes none", "lock --unknown /l -- wc -w"] {
+        let error = refusal(line);
+        assert!(!error.contains("etcdctl"), "{line}: {error}");
     }
 }
 
