@@ -154,23 +154,16 @@ impl TlsFiles {
 
     /// Returns the contents in use with the revocation lists that are in their file now, if those are new.
     ///
-    /// Lists that come with other authorities may lack what the present ones have revoked, so they are only added.
-    /// A file in DER has room for just one list.
+    /// If the file of authorities has changed too, the lists must be from the issuers of those in use. Others may lack
+    /// what these have revoked.
     pub(super) fn with_new_lists(&self, in_use: &Contents) -> Option<Contents> {
         let old = in_use.crl.as_deref()?;
-        let new = read(self.crl.as_deref()?).ok()?;
-        if old.ends_with(&new) {
+        let new = read(self.crl.as_deref()?).ok().filter(|new| new != old)?;
+        let has_same_authorities = read(self.ca.as_deref()?).ok() == in_use.ca;
+        if !has_same_authorities && issuers_of_lists(&new)? != issuers_of_lists(old)? {
             return None;
         }
-
-        let lists = if read(self.ca.as_deref()?).ok() == in_use.ca {
-            new
-        } else if revoked(old).is_ok() && revoked(&new).is_ok() {
-            [old, b"\n", &new].concat()
-        } else {
-            return None;
-        };
-        Some(Contents { crl: Some(lists), ..in_use.clone() })
+        Some(Contents { crl: Some(new), ..in_use.clone() })
     }
 
     /// Parses the contents of the files.
@@ -294,6 +287,16 @@ pub(super) fn roots(pem: &[u8]) -> Result<Arc<RootCertStore>, TlsFault> {
 fn revoked(pem: &[u8]) -> Result<Vec<CertificateRevocationListDer<'static>>, TlsFault> {
     let found = CertificateRevocationListDer::pem_slice_iter(pem).collect::<Result<Vec<_>, _>>()?;
     if found.is_empty() { Err(TlsFault::Missing("revocation list")) } else { Ok(found) }
+}
+
+/// Returns the issuers of the revocation lists in a file; `None` if one lacks the key identifier that tells it from
+/// others of the same name.
+fn issuers_of_lists(file: &[u8]) -> Option<Vec<Issuer>> {
+    let issuer = |list: &[u8]| Issuer::of_list(list).filter(|issuer| issuer.key.is_some());
+    match revoked(file) {
+        Ok(in_pem) => in_pem.iter().map(|list| issuer(list)).collect(),
+        Err(_) => Some(vec![issuer(file)?]),
+    }
 }
 
 /// Warns of revocation lists that no trusted root has signed. They may belong to an intermediate

@@ -1,6 +1,6 @@
-//! The TLS configuration of a port, which is replaced when its files change. If the new files are
-//! missing or invalid, the previous configuration stays in use. So it does if other machines would refuse the new certificate:
-//! the cluster would stop once its connections are replaced. New revocation lists apply in both cases.
+//! The TLS configuration of a port, which is replaced when its files change. If the new files are missing or
+//! invalid, the previous configuration stays in use. So it does if other machines would refuse the new certificate:
+//! the cluster would stop once its connections are replaced. New revocation lists of its CAs apply in both cases.
 
 use std::fmt;
 use std::io;

@@ -94,6 +94,8 @@ fn revocation_outlasts_a_failed_change_of_the_ca() {
     assert_eq!(server.get("/version").status, 200);
     let revoked = ca.sign("dave", &CertSpec { name: "dave", serial: 66, ..CertSpec::default() });
     assert_eq!(version(&server, ca.trust(Some(&revoked))), None);
+    let valid = ca.sign("erin", &CertSpec { name: "erin", serial: 1, ..CertSpec::default() });
+    assert_eq!(version(&server, ca.trust(Some(&valid))), Some(200));
 }
 
 #[test]
