@@ -11,7 +11,7 @@ use std::ffi::{OsStr, OsString};
 
 use clap::error::ErrorKind;
 
-use super::etcdctl_flags::SplitLine;
+use super::etcdctl_flags::without_global_flags;
 
 /// A command of etcdctl or etcdutl that this program lacks.
 #[derive(Clone, Copy, Debug)]
@@ -71,7 +71,7 @@ pub const FOREIGN_COMMANDS: &[ForeignCommand] = &[
 
 /// Refuses a command line that runs such a command, or asks for its help, with what to do instead.
 pub(super) fn refuse_line(line: &[OsString]) -> Result<(), clap::Error> {
-    let words = SplitLine::of(line).words;
+    let words = without_global_flags(line);
     refuse(words.strip_prefix(&[OsStr::new("help")]).unwrap_or(&words))
 }
 

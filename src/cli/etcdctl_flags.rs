@@ -5,12 +5,12 @@
 //! error: -w is a flag of etcdctl; leave it out, or try --json
 //! ```
 //!
-//! A machine or a command may have a flag of the same name. So they are only looked for in a line that is invalid.
+//! A machine or a command may have a flag of the same name. So one is named only after the parser has refused it.
 
 use std::ffi::{OsStr, OsString};
 
 use clap::Command;
-use clap::error::ErrorKind;
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 
 use super::etcdctl::global_flag;
 
@@ -48,49 +48,29 @@ const FOREIGN_FLAGS: &[ForeignFlag] = &[
     with_value("--keepalive-timeout", LEAVE_OUT),
     with_value("--max-recv-bytes", LEAVE_OUT),
     with_value("--max-request-bytes", LEAVE_OUT),
-    with_value("--password", "use --user USER:PASSWORD, or --password-file"),
+    with_value("--password", "to log in, use --user USER:PASSWORD, or --password-file"),
     with_value("--write-out", "leave it out, or try --json"),
     with_value("-w", "leave it out, or try --json"),
 ];
 
-/// A command line, in which the flags that etcdctl takes with any command are set apart.
-#[derive(Debug, Default)]
-pub(super) struct SplitLine<'a> {
-    /// All other words after the name of the program.
-    pub(super) words: Vec<&'a OsStr>,
-    foreign_flags: Vec<ForeignFlag>,
-}
-
-impl<'a> SplitLine<'a> {
-    pub(super) fn of(line: &'a [OsString]) -> Self {
-        let mut split = Self::default();
-        let mut rest = line.iter().skip(1).take_while(|word| *word != "--");
-        while let Some(word) = rest.next() {
-            let value_follows = if let Some((_, value_follows)) = global_flag(word) {
-                value_follows
-            } else if let Some(flag) = foreign_flag(word) {
-                split.foreign_flags.push(flag);
-                flag.has_value && word == flag.name
-            } else {
-                split.words.push(word);
-                false
-            };
-            if value_follows {
-                rest.next();
-            }
+/// Returns the arguments of a line, without the flags that etcdctl takes with any command.
+pub(super) fn without_global_flags(line: &[OsString]) -> Vec<&OsStr> {
+    let mut words = Vec::new();
+    let mut rest = line.iter().skip(1);
+    while let Some(word) = rest.next() {
+        let value_follows = if let Some((_, value_follows)) = global_flag(word) {
+            value_follows
+        } else if let Some(flag) = foreign_flag(word) {
+            flag.has_value && word == flag.name
+        } else {
+            words.push(word.as_os_str());
+            false
+        };
+        if value_follows {
+            rest.next();
         }
-        split
     }
-
-    /// Returns the subcommand that the words begin with, if any.
-    fn subcommand<'c>(&self, program: &'c Command) -> Option<&'c Command> {
-        let mut found = None;
-        for word in &self.words {
-            let Some(below) = found.unwrap_or(program).find_subcommand(word) else { break };
-            found = Some(below);
-        }
-        found
-    }
+    words
 }
 
 /// Returns the flag that a word names, with or without `=VALUE`.
@@ -99,18 +79,29 @@ fn foreign_flag(word: &OsStr) -> Option<ForeignFlag> {
     FOREIGN_FLAGS.iter().find(|flag| flag.name == name).copied()
 }
 
-/// Returns the error for an invalid line that gives such a flag to a subcommand.
-pub(super) fn error_of(program: &Command, line: &[OsString]) -> Option<clap::Error> {
-    let split = SplitLine::of(line);
-    let subcommand = split.subcommand(program)?;
-    let flag = split.foreign_flags.iter().find(|flag| !has_flag(subcommand, flag.name))?;
-    let text = format!("{} is a flag of etcdctl; {}\n", flag.name, flag.instead);
-    Some(clap::Error::raw(ErrorKind::UnknownArgument, text))
+/// Returns the flag that an error calls unknown.
+fn unknown_flag(error: &clap::Error) -> Option<ForeignFlag> {
+    match (error.kind(), error.get(ContextKind::InvalidArg)?) {
+        (ErrorKind::UnknownArgument, ContextValue::String(name)) => foreign_flag(name.as_ref()),
+        _ => None,
+    }
 }
 
-fn has_flag(command: &Command, name: &str) -> bool {
-    command.get_arguments().any(|flag| {
-        flag.get_long().is_some_and(|long| name == format!("--{long}"))
-            || flag.get_short().is_some_and(|short| name == format!("-{short}"))
-    })
+/// Returns a better error for the line of a subcommand, if such a flag has caused this one.
+pub(super) fn explain(
+    error: &clap::Error,
+    program: &Command,
+    line: &[OsString],
+) -> Option<clap::Error> {
+    if !matches!(error.kind(), ErrorKind::UnknownArgument | ErrorKind::ArgumentConflict) {
+        return None;
+    }
+    let subcommand = *without_global_flags(line).first()?;
+    program.find_subcommand(subcommand)?;
+
+    // With such a flag before the subcommand, the line was taken for that of a machine.
+    let mut leading = line.iter().take_while(|word| *word != subcommand);
+    let flag = leading.find_map(|word| foreign_flag(word)).or_else(|| unknown_flag(error))?;
+    let text = format!("{} is a flag of etcdctl; {}\n", flag.name, flag.instead);
+    Some(clap::Error::raw(ErrorKind::UnknownArgument, text))
 }

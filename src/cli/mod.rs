@@ -264,8 +264,8 @@ impl Cli {
             if matches!(error.kind(), DisplayHelp | DisplayHelpOnMissingArgumentOrSubcommand) {
                 help::laid_out(unparsed, line).get_matches_from(line);
             }
-            let of_flag = error.use_stderr().then(|| etcdctl_flags::error_of(&command, line));
-            of_flag.flatten().unwrap_or_else(|| suggestions::harmless(error)).exit()
+            let explained = etcdctl_flags::explain(&error, &command, line);
+            explained.unwrap_or_else(|| suggestions::harmless(error)).exit()
         });
         Self::from_arg_matches(&matches).unwrap_or_else(|error| error.format(&mut command).exit())
     }

@@ -42,6 +42,7 @@ fn command_of_etcdctl_names_its_equivalent() {
 fn flag_of_etcdctl_names_what_to_do_instead() {
     for (line, expected) in [
         ("member list -w table", "-w is a flag of etcdctl; leave it out, or try --json"),
+        ("get -wjson /a", "-w is a flag of etcdctl"),
         ("-w json get /a", "-w is a flag of etcdctl"),
         ("--endpoints a:1 --dial-timeout=3s get /a", "--dial-timeout is a flag of etcdctl"),
         ("get /a --user root --password p", "use --user USER:PASSWORD"),
@@ -52,8 +53,13 @@ fn flag_of_etcdctl_names_what_to_do_instead() {
 }
 
 #[test]
-fn flag_of_a_machine_or_of_a_locked_command_is_not_taken_for_one_of_etcdctl() {
-    for line in ["-w none", "--max-request-bytes none", "lock --unknown /l -- wc -w"] {
+fn flag_of_a_machine_or_of_another_program_is_not_taken_for_one_of_etcdctl() {
+    for line in [
+        "-w none",
+        "--max-request-bytes none",
+        "lock --unknown /l -- wc -w",
+        "watch /a --from nonsense --exec wc -w",
+    ] {
         let error = refusal(line);
         assert!(!error.contains("etcdctl"), "{line}: {error}");
     }
