@@ -16,7 +16,7 @@ use crate::clients::choices::Choices;
 use crate::clients::grpc::{Grpc, below, field, number_field};
 use crate::clients::http2::RANGE;
 use crate::support::metrics::Metrics;
-use crate::support::{Server, StopOnDrop, WAIT_TIMEOUT, etcd_with_memory, eventually, timeout};
+use crate::support::{Server, StopOnDrop, WAIT_TIMEOUT, etcd_with_memory, eventually};
 
 /// How many clients read at the same time, besides those that have stopped reading.
 const READERS: usize = 12;
@@ -266,8 +266,6 @@ fn survive(dir: &TempDir, shape: Shape) -> (Server, usize) {
                 assert!(shape.put(&mut client, group, "c"), "overwrites add nothing");
             });
         });
-        // On a busy computer, the writes so far take minutes, and so do the reads. Neither is a hang.
-        timeout::begin();
         read_all(server, then, &mut Choices(seed));
     });
     let used = |pool| Metrics::of(&server).sum("etcd_memory_pool_used_bytes", &[("pool", pool)]);
