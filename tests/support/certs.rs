@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -70,10 +71,15 @@ pub struct Signed {
 impl Ca {
     /// Creates a CA with a new key.
     pub fn new() -> Self {
+        Self::named(&format!("{:?}", Instant::now()))
+    }
+
+    /// The same, with this common name.
+    pub fn named(name: &str) -> Self {
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        params.distinguished_name.push(DnType::CommonName, format!("{:?}", Instant::now()));
+        params.distinguished_name.push(DnType::CommonName, name);
         let key = KeyPair::generate().unwrap();
         let pem = params.self_signed(&key).unwrap().pem();
         let (dir, issuer) = (TempDir::new().unwrap(), Issuer::new(params, key));
@@ -146,6 +152,24 @@ impl Ca {
         let path = self.dir.path().join("revoked.crl");
         std::fs::write(&path, params.signed_by(&self.issuer).unwrap().pem().unwrap()).unwrap();
         path
+    }
+
+    /// Writes a revocation list as `openssl ca` does by default: it names its issuer, but not the key of that.
+    pub fn revoke_with_openssl(&self, serial: u8) -> PathBuf {
+        let path = |name: &str| self.dir.path().join(name);
+        let settings = "[ca]\ndefault_ca = ca\ndatabase = index\ncrlnumber = number\n";
+        let entry = format!("R\t491231000000Z\t200101000000Z\t{serial:02X}\tunknown\t/CN=any\n");
+        std::fs::write(path("settings"), settings).unwrap();
+        std::fs::write(path("index"), entry).unwrap();
+        std::fs::write(path("number"), "01\n").unwrap();
+        std::fs::write(path("ca.key"), self.issuer.key().serialize_pem()).unwrap();
+
+        let mut command = Command::new("openssl");
+        command.args(["ca", "-gencrl", "-config", "settings", "-md", "sha256", "-crldays", "30"]);
+        command.args(["-cert", "ca.crt", "-keyfile", "ca.key", "-out", "revoked.crl"]);
+        let done = command.current_dir(&self.dir).output().unwrap();
+        assert!(done.status.success(), "{done:?}");
+        path("revoked.crl")
     }
 
     /// The TLS configuration of a client that trusts this CA and may present a certificate.

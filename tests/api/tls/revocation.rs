@@ -1,10 +1,13 @@
 //! Revocation lists apply whatever is wrong with the other files, but only to the certificates of their CA.
 
+use std::path::{Path, PathBuf};
+
 use rcgen::ExtendedKeyUsagePurpose::ClientAuth;
 use tempfile::TempDir;
 
 use super::{start, text, version};
 use crate::support::certs::{Ca, CertSpec, Signed};
+use crate::support::require::{OPENSSL, require};
 use crate::support::{Server, etcd, eventually};
 
 /// Revocations take effect even if the machine's own certificate has expired.
@@ -35,7 +38,7 @@ fn revocation_is_effective_although_the_server_certificate_has_expired() {
 }
 
 /// Starts a machine with a revocation list. Its client has the serial number 7.
-fn start_with_list(dir: &TempDir, ca: &Ca, own: &Signed, list: &std::path::Path) -> Server {
+fn start_with_list(dir: &TempDir, ca: &Ca, own: &Signed, list: &Path) -> Server {
     let client = ca.sign("carol", &CertSpec { name: "carol", serial: 7, ..CertSpec::default() });
     let ca_file = ca.file();
     let more = ["--client-ca-file", text(&ca_file), "--client-crl", text(list)];
@@ -76,18 +79,19 @@ fn revocation_is_effective_although_the_ca_file_is_invalid() {
 }
 
 /// The lists of a new CA say nothing of the certificates of the one that stays in use.
-#[test]
-fn revocation_outlasts_a_failed_change_of_the_ca() {
-    let ca = Ca::new();
+fn assert_revocation_outlasts_a_failed_change(
+    ca: &Ca,
+    next: &Ca,
+    revoke: impl Fn(&Ca, u8) -> PathBuf,
+) {
     let dir = TempDir::new().unwrap();
     let own = ca.sign("own", &CertSpec::default());
-    let list = ca.revoke(&[66]);
-    let mut server = start_with_list(&dir, &ca, &own, &list);
+    let list = revoke(ca, 66);
+    let mut server = start_with_list(&dir, ca, &own, &list);
 
-    let next = Ca::new();
     std::fs::write(&own.key, "nonsense").unwrap();
     std::fs::copy(next.file(), ca.file()).unwrap();
-    std::fs::copy(next.revoke(&[1]), &list).unwrap();
+    std::fs::copy(revoke(next, 1), &list).unwrap();
     server.signal("-HUP");
     server.wait_for_log("keeping the old ones");
 
@@ -96,6 +100,22 @@ fn revocation_outlasts_a_failed_change_of_the_ca() {
     assert_eq!(version(&server, ca.trust(Some(&revoked))), None);
     let valid = ca.sign("erin", &CertSpec { name: "erin", serial: 1, ..CertSpec::default() });
     assert_eq!(version(&server, ca.trust(Some(&valid))), Some(200));
+}
+
+#[test]
+fn revocation_outlasts_a_failed_change_of_the_ca() {
+    let revoke = |ca: &Ca, serial| ca.revoke(&[u64::from(serial)]);
+    assert_revocation_outlasts_a_failed_change(&Ca::new(), &Ca::new(), revoke);
+}
+
+/// Nothing but their signatures tells the lists of these two apart.
+#[test]
+#[ignore = "needs OpenSSL"]
+fn revocation_outlasts_a_failed_change_to_a_ca_of_the_same_name() {
+    require(&OPENSSL);
+    let ca = Ca::named("ca");
+    let next = Ca::named("ca");
+    assert_revocation_outlasts_a_failed_change(&ca, &next, Ca::revoke_with_openssl);
 }
 
 #[test]
