@@ -42,6 +42,8 @@ where
     B: Body<Data = Bytes, Error = Infallible> + Send + Unpin + 'static,
 {
     let stream = TcpStream::connect(url.trim_start_matches("http://")).await.unwrap();
+    // As in clients of gRPC. Otherwise the body of each small request follows its headers 40 ms later.
+    stream.set_nodelay(true).unwrap();
     let (client, connection) = builder.handshake(TokioIo::new(stream)).await.unwrap();
     tokio::spawn(connection);
     client
