@@ -18,6 +18,7 @@ use super::changes::{differing, state_of};
 use super::halt::Halt;
 use super::source::Member;
 use super::{PROPOSAL_TIMEOUT, Recorder};
+use crate::memory::Hold;
 use crate::past::{FoundSource, PastError, SourceKeys};
 use crate::replica::Unavailable;
 use crate::util::lock::lock;
@@ -120,6 +121,8 @@ impl Recorder {
         if self.read(KeyTree::revision) != view.tree.revision() {
             return Err(Unavailable::SourceNotReached.into());
         }
-        Ok(SourceKeys { source, differing: keys, _memory: hold })
+        // The buffers are free, so the view for a plan fits beside these keys.
+        hold.release(Hold::BASE_BYTES);
+        Ok(SourceKeys { source, differing: keys, memory: hold })
     }
 }

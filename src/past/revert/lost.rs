@@ -13,7 +13,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use etcd_log::{GapCause, KeyPath, KeyRange, Revision};
+use etcd_log::{GapCause, KeyPath, KeyRange, Revision, Value};
 use etcd_projections::{
     Gap, GapBound, KeyRef, KeyRevisions, KeyState, KeyTree, Position, is_reserved,
 };
@@ -58,7 +58,7 @@ struct Restored {
 /// A key that the restore may have changed.
 struct Candidate {
     key: KeyPath,
-    /// Its last state before the restore.
+    /// Its last state before the restore. The value is empty unless the key is selected, so a part takes less memory.
     last: Option<KeyState>,
     now: Now,
 }
@@ -141,7 +141,10 @@ pub(super) fn plan_lost(past: &Past, scene: Scene<'_>) -> Result<Plan, PastError
     let mut candidates = Vec::new();
     for key in keys.into_iter().filter_map(|key| KeyPath::from_bytes(&key)) {
         let is_selected = query.keys.contains(&key);
-        let last = history.state_at(&key, position, is_selected)?;
+        let mut last = history.state_at(&key, position, is_selected)?;
+        if !is_selected && let Some(state) = &mut last {
+            state.value = Value::from("");
+        }
         reader.hold.add(KEY_BYTES + last.as_ref().map_or(0, |state| state.value.len()))?;
         let now = history.origin(&key, present.get(&key), restored)?;
         candidates.push(Candidate { key, last, now });

@@ -306,7 +306,13 @@ impl Past {
                 now: now.max(view.position.time),
                 oldest: past.oldest(),
             };
-            let mut plan = past.plan_in(scene, &Reached::of(&view, now))?;
+            let mut plan = match (past.plan_in(scene, &Reached::of(&view, now)), &source) {
+                // It must not wait for the memory that the keys of the source hold.
+                (Err(PastError::Shortage(shortage)), Some(source)) => {
+                    return Err(source.memory.beside(shortage).into());
+                }
+                (plan, _) => plan?,
+            };
             let current = plan.preview.changes.iter().flat_map(|change| &change.from);
             plan.preview.applied = view.applied;
             plan.preview.permit = view.into_permit(current.map(Value::len).sum());

@@ -10,7 +10,7 @@ use crate::clients::caller::{Caller, bytes, list, text};
 use crate::program::undo::{after, interrupted};
 use crate::support::port::kept_address;
 use crate::support::require::{ETCD_3_4, ETCD_3_7, require};
-use crate::support::{etcd, eventually};
+use crate::support::{Server, etcd, etcd_with_memory, eventually};
 
 const BUMP: [&str; 2] = ["--bump-revision=1000000000", "--mark-compacted"];
 
@@ -155,6 +155,32 @@ fn lost_writes_return_after_a_restore_with_a_higher_revision() {
 fn lost_writes_return_to_a_new_id_only_with_a_flag() {
     lost_writes_return(&[], true);
     lost_writes_return(&BUMP, true);
+}
+
+/// The later keys of etcd fit into the memory of the mirror, and so do the lost ones, but not both.
+#[test]
+#[ignore = "builds etcd 3.7 first"]
+fn lost_writes_that_do_not_fit_beside_the_later_ones_are_refused() {
+    let mut pair = Pair::without_mirror(require(&ETCD_3_7).as_path());
+    put(&pair.etcd(), "/kept", "saved");
+    pair.start_mirror(&[]);
+    pair.catch_up();
+    let snapshot = pair.save_snapshot();
+    fill(&pair.etcd(), "/lost", 2000, 10_000);
+    pair.catch_up();
+    pair.kill_mirror();
+
+    pair.source.peer = kept_address();
+    pair.source.restore("etcdutl", &snapshot, &[]);
+    fill(&pair.etcd(), "/later", 4000, 10_000);
+    let mut small = etcd_with_memory(256, &[]);
+    pair.mirror = Some(Server::start_command(small.args(pair.mirror_command(&[]).get_args())));
+    until_restore_is_reported(&pair);
+
+    let (status, printed) = run(&pair, "undo --lost --dry-run");
+    assert!(status == 1 && printed.contains("Of Memory"), "{printed}");
+    let (_, printed) = run(&pair, "undo /lost/007 --lost --dry-run");
+    assert!(printed.contains("1 key to undo"), "{printed}");
 }
 
 #[test]

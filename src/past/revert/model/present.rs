@@ -27,7 +27,7 @@ pub(crate) struct SourceKeys {
     pub(crate) source: FoundSource,
     /// The keys that differ, as the source has them; `None` if it lacks one.
     pub(crate) differing: BTreeMap<Vec<u8>, Option<KeyState>>,
-    pub(crate) _memory: Hold,
+    pub(crate) memory: Hold,
 }
 
 /// The keys as they are now.
