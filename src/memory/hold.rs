@@ -3,6 +3,9 @@
 //! A reader *reserves* what it allocates. It also *pins* memory without allocating any: its keys are shared with
 //! the current state at first, but each value that is overwritten then stays in memory for the reader alone.
 //! Applying never waits for a reader, so the readers that hold most are ended when the memory runs out.
+//!
+//! A reader that must not wait has an *allowance*: up to that size, it gets memory even if there is none, and is not
+//! ended.
 
 use std::sync::{Arc, Mutex, Weak};
 
@@ -33,7 +36,7 @@ pub struct Hold(Option<Arc<Holder>>);
 pub struct Shortage {
     /// What it needs in all, so far.
     pub needed: u64,
-    /// What it could get if it were alone.
+    /// The most that it may wait for: usually what it could get if it were alone.
     pub max: u64,
 }
 
@@ -48,6 +51,7 @@ struct Holder {
     revision: Revision,
     /// Whether it has to end; `None` if it cannot.
     end: Option<watch::Sender<bool>>,
+    allowance: Option<u64>,
     held: Mutex<Held>,
 }
 
@@ -68,6 +72,12 @@ struct Pinned {
     max: u64,
 }
 
+impl Holder {
+    fn is_allowed(&self, bytes: u64) -> bool {
+        self.allowance.is_some_and(|allowance| bytes <= allowance)
+    }
+}
+
 impl Held {
     fn pin(&mut self, values: u64, nodes: u64) {
         for (pinned, bytes) in [(&mut self.values, values), (&mut self.nodes, nodes)] {
@@ -80,12 +90,18 @@ impl Held {
 impl Memory {
     /// Registers a reader of some keys, with what it has reserved.
     pub fn hold(&self, keys: &KeyTree, reserved: Reservation) -> Hold {
-        self.register(keys, reserved, Some(watch::Sender::default()))
+        self.register(keys, reserved, Some(watch::Sender::default()), None)
+    }
+
+    /// Registers a reader of some keys that has an allowance.
+    pub(crate) fn hold_with_allowance(&self, keys: &KeyTree, allowance: u64) -> Hold {
+        let reserved = self.take(Pool::Reads, Hold::BASE_BYTES);
+        self.register(keys, reserved, Some(watch::Sender::default()), Some(allowance))
     }
 
     /// Registers keys that a checkpoint is written from. That cannot be ended.
     pub(crate) fn hold_for_checkpoint(&self, keys: &KeyTree) -> Hold {
-        self.register(keys, self.take(Pool::Reads, 0), None)
+        self.register(keys, self.take(Pool::Reads, 0), None, None)
     }
 
     fn register(
@@ -93,6 +109,7 @@ impl Memory {
         keys: &KeyTree,
         reserved: Reservation,
         end: Option<watch::Sender<bool>>,
+        allowance: Option<u64>,
     ) -> Hold {
         let nodes = keys.len() as u64 * TREE_BYTES_PER_KEY;
         let held = Held {
@@ -103,7 +120,7 @@ impl Memory {
             nodes: Pinned { bytes: 0, max: nodes },
         };
         let (memory, revision) = (self.clone(), keys.revision());
-        let holder = Arc::new(Holder { memory, revision, end, held: held.into() });
+        let holder = Arc::new(Holder { memory, revision, end, allowance, held: held.into() });
         let mut all = lock(&self.0.holders.0);
         all.retain(|holder| holder.strong_count() > 0);
         all.push(Arc::downgrade(&holder));
@@ -153,7 +170,8 @@ impl Memory {
         }
         let sizes = holders.iter().filter_map(|holder| {
             let (end, held) = (holder.end.as_ref()?, lock(&holder.held));
-            Some((*end.borrow(), held.reserved.bytes() + held.pinned.bytes(), end))
+            let bytes = held.reserved.bytes() + held.pinned.bytes();
+            (!holder.is_allowed(bytes)).then(|| (*end.borrow(), bytes, end))
         });
         let mut sizes: Vec<_> = sizes.filter(|(_, bytes, _)| *bytes >= MIN_ENDED_BYTES).collect();
         // Those that are ending already come first.
@@ -185,7 +203,11 @@ impl Hold {
         let missing = needed.saturating_sub(held.reserved.bytes());
         let reserved = &mut held.reserved;
         if missing > 0 && !reserved.try_add(missing.max(STEP_BYTES)) && !reserved.try_add(missing) {
-            return Err(Shortage { needed, max: holder.memory.max_read() });
+            if !holder.is_allowed(needed) {
+                let max = holder.allowance.unwrap_or_else(|| holder.memory.max_read());
+                return Err(Shortage { needed, max });
+            }
+            reserved.set(needed);
         }
         held.used = needed;
         Ok(())

@@ -130,6 +130,19 @@ fn reader_that_pins_most_is_ended_when_the_memory_runs_out() {
 }
 
 #[test]
+fn reader_has_its_allowance_although_no_memory_is_left() {
+    let mut machine = Machine::with(150);
+    let _replay = machine.memory.take(Pool::Reads, machine.memory.max_read().try_into().unwrap());
+    let reader = machine.memory.hold_with_allowance(machine.state.tree(), 16 << 20);
+    assert_eq!(reader.add(5 * MIB), Ok(()));
+    assert_eq!(reader.add(9 * MIB), Err(Shortage { needed: 17 << 20, max: 16 << 20 }));
+    machine.write(0..7);
+    assert!(!has_ended(&reader));
+    machine.write(7..9);
+    assert!(has_ended(&reader));
+}
+
+#[test]
 fn readers_make_room_for_a_checkpoint() {
     let mut machine = Machine::with(150);
     let checkpoint = machine.memory.hold_for_checkpoint(machine.state.tree());

@@ -19,7 +19,7 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use super::handle::Past;
 use crate::memory::Reservation;
 use crate::replica::Permit;
-use crate::state::recent_commits::Ticket;
+use crate::state::recent_commits::{self, Ticket};
 use crate::state::replay::{Replay, ReplayError};
 use crate::upkeep::{ReplayStart, next_entry};
 use crate::util::blocking::{blocking, spawn_busy};
@@ -94,8 +94,9 @@ impl Past {
         let memory = self.published.memory();
         let bytes = memory.of_replay(&self.published.now().state);
         // It must not wait for all memory: the commits that its own stream keeps have some.
-        let half = usize::try_from(memory.max_read() / 2).unwrap_or(usize::MAX);
-        let mut reserved = self.published.reserve_read(bytes.min(half)).await;
+        let max = usize::try_from(memory.max_read()).unwrap_or(usize::MAX);
+        let awaited = bytes.min(max / 2).min(max.saturating_sub(recent_commits::MIN_BYTES));
+        let mut reserved = self.published.reserve_read(awaited).await;
         reserved.set(bytes as u64);
         (turn, reserved)
     }

@@ -63,6 +63,8 @@ pub struct PastParts {
     pub(super) log: LogSource,
     pub(super) published: StateReader,
     pub(super) views: Views,
+    /// These have permits of their own: the holders of the others may wait for the memory of a replay.
+    pub(super) views_beside_replays: Views,
     pub(super) consensus: Consensus,
     pub(super) others: OtherMachines,
     pub(super) shutdown: Shutdown,
@@ -86,7 +88,8 @@ impl Past {
             upkeep,
             limits: ReadLimits::of(published.memory().clone()),
             log,
-            views: Views::new(published.clone(), clock),
+            views: Views::new(published.clone(), clock.clone()),
+            views_beside_replays: Views::new(published.clone(), clock),
             others: OtherMachines::new(consensus.me(), peers, published.clone()),
             published,
             consensus,

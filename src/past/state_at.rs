@@ -36,6 +36,9 @@ use crate::util::blocking::spawn_busy;
 /// The timeout of each use of the event store.
 const TIMEOUT: Duration = Duration::from_mins(5);
 
+/// The allowance of the view of the values: for the changes that the key index lacks, and those during the response.
+const ALLOWANCE_BYTES: u64 = 16 << 20;
+
 /// What the newest state knows about an earlier one.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -135,14 +138,27 @@ impl Past {
         if state.position.event != then.event {
             return Err(StateError::InsideBatch(then));
         }
-        let view = move |_: &Self, reader: Reader, view: View| {
-            TreeView::at(reader, view, KeyPath::top(), then)
-        };
-        let values = self.look(Deadline::after(TIMEOUT), view).await?.lasting(TIMEOUT);
+        let values = self.values_at(then).await?;
         let time = at.map_or(now, |at| at.time(now).unwrap_or(then.time));
         let hindsight = Hindsight::of(&self.published.now().state, replayed.state().tree());
         let header = StateHeader { state, time, hindsight };
         Ok(PastState { header, replayed, values, _memory: memory })
+    }
+
+    /// Returns all values at a position, once its events are stored. This does not wait for memory, since the replayed
+    /// state may have all that there is for reads.
+    async fn values_at(&self, then: Position) -> Result<TreeView, PastError> {
+        let events = self.events.as_ref().ok_or(PastError::NoStore)?;
+        let views = &self.views_beside_replays;
+        let deadline = Deadline::after(TIMEOUT);
+        loop {
+            let view = views.lasting_with_allowance(ALLOWANCE_BYTES, deadline.left()).await?;
+            let reader = Reader { events: events.clone(), hold: view.hold(), deadline };
+            match deadline.within(move || TreeView::at(reader, view, KeyPath::top(), then)).await {
+                Ok(values) => return Ok(values.lasting(TIMEOUT)),
+                Err(error) => self.wait_until_stored(error, deadline).await?,
+            }
+        }
     }
 
     /// Replays the log up to the command and the event of a position.

@@ -116,18 +116,7 @@ impl Views {
         timeout: Duration,
     ) -> Result<View, Unavailable> {
         let (until, memory) = (Instant::now() + timeout, self.published.memory());
-        let slot = async {
-            let slot = timeout_at(until, Arc::clone(&self.permits).acquire_owned()).await;
-            // The slots may be taken by reads that wait for memory.
-            let why = || {
-                if memory.is_exhausted(Pool::Reads) {
-                    Unavailable::NoMemory
-                } else {
-                    Unavailable::Busy
-                }
-            };
-            slot.ok().and_then(Result::ok).ok_or_else(why)
-        };
+        let slot = self.slot(until);
         let reserved = async {
             let reserved =
                 self.published.reserve_read(usize::try_from(bytes).unwrap_or(usize::MAX));
@@ -143,6 +132,27 @@ impl Views {
         let now = self.published.now();
         let hold = memory.hold(now.state.tree(), reserved);
         Ok(self.view(&now, Some(ReadPermit { _slot: slot, hold })))
+    }
+
+    /// As [`Self::lasting`], for a reader that must not wait for memory, and so has an allowance.
+    pub(crate) async fn lasting_with_allowance(
+        &self,
+        allowance: u64,
+        timeout: Duration,
+    ) -> Result<View, Unavailable> {
+        let slot = self.slot(Instant::now() + timeout).await?;
+        let now = self.published.now();
+        let hold = self.published.memory().hold_with_allowance(now.state.tree(), allowance);
+        Ok(self.view(&now, Some(ReadPermit { _slot: slot, hold })))
+    }
+
+    async fn slot(&self, until: Instant) -> Result<OwnedSemaphorePermit, Unavailable> {
+        match timeout_at(until, Arc::clone(&self.permits).acquire_owned()).await {
+            Ok(Ok(slot)) => Ok(slot),
+            // The slots may be taken by reads that wait for memory.
+            _ if self.published.memory().is_exhausted(Pool::Reads) => Err(Unavailable::NoMemory),
+            _ => Err(Unavailable::Busy),
+        }
     }
 
     fn view(&self, published: &Published, permit: Option<ReadPermit>) -> View {

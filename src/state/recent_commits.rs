@@ -18,7 +18,7 @@ use crate::util::lock::lock;
 const MAX_BYTES: usize = 256 << 20;
 
 /// The limit while the machine has no memory left, or reads wait for some.
-const MIN_BYTES: usize = 32 << 20;
+pub(crate) const MIN_BYTES: usize = 32 << 20;
 
 /// Up to this many entries, one without commands evicts none: their commands may not have read them yet.
 const FEW_ENTRIES: usize = 64;

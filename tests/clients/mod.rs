@@ -18,6 +18,7 @@ mod etcd_metrics;
 mod etcdctl;
 mod every_read;
 mod failover;
+mod full_memory;
 mod gateway;
 mod gateway_forms;
 mod go_client;
