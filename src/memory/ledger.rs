@@ -119,6 +119,11 @@ impl Memory {
         self.plan().share(Pool::Reads) + self.lendable()
     }
 
+    /// The same, once the data has reached its limit.
+    pub(crate) fn max_read_of_full_store(&self) -> usize {
+        self.share(Pool::Reads).saturating_add(self.share(Pool::Copies))
+    }
+
     /// Reserves memory whether it fits or not: for what exists already, or cannot wait.
     pub fn take(&self, pool: Pool, bytes: usize) -> Reservation {
         let mut reservation = Reservation { memory: self.clone(), pool, bytes: 0 };

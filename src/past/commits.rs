@@ -93,10 +93,11 @@ impl Past {
         let turn = Arc::clone(&self.limits.replays).acquire_owned().await.ok();
         let memory = self.published.memory();
         let bytes = memory.of_replay(&self.published.now().state);
-        // It must not wait for all memory: the commits that its own stream keeps have some.
-        let max = usize::try_from(memory.max_read()).unwrap_or(usize::MAX);
-        let awaited = bytes.min(max / 2).min(max.saturating_sub(recent_commits::MIN_BYTES));
-        let mut reserved = self.published.reserve_read(awaited).await;
+        // With more than half, it would wait for all other readers.
+        let half = usize::try_from(memory.max_read() / 2).unwrap_or(usize::MAX);
+        // The store may fill up meanwhile, and its own stream keeps some commits however short the memory is.
+        let certain = memory.max_read_of_full_store().saturating_sub(recent_commits::MIN_BYTES);
+        let mut reserved = self.published.reserve_read(bytes.min(half).min(certain)).await;
         reserved.set(bytes as u64);
         (turn, reserved)
     }

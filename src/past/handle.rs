@@ -63,7 +63,7 @@ pub struct PastParts {
     pub(super) log: LogSource,
     pub(super) published: StateReader,
     pub(super) views: Views,
-    /// These have permits of their own: the holders of the others may wait for the memory of a replay.
+    /// Separate permits: the readers that have those of `views` may be waiting for the memory of a replay.
     pub(super) views_beside_replays: Views,
     pub(super) consensus: Consensus,
     pub(super) others: OtherMachines,

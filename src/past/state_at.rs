@@ -146,7 +146,7 @@ impl Past {
     }
 
     /// Returns all values at a position, once its events are stored. This does not wait for memory, since the replayed
-    /// state may have all that there is for reads.
+    /// state may have all that there is for reads. If the allowance is too small, it waits for the key index to catch up.
     async fn values_at(&self, then: Position) -> Result<TreeView, PastError> {
         let events = self.events.as_ref().ok_or(PastError::NoStore)?;
         let views = &self.views_beside_replays;

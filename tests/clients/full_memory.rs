@@ -1,5 +1,4 @@
 //! A replay may need all memory that a full machine has for reads. It must not wait for memory that it holds itself.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
