@@ -97,7 +97,22 @@ impl Members {
         }
         // The action is done, even if this machine cannot show it yet.
         let _in_time = self.barrier.pass(left()).await;
+        if let MemberAction::Change(MemberChange::Promote) = action {
+            // The leader answers before the new group is committed, so the barrier may not cover that.
+            self.wait_for_vote(node, left()).await;
+        }
         Ok(())
+    }
+
+    /// Waits up to `timeout` until a promoted member has a vote in the group that this machine knows. The promotion is
+    /// in the log, so the group will follow in any case.
+    async fn wait_for_vote(&self, node: NodeId, timeout: Duration) {
+        let votes = async {
+            while !matches!(&*self.consensus.membership().voters, [only] if only.contains(&node)) {
+                tokio::time::sleep(GROUP_INTERVAL).await;
+            }
+        };
+        let _in_time = tokio::time::timeout(timeout, votes).await;
     }
 
     /// Returns why a learner is not ready for a vote. The leader sends one refusal for all causes, since earlier
@@ -173,14 +188,7 @@ impl Members {
             Err(_) => return Err(MemberRefusal::NotFound.into()),
         }
         if *wanted == MemberChange::Promote {
-            let votes = async {
-                while !matches!(&*self.consensus.membership().voters, [only] if only.contains(&node))
-                {
-                    tokio::time::sleep(GROUP_INTERVAL).await;
-                }
-            };
-            // The promotion is in the log, and the group will follow.
-            let _in_time = tokio::time::timeout(change.left(), votes).await;
+            self.wait_for_vote(node, change.left()).await;
         }
         Ok(())
     }
