@@ -1,62 +1,93 @@
 # shellcheck shell=bash
-# Installs the tools of the checks, unless they are there already. A tool that cannot be installed fails its step.
+# Installs the tools of the checks into the user's cache, unless they are there already. A tool that cannot be
+# installed fails its step.
 
 command -v cargo >/dev/null || export PATH="$HOME/.cargo/bin:$PATH"
 
-target="$(realpath -m "${CARGO_TARGET_DIR:-target}")"
-python="$target/python/bin"
-node_modules="$target/page/node_modules"
+source tests/support/cache.sh
+
+# Steps run side by side, but only one of them may change the system.
+alone() { flock "$cache/system.lock" "$@"; }
 
 # rust_component COMPONENT SUBCOMMAND
-rust_component() { cargo "$2" --version >/dev/null 2>&1 || rustup component add "$1"; }
+rust_component() { cargo "$2" --version >/dev/null 2>&1 || alone rustup component add "$1"; }
 
-apt_get() { { timeout 120 apt-get update && timeout 600 apt-get "$@"; } >/dev/null; }
+apt_get() { { alone timeout 120 apt-get update && alone timeout 600 apt-get "$@"; } >/dev/null; }
 
 # debian PROGRAM PACKAGE...
 debian() { command -v "$1" >/dev/null || apt_get install -y "${@:2}"; }
 
-# pypi PROGRAM PACKAGE...
+# Puts a Python with these packages, and their programs, on the PATH.
 pypi() {
-  [ -x "$python/$1" ] || { python3 -m venv "$target/python" && timeout 300 "$python/pip" install --quiet "${@:2}"; }
+  local version
+  version=$(python3 -c 'import sys; print(sys.executable, sys.version)')
+  PATH="$(cached "python-$(checksum <<<"$version $*")" install_pypi "$@")/bin:$PATH"
 }
+
+install_pypi() {
+  python3 -m venv "$PWD"
+  timeout 300 bin/pip install --quiet "$@"
+}
+
+install_conda() { timeout 600 micromamba create --yes --quiet --prefix "$PWD/tool" --channel conda-forge "$1"; }
+
+install_crate() { cargo install --locked --debug --root tool "$1"; }
 
 # Puts cargo-zigbuild and zig, which compile and link for other systems, on the PATH.
-zig_tools() {
-  pypi cargo-zigbuild cargo-zigbuild==0.24.1 ziglang==0.15.2
-  PATH="$python:$PATH"
-}
+zig_tools() { pypi cargo-zigbuild==0.24.1 ziglang==0.15.2; }
 
-# It brings jsonschema and PyYAML, which tests/openapi imports.
-openapi_validator() { pypi openapi-spec-validator openapi-spec-validator==0.9.0; }
-
-cargo_deb() {
-  PATH="$PATH:$target/cargo-deb/bin"
-  cargo deb --version >/dev/null 2>&1 || cargo install --locked --debug --root "$target/cargo-deb" cargo-deb@3.8.0
-}
+cargo_deb() { PATH="$(cached cargo-deb-3.8.0 install_crate cargo-deb@3.8.0)/tool/bin:$PATH"; }
 
 # Puts MinIO, a server of S3, on the PATH.
 minio_server() {
-  PATH="$PATH:$target/minio/bin"
-  command -v minio >/dev/null ||
-    timeout 600 micromamba create --yes --quiet --prefix "$target/minio" --channel conda-forge minio-server=2025.01.20.14.49.07
+  local version=2025.01.20.14.49.07
+  command -v minio >/dev/null || PATH="$PATH:$(cached "minio-$version" install_conda "minio-server=$version")/tool/bin"
 }
 
 cargo_deny() {
-  PATH="$PATH:$target/cargo-deny/bin"
-  cargo deny --version >/dev/null 2>&1 ||
-    timeout 600 micromamba create --yes --quiet --prefix "$target/cargo-deny" --channel conda-forge cargo-deny=0.19.0 ||
-    cargo install --locked --debug --root "$target/cargo-deny" cargo-deny@0.19.0
+  local version=0.19.0
+  cargo deny --version >/dev/null 2>&1 || PATH="$PATH:$(cached "cargo-deny-$version" install_deny "$version")/tool/bin"
 }
 
+install_deny() { install_conda "cargo-deny=$1" || install_crate "cargo-deny@$1"; }
+
+# Puts tsc and eslint on the PATH, and their modules and axe-core in NODE_PATH.
 page_tools() {
-  [ -x "$node_modules/.bin/eslint" ] || timeout 300 npm install --prefix "$target/page" \
-    typescript@7.1.2 axe-core@4.14.1 eslint@10.17.0 @eslint/js@10.0.1 globals@17.15.1
+  local packages=(typescript@7.1.2 axe-core@4.14.1 eslint@10.17.0 @eslint/js@10.0.1 globals@17.15.1) folder
+  folder=$(cached "page-$(checksum <<<"${packages[*]}")" timeout 300 npm install --prefix . "${packages[@]}")
+  export NODE_PATH="$folder/node_modules"
+  PATH="$NODE_PATH/.bin:$PATH"
 }
 
 # Runs promtool. It is only taken out of its package, which would start a service.
 promtool() {
-  local place="$target/prometheus"
-  [ -x "$place/usr/bin/promtool" ] ||
-    (mkdir -p "$place" && cd "$place" && apt_get download prometheus && dpkg -x prometheus_*.deb .)
-  "$place/usr/bin/promtool" "$@"
+  local folder
+  folder=$(cached prometheus unpack_prometheus)
+  "$folder/usr/bin/promtool" "$@"
+}
+
+unpack_prometheus() {
+  apt_get download prometheus
+  dpkg -x prometheus_*.deb .
+  rm prometheus_*.deb
+}
+
+# What the tests with processes may need besides Rust, apart from the browser and the releases.
+test_tools() {
+  debian curl curl
+  debian jq jq
+  debian strace strace
+  debian openssl openssl
+  debian mkfs.ext4 e2fsprogs
+  debian mkfs.btrfs btrfs-progs
+  debian mkfs.xfs xfsprogs
+  debian systemd-analyze systemd
+  alone tests/clients/etcd.sh >/dev/null
+  tests/clients/reference/build.sh >/dev/null
+}
+
+browser_tools() {
+  debian chromedriver chromium chromium-driver
+  page_tools
+  export AXE_CORE="$NODE_PATH/axe-core/axe.min.js"
 }

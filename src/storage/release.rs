@@ -28,7 +28,7 @@ pub struct Release {
 
 /// The releases that can be named, oldest first. The last is this program, so that the setting can be in
 /// place before the next upgrade.
-const RELEASES: [Release; 3] = [
+const RELEASES: [Release; 4] = [
     Release {
         version: "0.6.0",
         log_format: LogFormat(9),
@@ -41,6 +41,13 @@ const RELEASES: [Release; 3] = [
         log_format: LogFormat(10),
         has_backup_retention: true,
         has_joined_backup_parts: false,
+        has_mirror: true,
+    },
+    Release {
+        version: "0.8.0",
+        log_format: LogFormat(10),
+        has_backup_retention: true,
+        has_joined_backup_parts: true,
         has_mirror: true,
     },
     Release {
