@@ -4,7 +4,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-cargo build --release --locked --features s3,aws-lc-rs
+cargo build --release --locked --no-default-features --features s3,aws-lc-rs
 release="${CARGO_TARGET_DIR:-target}/release"
 rm -rf "$release/generated"
 ops/generate.sh "$release/etcd" "$release/generated"

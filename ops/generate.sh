@@ -15,8 +15,8 @@ gzip -9n "$out"/man/*.1
 "$program" pages complete zsh >"$out/_etcd"
 
 # A line for each crate: its name, its version and its licence. Those of this project have a path in parentheses.
-cargo tree --locked --quiet --features s3,aws-lc-rs --edges normal,no-proc-macro --prefix none --format '{p} {l}' \
-  --target x86_64-unknown-linux-gnu --target aarch64-unknown-linux-gnu |
+cargo tree --locked --quiet --no-default-features --features s3,aws-lc-rs --edges normal,no-proc-macro \
+  --prefix none --format '{p} {l}' --target x86_64-unknown-linux-gnu --target aarch64-unknown-linux-gnu |
   sed -e 's/ (\*)$//' -e '/^$/d' -e '/^[^ ]* [^ ]* (\//d' | LC_ALL=C sort -u >"$out/DEPENDENCIES.txt"
 
 # Most licences demand their text beside the program. Crates with C sources have further ones in a folder.

@@ -35,7 +35,8 @@ built() { echo "${CARGO_TARGET_DIR:-target}/$1-unknown-linux-gnu/release"; }
 
 build() {
   rustup target add "$1-unknown-linux-gnu"
-  CARGO_PROFILE_RELEASE_STRIP=symbols cargo zigbuild --release --locked --features s3,aws-lc-rs --target "$1-unknown-linux-gnu.$glibc"
+  CARGO_PROFILE_RELEASE_STRIP=symbols cargo zigbuild --release --locked --no-default-features --features s3,aws-lc-rs \
+    --target "$1-unknown-linux-gnu.$glibc"
 }
 
 package() {

@@ -5,6 +5,8 @@ use std::process::Command;
 
 use serde::Deserialize;
 
+use crate::pages::read;
+
 /// The permitted licences. The Mozilla licence, of imbl alone, requires that its files stay open,
 /// which they do: they are used unmodified.
 const LICENCES: [&str; 11] = [
@@ -146,19 +148,40 @@ fn dependencies_in_several_versions_have_a_reason() {
     assert!(needless.is_empty(), "with a reason, but in one version: {needless:?}");
 }
 
+/// Returns each crate of a build with its features.
+fn crates_with_features(selection: &[&str]) -> BTreeSet<String> {
+    let args = ["tree", "--locked", "--offline", "--prefix=none", "--format={p} {f}"];
+    let tree = output(env!("CARGO"), &[&args, selection].concat());
+    tree.lines().map(|line| line.replace(" (*)", "")).collect()
+}
+
 /// A crate with other features is built again, and so is the whole program above it.
 #[test]
 fn tests_reuse_the_build_of_the_program() {
-    let crates_with_features = |selection: &[&str]| -> BTreeSet<String> {
-        let args = ["tree", "--locked", "--offline", "--prefix=none", "--format={p} {f}"];
-        let tree = output(env!("CARGO"), &[&args, selection].concat());
-        tree.lines().map(|line| line.replace(" (*)", "")).collect()
-    };
     let of_program = crates_with_features(&["--edges=no-dev"]);
     let of_tests = crates_with_features(&["--workspace"]);
     assert!(of_program.len() > 100, "{of_program:?}");
     let rebuilt: Vec<_> = of_program.difference(&of_tests).collect();
     assert!(rebuilt.is_empty(), "enable the features that the tests add to {rebuilt:#?}");
+}
+
+/// A clock that can be paused and a simulated disk have no place in the program of a user.
+#[test]
+fn shipped_programs_have_no_features_for_tests() {
+    for script in ["ops/Containerfile", "ops/deb.sh", "ops/release.sh"] {
+        let text = read(script);
+        let builds: Vec<_> = text.lines().filter(|line| line.contains(" --release ")).collect();
+        assert!(!builds.is_empty(), "{script} builds nothing");
+        for build in builds {
+            assert!(build.contains(" --no-default-features "), "{script}: {build}");
+        }
+    }
+
+    let shipped = crates_with_features(&["--edges=no-dev", "--no-default-features"]);
+    assert!(shipped.len() > 100, "{shipped:?}");
+    for line in shipped {
+        assert!(!line.contains("test-util") && !line.contains("simulated-disk"), "{line}");
+    }
 }
 
 #[test]
