@@ -1,12 +1,9 @@
-//! Describes the commands and the settings of a machine, from the definition of the command line.
+//! Lists the commands and describes the settings of a machine, from the definition of the command line.
 
 use clap::{Arg, Command, CommandFactory as _};
 use etcd::cli::Cli;
 
-use super::markdown::{block, escaped, table};
-
-/// The heading of the flags that most commands share.
-const CONNECTION: &str = "Connection";
+use super::markdown::{escaped, table};
 
 /// The name and the description of an argument.
 type Row = [String; 2];
@@ -36,73 +33,25 @@ pub(super) fn settings() -> String {
     parts.join("\n\n")
 }
 
-/// Returns an overview of the commands, their shared flags, and a section for each command.
+/// Returns a table with a row for each command.
 pub(super) fn commands() -> String {
     let cli = cli();
-    let overview = subcommands(&cli).map(|command| {
-        let name = command.get_name();
-        [format!("[`{name}`](#etcd-{name})"), about(command)]
-    });
-    let get = cli.find_subcommand("get").unwrap();
-    let shared = arguments(get).filter(|flag| flag.get_help_heading() == Some(CONNECTION));
-    let shared: Vec<_> = shared.map(row).collect();
-
-    let mut parts = vec![
-        table(["command", "purpose"], overview),
-        "## Connection flags".to_owned(),
-        table(["flag", "meaning"], shared.clone()),
-    ];
+    let mut rows = Vec::new();
     for command in subcommands(&cli) {
-        describe(command, "##", &shared, &mut parts);
+        let below: Vec<String> = subcommands(command).map(name_with_aliases).collect();
+        rows.push([name_with_aliases(command), about(command), below.join(", ")]);
     }
-    parts.join("\n\n")
+    table(["command", "purpose", "subcommands"], rows)
 }
 
-/// Adds the section of a command, and those of the commands below it.
-fn describe(command: &Command, level: &str, shared: &[Row], parts: &mut Vec<String>) {
-    parts.push(format!("{level} {}", command.get_bin_name().unwrap()));
-    parts.push(format!("{}.", about(command)));
-    let aliases: Vec<_> = command.get_all_aliases().map(|name| format!("`{name}`")).collect();
-    if !aliases.is_empty() {
-        parts.push(format!("Other names: {}.", aliases.join(", ")));
+/// Returns the name of a command, followed by its aliases in parentheses.
+fn name_with_aliases(command: &Command) -> String {
+    let name = command.get_name();
+    let aliases: Vec<_> = command.get_all_aliases().map(|alias| format!("`{alias}`")).collect();
+    if aliases.is_empty() {
+        return format!("`{name}`");
     }
-
-    if !command.has_subcommands() {
-        let usage = command.clone().render_usage().to_string();
-        let lines: Vec<_> = usage.trim_start_matches("Usage:").lines().map(str::trim).collect();
-        parts.push(block(&lines.join("\n")));
-    }
-    describe_arguments(command, shared, parts);
-    if let Some(examples) = command.get_after_help() {
-        parts.push(block(&examples.to_string()));
-    }
-
-    for below in subcommands(command) {
-        describe(below, "###", shared, parts);
-    }
-}
-
-/// Adds the table of a command's own arguments, and the names of its shared flags.
-fn describe_arguments(command: &Command, shared: &[Row], parts: &mut Vec<String>) {
-    let mut own = Vec::new();
-    let mut shared_names = Vec::new();
-    for argument in arguments(command) {
-        let row = row(argument);
-        match argument.get_long() {
-            Some(name) if shared.contains(&row) => shared_names.push(format!("`--{name}`")),
-            _ => own.push(row),
-        }
-    }
-
-    if !own.is_empty() {
-        parts.push(table(["argument", "meaning"], own));
-    }
-    if shared_names.len() == shared.len() {
-        parts.push("It takes all [connection flags](#connection-flags).".to_owned());
-    } else if !shared_names.is_empty() {
-        let names = shared_names.join(", ");
-        parts.push(format!("It also takes these [connection flags](#connection-flags): {names}."));
-    }
+    format!("`{name}` ({})", aliases.join(", "))
 }
 
 fn subcommands(command: &Command) -> impl Iterator<Item = &Command> {

@@ -26,8 +26,3 @@ pub(super) fn escaped(text: &str) -> String {
     }
     escaped
 }
-
-/// Returns a block of text that keeps its lines.
-pub(super) fn block(text: &str) -> String {
-    format!("```text\n{}\n```", text.trim_end())
-}
