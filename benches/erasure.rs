@@ -7,6 +7,8 @@
 //!
 //! Each machine is suspended while the other is measured. Between the rounds, the erasure runs alone at its
 //! full speed, so a few dozen rounds cover all its steps.
+//!
+//! The heartbeats are v1 writes with short keys; transactions leave more in the log.
 #![expect(clippy::print_stdout, reason = "a benchmark prints its figures")]
 #![expect(clippy::unwrap_used, reason = "a benchmark that cannot run stops")]
 

@@ -5,6 +5,9 @@
 //! ETCD_OTHER=PROGRAM cargo bench --bench stages -- 3 3 slowed     whether they overlap, beside another build
 //! ```
 //!
+//! With `slowed`, each put compares 5,000 keys, or each sync takes 30 ms more, or both. Overlapping helps only if
+//! both stages take long.
+//!
 //! Needs Go, and `perf` or `strace`. The variables are those of `kubernetes.rs`.
 #![expect(clippy::unwrap_used, reason = "a benchmark that cannot run stops")]
 #![expect(clippy::print_stdout, reason = "a benchmark prints its figures")]

@@ -8,7 +8,7 @@ set -euo pipefail
 
 architectures=(x86_64 aarch64)
 # The programs need only this glibc or a later one, which Cargo.toml repeats for the package. Static ones would
-# have musl, and be slower: see docs/internals/benchmarks.md.
+# have musl, and reach only 0.5 to 0.8 times the rate of a build with glibc in `cargo bench --bench kubernetes`.
 glibc=2.17
 
 fail() {

@@ -1,4 +1,12 @@
 //! The rows of the benchmark: the loads of the Go program in `load/`.
+//!
+//! In some rows, the two stores do different work, or a cache helps:
+//!
+//! * `authenticate`: this store remembers a correct password for five minutes; etcd runs bcrypt each time.
+//! * `compact` does not wait for etcd's work in the background, which counts as processor time. This store keeps
+//!   the history.
+//! * `list-old` always reads the same page, so its blocks are cached.
+//! * `put-with-lists`: the lists run as fast as they can, and their processor time counts for the puts.
 
 /// The name of a load on the command line and in `load/main.go`, and its title in the tables.
 pub(crate) type Row = (&'static str, &'static str);
