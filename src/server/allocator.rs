@@ -8,6 +8,10 @@
 //! pass through the lock of the arena.
 //!
 //! Without unsafe code, only the environment can change either.
+//!
+//! Not here: another allocator. With eight workers, mimalloc 3.7 took about a tenth less processor time, but a full
+//! store would not fit its memory. For 50,000 values of 8,200 B, `ulimit -d` counted 479 MiB with glibc, 1,047 MiB
+//! with mimalloc, and 660 MiB with jemalloc 5.3.
 
 use std::env;
 use std::ffi::OsStr;

@@ -12,6 +12,9 @@
 //! twice as fast as they did during the batch. Any other slice is a loss for each request that waits,
 //! and the sum of these losses is limited: clients that send at a steady rate lose about a tenth of a
 //! batch. While hardly any request waits, the proposer therefore waits longer.
+//!
+//! Not here: a pause after fast batches. At a fixed rate, nearly every put is a batch of its own. A pause of 4 ms
+//! would save a fifth of their cost, but double the median latency.
 
 use std::time::Duration;
 
