@@ -1,9 +1,41 @@
 //! The segments as okaywal writes them: each commit is an okaywal entry of one chunk.
 //!
-//! okaywal can lose data in several situations. This module avoids some of them: it writes one
-//! chunk per commit, never rolls back or drops an unfinished entry, reads every chunk at recovery,
-//! and releases no segment before it is sealed. The scan before okaywal opens the segments handles
-//! the others. `okaywal_hazards` has a test for each.
+//! # Hazards of okaywal 0.3.1
+//!
+//! okaywal is small and no longer maintained, so its version is pinned. It can lose data or block in the following
+//! ways. `testing::okaywal_hazards` tests most of the guards.
+//!
+//! ## At a start
+//!
+//! * A flipped bit in a marker hides later entries, recycled segments contain old frames, and a value can imitate a
+//!   frame. `segments::frame` adds frames with a chained CRC and a salt, which are checked before okaywal opens the
+//!   files.
+//! * A torn write, or an empty or zero-filled newest segment, makes `open` fail, and trailing bytes look like an
+//!   entry. `recovery::scan` distinguishes these from damage, and `recovery::repair` removes them.
+//! * Old bytes can complete a torn entry of two chunks, and `recover` skips too far after an unread chunk. This
+//!   module writes one chunk for each fsync, and reads every chunk.
+//! * The head of an entry has no checksum, so an old entry of the same length can complete it.
+//!   `recovery::segment_scan` takes frames from before the segment for a torn write.
+//! * Recovered pages may not be on disk. `recovery::repair` syncs them before the machine votes.
+//! * `open` doubles each segment that a large commit has exceeded, which can fill the disk. `recovery::repair` first
+//!   extends it with a hole.
+//! * It takes `wal-1-bak` for segment 1. `segments::segment` refuses unknown names.
+//!
+//! ## While it writes
+//!
+//! * A rollback, or a forced checkpoint of an empty active segment, loses later writes. Dropping a failed writer
+//!   panics. This module does none of these.
+//! * After a failed fsync, every commit hangs. Any error ends the process, as does a minute without progress
+//!   (`wal::watchdog`).
+//! * A recycled segment is renamed without a sync of the directory. `wal::writer` syncs it before the first
+//!   acknowledgement.
+//! * Commits fail after an error from `checkpoint_to`, or once its thread ends. `segments::full_segments` blocks that
+//!   call until the segment is sealed, and stops the thread last.
+//! * Creating a segment of 64 MiB stalls a commit for up to 50 ms. Segments have 8 MiB, which takes 6 ms.
+//! * It duplicates the file descriptor for each fsync. The server reserves a quarter of its open files for the log
+//!   (`src/api/transport/connection_budget.rs`).
+//! * It keeps every released segment. Those beyond 32, or fewer on a small volume, are emptied, and a start removes
+//!   all but four.
 
 use std::fs::OpenOptions;
 use std::io::{self, Write as _};

@@ -1,4 +1,17 @@
 //! Connections and their limits: TLS, HTTP/1, HTTP/2 and the frames of gRPC, for every version of the API.
+//!
+//! # Hazards of hyper
+//!
+//! hyper parses requests and writes responses, except those to parked watches, which `parked` writes. These modules
+//! make up for settings that it lacks, and rely only on the protocol:
+//!
+//! | module | what hyper does without it |
+//! |---|---|
+//! | `request_guard` | accepts ambiguous headers, which allow request smuggling |
+//! | `authority` | rejects the `:authority` that several clients of etcd send |
+//! | `message_stream` | keeps an HTTP/2 response in memory while the client reads nothing |
+//! | `cork` | makes a system call for each HTTP/2 frame of 256 bytes or more |
+//! | `http2` | starts with windows of 64 KiB, at which a burst of keep-alives closes the connection |
 
 mod authority;
 pub(super) mod body;
