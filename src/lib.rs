@@ -9,10 +9,9 @@
 //!                api ◀─ node: reads, watches ◀─ published ◀─ state (etcd-projections)
 //! ```
 //!
-//! This crate does all I/O, and decides what concerns one machine, such as what it keeps and whether it is
-//! healthy. `etcd-projections` decides what a command does, and `etcd-log` defines the log's format on disk. `docs/architecture.md` has the terms, the
-//! invariants, the path of a write, a watch and an expiry through these files, the hazards of
-//! openraft and okaywal, and how to work here.
+//! This crate does all I/O, and decides what concerns one machine, such as what it keeps and whether it is healthy.
+//! `etcd-projections` decides what a command does, and `etcd-log` defines the log's format on disk.
+//! `docs/architecture.md` has the terms, the invariants, and the paths of a write, a read and a watch.
 //!
 //! **All modules are internal.** They are public only for the tests and benchmarks of this repository,
 //! and change without notice. Other programs use `etcd-log`, `etcd-projections` and `etcd-follow`.

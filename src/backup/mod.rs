@@ -19,6 +19,18 @@
 //! | `writer` | copying new commands |
 //! | `upkeep` | checks, repairs, bases, retention and erasures of a continuous backup |
 //!
+//! | invariant | enforced by |
+//! |---|---|
+//! | A state needs one base and the parts after it | `stream`, `upkeep::bases`, `tools::backup::replay` |
+//! | A series is one history, with one writer | `writer::resume`, `tools::backup::histories` |
+//! | The status says what was listed and read back | `upkeep::check`, `upkeep::report` |
+//! | History goes only with `--backup-retain`, before a base that was just read | `upkeep::retain`, `upkeep::full` |
+//!
+//! A new series after a rollback corresponds to a generation of Litestream, or a timeline in `pgBackRest`. Unlike in
+//! `pgBackRest`, a series has no manifest, which would be one more file that everything depends on. Unlike in
+//! Litestream, short files are joined from the machine's log and not from the backup, which the machine may be unable
+//! to decrypt.
+//!
 //! Not here: how a machine is restored (`tools::restore`).
 
 #[cfg(feature = "s3")]

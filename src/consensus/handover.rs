@@ -13,6 +13,9 @@
 //! A successor that refuses changes nothing. So the leader sends the request itself: openraft's
 //! trigger would end its term in any case. If a successor fails after it has accepted, the machines
 //! elect a leader after their timeout.
+//!
+//! A leader hands over when it is asked to, when it is stopped or removed, and when its disk is nearly full or slow.
+//! Each step takes a round trip and a sync of the disk.
 
 use std::time::Duration;
 

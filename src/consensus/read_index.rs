@@ -24,6 +24,10 @@
 //!
 //! The voters come from openraft's metrics, which may lack the last step of a change. Joint consensus makes the majorities
 //! before and after each step overlap. A machine that may have forgotten a vote is no witness (`exclusion`).
+//!
+//! A recent confirmation must not replace this exchange. After a handover, a successor is elected without any
+//! timeout, so openraft's leader lease proves nothing. `tests/scripts/read_barrier` has the cases in which a shortcut
+//! would read an old value.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;

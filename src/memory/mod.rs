@@ -6,6 +6,12 @@
 //! ```
 //!
 //! What does not fit waits. What cannot wait is taken nevertheless, and readers are ended to make room for it.
+//!
+//! * A large read gets a `hold`, and adds to it what it allocates. If that does not fit, it drops everything, waits
+//!   for twice as much, and begins again (`in_turn` in `past::handle`). So no read waits while it blocks another.
+//! * Applying, checkpoints and replays cannot wait. If they overdraw the memory, the readers that hold most are
+//!   ended.
+//! * Responses are encoded piece by piece, when the client takes them.
 
 mod hold;
 mod ledger;

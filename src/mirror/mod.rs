@@ -22,6 +22,16 @@
 //! | `restore` | notices a restore of the source, and reads what it has since |
 //! | `lifetimes` | asks for those of leases |
 //! | `progress`, `lateness` | how far behind the mirror is, and the gaps that mark it |
+//!
+//! The source, the gaps and a divergence are keys of the system, so checkpoints and backups need nothing new.
+//!
+//! * The mirror watches all keys, without a filter. Only then does each revision follow the previous one, which shows
+//!   a lost revision.
+//! * It resumes *at* the last revision and compares its events, and then compares all keys. A restored etcd keeps its
+//!   cluster id, its member ids and its term, so those prove nothing.
+//! * It asks for no fragments, previous values, hashes or snapshots, and drops a watch that is far behind. Each of
+//!   these costs etcd seconds, in which writes may wait.
+//! * Its first copy has no history (`list`).
 
 mod changes;
 mod follow;

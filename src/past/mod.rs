@@ -19,6 +19,13 @@
 //! The store has gaps after an upgrade, after damage, and on a new machine. A request then waits until they are
 //! filled, and a watch also reads from another machine (`other_machines`).
 //!
+//! A listing or a diff of the past takes longer the more keys it returns. A history, a revert, or a listing of keys
+//! with a TTL takes longer the more changes there were below its key.
+//!
+//! The watches of v1 (`watch`) and of etcd v3 (`range_watch`) share the ring and the reader of old events, but not
+//! their cursor: only v1 has indexes, refreshes and events from other machines. A watch of etcd v3 needs complete
+//! changes. It finds the end of a commit by its revision, since a stored mark could be on a key outside its range.
+//!
 //! Not here: anything that changes a file. `upkeep` fills the gaps, and shortens, completes and redacts the log.
 //!
 //! Events before the oldest kept entry of the log are gone, even if the store still has them.

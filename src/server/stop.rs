@@ -6,6 +6,9 @@
 //!
 //! A write is answered once it is applied here. So the peer port, through which the leader sends it, closes
 //! last.
+//!
+//! Each step of the handover must end within the shortest election timeout, and all of them within
+//! `HANDOVER_TIMEOUT`. Otherwise the machine stops anyway, and writes in progress can get 503 or 504.
 
 use std::time::Duration;
 

@@ -2,23 +2,37 @@
 //!
 //! ```text
 //! default.etcd/
-//!   LOCK           locked by the process that uses the directory
-//!   node.json      the machine's identity: changes only on removal and recovery
-//!   joining.json   the identity under which a join is pending
-//!   founding.json  the machines that a new cluster waits for
-//!   member         a file that keeps etcd out; `guarded` records that it was written
-//!   excluded       the directory is an older or a second copy, on which no machine may start
-//!   wal/           the tail of the log: segments, and their high-water mark
-//!   checkpoints/   the state at some positions of the log
-//!   archive/       sealed files with the older part of the log
-//!   clock.json     the difference between log clock and wall clock, if any
-//!   events/        the event store: a cache, which may be deleted while the machine is stopped
-//!   is-mirror      the machine is of a mirror, and leaves port 2379 to etcd
-//!   is-protected   the source of that mirror needs credentials, so the peer port needs TLS
-//!   tls-required   written by a restore, if the lost cluster used TLS between its machines
-//!   admin.sock     the admin socket: root access for the directory's owner while the machine runs
-//!   ballast        disk space that is released when the disk is nearly full
+//!   LOCK              locked by the process that uses the directory
+//!   admin.sock        the admin socket: root access for the directory's owner while the machine runs
+//!   node.json         the machine's identity: changes only on removal and recovery
+//!   joining.json      the identity under which a join is pending
+//!   founding.json     the machines that a new cluster waits for
+//!   restored.json     after a restore from a snapshot of etcd, until the first start: the other members
+//!   restoring         exists while a restore fills the directory
+//!   unstarted         exists after a restore from a backup, until the first start
+//!   replaces          the clusters before a restore or recovery, whose backups no erasure reaches
+//!   forced            the last start had --force-new-cluster, which therefore has no effect
+//!   member            a file that keeps etcd out; `guarded` records that it was written
+//!   excluded          the directory is an older or a second copy, on which no machine may start
+//!   wal/              the tail of the log: segments, and their high-water mark
+//!   archive/          sealed files with the older part of the log
+//!   checkpoints/      the state at some positions of the log, and the sizes that the directory may keep
+//!   events/           the event store: a cache, which may be deleted while the machine is stopped
+//!   damaged/          what recover --intact-part has cut off
+//!   drafts/           temporary files of a backup, or of adopting the member/ of etcd
+//!   clock.json        the difference between log clock and wall clock, if any
+//!   tls/              the CA and the certificate of the client port, with --auto-tls
+//!   peer-tls/         the CA and the certificate of the peer port, with --peer-auto-tls
+//!   tls-required      written by restore and recover, if the lost cluster used TLS between its machines
+//!   was-tls-only      the last start had closed the peer port to machines without TLS
+//!   is-mirror         the machine is of a mirror, and leaves port 2379 to etcd
+//!   is-protected      the source of that mirror needs credentials, so the peer port needs TLS
+//!   backup-recipient  the public key of the last start, if backups are encrypted
+//!   ballast           disk space that is released when the disk is nearly full
 //! ```
+//!
+//! The directory has mode 0700. The id of a machine is random and created with its directory, so a machine with an
+//! emptied directory is a new machine.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};

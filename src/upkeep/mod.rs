@@ -11,6 +11,10 @@
 //! Two parts decide, and both are pure: `plan` says *what* is deleted or fetched, and `phase` says *when* a job may
 //! run. Begin with `phase/rules.rs`. Jobs run concurrently, and report only to the task.
 //!
+//! Nothing but the plan decides to delete a sealed file or a checkpoint. An erasure tells it what cannot be redacted,
+//! the event store follows the log, and the retention of `etcd-log` is turned off. The only exception is
+//! `trim/without_log.rs`.
+//!
 //! Not here: reading the history (`past`), and how a file is redacted (`redaction`).
 
 mod context;

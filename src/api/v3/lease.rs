@@ -1,4 +1,6 @@
 //! The service `Lease`: lifetimes that keys share.
+//!
+//! A keep-alive is a command of the log too. It changes no key, except the lease's own after a grace.
 
 use std::pin::pin;
 use std::sync::Mutex;

@@ -4,6 +4,8 @@
 //! |---|---|
 //! | of the newest chain | when they are new, and again after each interval |
 //! | all others | evenly over seven intervals; in a random order, since a restart forgets what was read |
+//!
+//! An encrypted file is compared with the hash that it had when it was stored, so the machine needs no private key.
 
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher as _, RandomState};

@@ -15,6 +15,9 @@
 //! leader would serve reads from its damaged state until then.
 //!
 //! A single machine is its own majority.
+//!
+//! *Limits*: until a damaged leader is found, its checkpoint can spread the damage to a machine that is far behind. A
+//! cluster of two has no majority against either machine, so it only logs a difference.
 
 use std::collections::BTreeSet;
 use std::future::pending;

@@ -6,6 +6,9 @@
 //!
 //! The responses are sent once this machine has applied the commands: a client can read here what
 //! it has written here.
+//!
+//! Commands that another machine has forwarded must not wait for the proposer of a machine that does not lead. After
+//! a handover, two proposers would forward to each other, and wait until the outcome is unknown.
 
 use std::time::Duration;
 

@@ -1,5 +1,7 @@
 //! Checkpoints: files with the state at one position of the log. But for the base of the
 //! history, they are a cache: losing one costs time, not data.
+//!
+//! A checkpoint is written after the events before it are in files. It has at most 8 MiB of the watch ring.
 
 mod file;
 mod items;

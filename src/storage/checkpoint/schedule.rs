@@ -15,6 +15,9 @@
 //! for what was deleted.
 //!
 //! Sealing does not wait that long: the files of segments are reused, and a new one is written twice.
+//!
+//! A checkpoint also comes early after half the size or a quarter of the age in `--retain`, on a small volume, and
+//! when a recent sealed file is damaged.
 
 use etcd_log::{Batch, LogTime, Retain};
 
