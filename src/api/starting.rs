@@ -7,7 +7,7 @@
 //!
 //! Other requests wait for a limited time, since most starts are short, and are then served
 //! normally or answered 503. Each connection carries one request, so that the next one reaches the
-//! regular port.
+//! regular port. A 503 from here may lack the usual headers.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;

@@ -8,6 +8,10 @@
 //!
 //! A variable becomes a flag of the command line. So it is parsed like one, and no help shows its
 //! value.
+//!
+//! `-u` still uses the credentials in the variables, and `-d` ignores all variables. With `--user` or `--token-file`,
+//! the variables for both the user and the token are ignored. Among the variables, `ETCD_CLI_URL` wins over a
+//! directory, and `ETCD_CLI_DATA_DIR` over credentials.
 
 use std::ffi::OsString;
 

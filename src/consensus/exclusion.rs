@@ -13,6 +13,9 @@
 //!
 //! The machine asks, and compares the response with its own log. So no unsolicited message can exclude it.
 //!
+//! A former leader that was only out of reach may return without a restart. The copy stops then, unless it has caught
+//! up and restarted. Writes that were lost meanwhile do not come back.
+//!
 //! Not here: how a second process is found once consensus runs (`members::duplicates`), and the record on disk
 //! (`storage::excluded`).
 //!

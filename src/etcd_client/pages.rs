@@ -1,4 +1,6 @@
 //! Reads all keys in pages of a bounded size.
+//!
+//! The size of a page is only estimated from the one before. With 128 values of 1.5 MiB, it can reach 192 MiB.
 
 use prost::Message;
 

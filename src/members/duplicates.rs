@@ -18,6 +18,8 @@
 //!
 //! An unsolicited message that reports a duplicate is ignored, as any sender could stop the machine
 //! with it. Only the log counts, and the responses of members.
+//!
+//! If the second process does not respond, the member stops, but is not excluded for good, and can be started again.
 
 use std::sync::Arc;
 use std::time::Duration;

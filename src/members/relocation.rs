@@ -20,6 +20,9 @@
 //! An address that an operator has set (`action`) is verified in the same way. So a running machine stays
 //! reachable if it does not listen there yet. It registers its own address when that changes.
 //!
+//! If `etcdctl member update` omits the URL in use, the first new URL replaces it, but only if the member already
+//! responds there.
+//!
 //! *Limit*: without TLS, machine ids are not verified. A process that responds with the id of a
 //! stopped machine is accepted. The real machine returns by reporting its address.
 

@@ -2,6 +2,12 @@
 //!
 //! The checks of the watch can pass by chance. This one cannot, so it runs daily, and whenever the recording has
 //! resumed. It reads pages, with pauses: a hash of the source would stall its writes.
+//!
+//! If only this comparison finds a divergence, the last revisions of the mirror may already be from the restored
+//! etcd.
+//!
+//! *Limit*: a restore goes unnoticed if etcd has repeated the mirror's last change at the same revision, and every
+//! key has the same value and version in both histories when they are compared.
 
 use std::time::Duration;
 

@@ -1,6 +1,8 @@
 //! Finding the position of a point in time in the log.
 //!
 //! Times between the newest logged time and the current time refer to the newest state.
+//!
+//! An index that a restore has skipped refers to the state that was restored.
 
 use etcd_log::{Index, LogTime};
 use etcd_projections::{Gap, Position};

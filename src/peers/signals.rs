@@ -10,6 +10,9 @@
 //!
 //! A signal is a zero byte, with which no frame begins. Only a request that asks for them in its header gets any,
 //! since release 0.7.0 does not expect them. On a fast link, there are none.
+//!
+//! Entries take as long as they need, provided that 4 kB arrive each second, or 16 kB with TLS. Less counts as
+//! lost packets.
 
 use std::io;
 use std::time::Duration;

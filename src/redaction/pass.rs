@@ -2,6 +2,9 @@
 //!
 //! It changes nothing before a replay of the span has confirmed what has to stay. It keeps no record of
 //! its steps: after a crash it starts again, and skips the files that need no change.
+//!
+//! If the start of the log is deleted, the first erasure of a range rewrites all sealed files. It also deletes the
+//! log before the oldest checkpoint, which only the log tools could read.
 
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;

@@ -2,6 +2,9 @@
 //!
 //! It counts on from the last logged time before the start. It follows a clock that is further ahead only once
 //! the whole age has really passed: by then, all that preceded the jump is too old anyway.
+//!
+//! So a jump counts once the machine has run for one to two times the age. It also counts after a restart, if both
+//! the clock and the logged time have the later time by then.
 
 use std::time::Duration;
 

@@ -9,6 +9,8 @@
 //!
 //! Without unsafe code, only the environment can change either.
 //!
+//! If the operator sets `MALLOC_ARENA_MAX`, the machine changes none of these settings.
+//!
 //! Not here: another allocator. With eight workers, mimalloc 3.7 took about a tenth less processor time, but a full
 //! store would not fit its memory. For 50,000 values of 8,200 B, `ulimit -d` counted 479 MiB with glibc, 1,047 MiB
 //! with mimalloc, and 660 MiB with jemalloc 5.3.

@@ -1,4 +1,7 @@
 //! What `--mirror` adds to a start: it refuses other data, protects the peer port, and makes a new cluster a mirror.
+//!
+//! A mirror stays protected after a start without `--mirror`, a restore or a fork. If it has several machines and the
+//! operator's own certificates, a machine refuses to start without their flags.
 
 use std::path::Path;
 

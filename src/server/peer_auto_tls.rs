@@ -10,6 +10,8 @@
 //! A machine that has a certificate authority uses it even without the option, so that a restart
 //! needs only the original command. A machine that was restored from a cluster with TLS creates one,
 //! unless its options have another kind of TLS.
+//!
+//! A cluster with `--initial-cluster` needs no secret for this TLS, so it also keeps working after a restore.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

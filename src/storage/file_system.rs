@@ -9,6 +9,13 @@
 //!
 //! Once a probe has met a quota, the volume counts as that small.
 //!
+//! Other files under the same quota therefore shorten the history. A raised quota is noticed within seconds while
+//! writes are refused, and otherwise at the next start.
+//!
+//! Without `fallocate`, and on ZFS, only a start with less than 32 MiB left finds the quota. So the process ends when
+//! it first reaches the quota. After a restart it keeps within the quota, but forgets it at the restart after that.
+//! On tmpfs, or with a `ulimit -f` below the size of a probe, no quota is found.
+//!
 //! *Limits*: a probe does not see what other programs take of the same quota later. While it meets the quota,
 //! another write may meet it too.
 

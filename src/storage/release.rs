@@ -5,6 +5,10 @@
 //!
 //! [`Release`] has a field for each difference that matters to an earlier release. Code that writes something
 //! new adds a field, and asks for it. `tests/cluster/way_back.rs` runs the real releases on the result.
+//!
+//! The setting never lowers the format of a log. A new cluster gets the log format of the release, but one that is
+//! restored from a snapshot of etcd has the newest one. If the release cannot read joined parts, a continuous backup
+//! uploads its newest file again each interval.
 
 use std::fmt;
 use std::str::FromStr;

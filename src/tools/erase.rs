@@ -1,4 +1,6 @@
 //! `etcd erase` and `etcd retain`: removing earlier values from the history of a running cluster.
+//!
+//! If a name lacks `--exact`, and only that exact key has a history, nothing is erased, and the exit status is 4.
 
 use std::io::Write;
 use std::time::Duration;

@@ -6,6 +6,13 @@
 //! backups ─▶ fetch ─▶ replay ───────┘          │
 //!                  its accounts, others, or none
 //! ```
+//!
+//! * If the end of a log is damaged, it is not known whether authentication is enabled now. It then counts as
+//!   enabled.
+//! * The etcd of a mirror may have TLS or a Unix socket, and no users. `--accounts-from` then takes any snapshot, and
+//!   warns if that lacks authentication. A running mirror with `--mirror-user` refuses such a snapshot.
+//! * A point after the last command in the stopped directory or the backup of a mirror is refused, like one in a gap.
+//!   Without `--at`, a mirror that is stopped or does not follow gives its last state, with a warning.
 
 use std::error::Error;
 use std::fs::File;

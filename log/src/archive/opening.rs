@@ -2,6 +2,9 @@
 //!
 //! Forgotten files are left out: they only wait for their removal, and may be damaged. Unchained ones that
 //! lead into the log stay, since they may have been fetched again.
+//!
+//! A truncated file keeps the machine from starting if it was just sealed, or if another truncated file or missing
+//! history follows it. Otherwise it counts as damaged.
 
 use std::cmp::Reverse;
 use std::collections::VecDeque;

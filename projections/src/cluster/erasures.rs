@@ -6,6 +6,9 @@
 //! ```
 //!
 //! An erasure replaces the last one of its range and kind, since it covers all of that.
+//!
+//! So if keys are erased again before a machine has cleaned its files, its history names the later erasure for all
+//! their values.
 
 use etcd_log::{Erase, EraseBound, Erased, EventNumber, Index, KeyPath, KeyRange, UserName, Value};
 use xxhash_rust::xxh3::xxh3_128;

@@ -20,6 +20,9 @@
 //!
 //! A restore that was rejected because another command came in between is not recorded. It is
 //! computed again and retried under the same id.
+//!
+//! After an erasure, the retry of any earlier write still runs only once. But a refusal no longer has its reason, and
+//! a different write with the same id is taken for a retry.
 
 mod id_index;
 

@@ -4,6 +4,8 @@
 //! Three do not: a line that ends in a bare LF, a repeated `Content-Length`, and one beside
 //! `Transfer-Encoding`. So the guard keeps a copy of the received bytes, and looks there for the headers
 //! that hyper has parsed. It changes no byte, and takes the length of each body from hyper.
+//!
+//! hyper does not know the length of a chunked body beforehand, so the connection closes after such a request.
 
 use hyper::body::Body;
 use hyper::{Request, Version, header};

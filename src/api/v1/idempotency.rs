@@ -9,6 +9,8 @@
 //! Service meshes and web frameworks send the same `X-Request-Id` with all requests of a trace, so
 //! it cannot distinguish a retry from another write. It is used as a key only with the deprecated
 //! flag `--idempotent-request-id`, and only if a request has no `Idempotency-Key`.
+//!
+//! A repeated write makes no event, but takes an index unless it is a revert.
 
 use etcd_log::RequestId;
 use hyper::header::{HeaderMap, HeaderName};

@@ -12,6 +12,12 @@
 //!
 //! `limit=` and `start=` select a part. `X-Etcd-Next` is the `start=` of the next part, already
 //! encoded for a query. It is relative to the directory: a name, or a path for a subtree.
+//!
+//! A client may choose `start=` itself. It is then normalized, unless it begins with `./` or the request has
+//! `exact=`.
+//!
+//! A key of etcd v3 can have both a value and children. A read then returns the value, `/v1/list` the children, and
+//! `recursive=true` both. Its parent lists it twice.
 
 use std::sync::Arc;
 use std::time::Duration;

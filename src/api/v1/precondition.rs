@@ -10,6 +10,9 @@
 //! No response has a modification date either, so `If-Modified-Since` and `If-Unmodified-Since` must
 //! be ignored (13.1.3, 13.1.4). `Range` and `If-Range` may be (14.2).
 //!
+//! With `If-None-Match: *` and an existing key, a read gets 304, and every write 412. Watches ignore these headers,
+//! and a revert refuses them.
+//!
 //! Not here: how the log decides a precondition (`v1::conditional`).
 
 use hyper::header::{self, HeaderMap, HeaderName};

@@ -8,6 +8,8 @@
 //!
 //! A read of the past holds permits that all clients share. It has a task of its own, so that it finishes
 //! even while the client of its stream takes no responses.
+//!
+//! A watch that starts at a negative revision, or whose history is unreadable, is cancelled as compacted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

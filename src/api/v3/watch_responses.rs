@@ -2,6 +2,9 @@
 //!
 //! No response is queued: a watch continues when its last response was taken, or gathered with other
 //! small ones. All changes of a revision are in one response, or in fragments of it.
+//!
+//! A revision of over 64 MiB is always sent in fragments. Once 64 MiB of events wait for slow clients, so are those
+//! over 4 MiB. From 256 MiB on, or without free memory, so are those over 16 KiB (`past::old_events`).
 
 use etcd_log::Revision;
 use etcd_projections::KeyChange;

@@ -2,6 +2,8 @@
 //!
 //! Without `--backup-retain`, only surplus bases go. With it, the newest writes matter more than the oldest, so
 //! history goes before its time. A newest chain goes only once that of a later series is verified.
+//!
+//! With that setting, a destination needs room for two checkpoints and the log between them.
 
 use bytesize::ByteSize;
 use etcd_log::{Index, Retain};

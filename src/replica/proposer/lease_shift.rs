@@ -9,6 +9,11 @@
 //!
 //! The next leader takes the last batch for the start of the outage. So while there are leases, an idle
 //! leader writes ticks: without them, no time would count if leaders changed often.
+//!
+//! A step ahead shortens no lease by more than 50 ms. After a step back, leases last a ninth longer.
+//!
+//! With over 100,000 leases, an outage changes only their offset, so a new leader is soon ready. But a jump of the
+//! clock rewrites them all, and writes wait meanwhile: at the jump, and again when the logged time has caught up.
 
 use std::time::Duration;
 

@@ -1,4 +1,6 @@
 //! The mask: hides erased values from readers, from the command on, until they have left the files.
+//!
+//! A response or a stream that had read a value before the command may still send it.
 
 use std::sync::Arc;
 

@@ -1,4 +1,7 @@
 //! Finds the endpoint and its TLS files: those that are given, or else those of etcd's settings.
+//!
+//! The default port of `-u` is 2379 here. With `unixs://localhost:2379`, the member's certificate must name
+//! `localhost`, as for etcdctl.
 
 use std::io;
 use std::net::Ipv4Addr;

@@ -8,6 +8,9 @@
 //!
 //! `etcd-follow` continues after the last event when a machine fails. So the command always runs with
 //! the last value, though not with each value in between.
+//!
+//! The command is not run for the empty key `NAME/LEASE` that `etcd lock` writes. In a watch of `/` or of all keys,
+//! it is not run for the keys of the system either.
 
 use std::ffi::{OsStr, OsString};
 use std::io::{self, Seek as _, Write as _};

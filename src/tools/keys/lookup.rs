@@ -2,6 +2,9 @@
 //!
 //! Each question reads one key or one event. An absolute path needs none. What the user may not read
 //! counts as absent, and so does the present of a mirror that is listing.
+//!
+//! A user may be permitted to read all keys below `/`, but none without a leading slash. Commands without a key then
+//! show the keys below `/`, with a warning.
 
 use std::time::Duration;
 

@@ -12,6 +12,8 @@
 //! the key. A value that another client has written since is neither renewed, replaced nor deleted.
 //!
 //! If this process is killed, its `guard` ends the command, which would otherwise run on without a key.
+//!
+//! If two instances register the same key and value, the first to end deletes the key, until the other renews it.
 
 use std::convert::Infallible;
 use std::ffi::{OsStr, OsString};

@@ -9,6 +9,9 @@
 //!                  #41 ──────────────── #90    a log that begins after a checkpoint at #40
 //!                  └ equal here, so equal before; or different, since here or earlier
 //! ```
+//!
+//! With `--json`, `index` is the first difference, or `null`. `orBefore` means that the logs already differ at their
+//! first common command.
 
 use std::io::Write;
 

@@ -9,6 +9,9 @@
 //! Any machine of the cluster can respond. The API does not return rejected commands or proposers.
 //! Event numbers are valid in one cluster only, so all requests of a command must reach the same
 //! cluster.
+//!
+//! The directory of a running machine is read in this way too. But `show` reads its files for `--machine`, or for an
+//! `--action` that changes no key.
 
 use std::io::Write;
 

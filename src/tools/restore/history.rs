@@ -7,6 +7,9 @@
 //!
 //! Files are fetched in the order of the log, so an erasure that runs meanwhile leaves a valid copy. After damage,
 //! the copy begins again at the next base. The result is replayed from its newest checkpoint, as a start would.
+//!
+//! A backup without checkpoints, as one from `etcd backup make`, is replayed from its beginning. That takes longer,
+//! but no more space.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,6 @@
 //! Writes a plan to etcd: in one transaction, or if that is too large and the user permits it, in parts.
+//!
+//! After a divergence, each key must still have the planned value, as well as the planned `mod_revision`.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
