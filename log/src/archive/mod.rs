@@ -8,8 +8,7 @@
 //!
 //! Files are added at the end and removed at the beginning. Each contains the hash of the one
 //! before it, so every start detects a missing, swapped or duplicated file. A copy of the directory
-//! is a backup,
-//! unless it is made during an erasure.
+//! is a backup, unless it is made during an erasure.
 
 pub(crate) mod damaged;
 pub(crate) mod opening;
