@@ -19,30 +19,30 @@ def output(language: str) -> str:
 
 
 def missing_code(language: str) -> list[str]:
-    """Returns the code of a page that its example lacks."""
+    """Returns the code of a language's page, and of the shared one, that its example lacks."""
     pieces = []
-    for kind, text in blocks(language):
+    for kind, text in blocks(language) + blocks("libraries"):
         if kind == "sh":
             # The example has its commands in a comment.
             pieces += text.splitlines(keepends=True)
         elif kind != "text":
             pieces.append(text)
-    assert pieces, f"{language}.md has no code"
+    assert blocks(language), f"{language}.md has no code"
 
     source = SOURCES[language].read_text()
     return [piece for piece in pieces if piece not in source]
 
 
-def blocks(language: str) -> list[tuple[str, str]]:
+def blocks(page: str) -> list[tuple[str, str]]:
     """Returns the kind and the text of each fenced block of a page."""
-    return BLOCK.findall((ROOT / f"docs/develop/{language}.md").read_text())
+    return BLOCK.findall((ROOT / f"docs/develop/{page}.md").read_text())
 
 
 def main() -> None:
     errors = []
     for language, source in SOURCES.items():
         for code in missing_code(language):
-            errors.append(f"{language}.md has code that {source.relative_to(ROOT)} lacks:\n{code}")
+            errors.append(f"a page has code that {source.relative_to(ROOT)} lacks:\n{code}")
     if errors:
         sys.exit("\n".join(errors))
 
