@@ -311,5 +311,5 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.instance }} rejects {{ $value | humanize }} requests a second: more writes arrive than it can process"
-          todo: "Find the busiest keys (etcd log stats -d DIR), and limit their clients (--rate-limit). Or use a faster disk."
+          todo: "Find the busiest keys (etcd top -d DIR), and limit their clients (--rate-limit). Or use a faster disk."
           runbook: docs/runbooks.md#requests-are-rejected-as-overloaded

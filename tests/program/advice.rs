@@ -289,8 +289,8 @@ fn alert_of_overload_finds_the_busiest_key_and_limits_its_client() {
     let dir = TempDir::new().unwrap();
     let (dir, server, remedy) = (dir.path(), start(dir.path(), &[]), remedy_of("EtcdOverloaded"));
     assert!((0..20).all(|_| set(&server, "/busy") == 200));
-    let stats = run(dir, &advised(remedy, "etcd log stats", &[("DIR", text(dir))])).unwrap();
-    assert!(stats.contains("busiest keys:\n      20  /busy\n"), "{stats}");
+    let top = run(dir, &advised(remedy, "etcd top", &[("DIR", text(dir))])).unwrap();
+    assert!(top.lines().any(|row| row.starts_with("20 ") && row.ends_with(" /busy")), "{top}");
     server.stop("-TERM");
     let server = start(dir, &[&flags_after(remedy, "clients (")[..], &["1"]].concat());
     eventually("the client is limited", || set(&server, "/busy") == 429);
