@@ -4,26 +4,20 @@
 # they cannot be fetched.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
+source tests/support/cache.sh
 
 # Later releases of Debian have etcd 3.5. Only Debian's own revision of the package may vary.
 version=3.4.23
 download() { timeout 300 apt-get download "etcd-server=$version-*" "etcd-client=$version-*"; }
 
-place="$(realpath -m "${CARGO_TARGET_DIR:-target}")/clients/etcd"
-if [ ! -x "$place/usr/bin/etcd" ] || [ ! -x "$place/usr/bin/etcdctl" ]; then
-  mkdir -p "$place"
-  command -v apt-get >/dev/null || exit 3
-  (
-    cd "$place"
-    download || { timeout 120 apt-get update && download; } || exit
-    for package in ./*.deb; do
-      dpkg -x "$package" .
-    done
-    rm ./*.deb
-  ) >&2 || exit 3
-fi
-if ! "$place/usr/bin/etcd" --version | grep -Fx "etcd Version: $version" >/dev/null; then
-  echo "$0: $place has another version than $version; remove that folder" >&2
-  exit 1
-fi
-echo "$place/usr/bin"
+unpack() {
+  download || { timeout 120 apt-get update && download; } || exit 3
+  for package in ./*.deb; do
+    dpkg -x "$package" .
+  done
+  rm ./*.deb
+  usr/bin/etcd --version | grep -Fx "etcd Version: $version"
+}
+
+folder=$(cached "etcd-$version" unpack)
+echo "$folder/usr/bin"

@@ -3,11 +3,16 @@
 # is only unpacked, as the package would start a service. Exits with status 3 if it cannot be fetched or run.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
+source tests/support/cache.sh
 
-place="$(realpath -m "${CARGO_TARGET_DIR:-target}")/clients/nginx"
-if [ ! -x "$place/usr/sbin/nginx" ]; then
-  mkdir -p "$place"
-  (cd "$place" && timeout 300 apt-get download nginx && dpkg -x nginx_*.deb . && rm nginx_*.deb) >&2 || exit 3
-fi
-"$place/usr/sbin/nginx" -v >&2 || exit 3
-echo "$place/usr/sbin/nginx"
+download() { timeout 300 apt-get download nginx; }
+
+unpack() {
+  download || { timeout 120 apt-get update && download; } || exit 3
+  dpkg -x nginx_*.deb .
+  rm nginx_*.deb
+}
+
+folder=$(cached "nginx-$(checksum </etc/os-release)" unpack)
+"$folder/usr/sbin/nginx" -v >&2 || exit 3
+echo "$folder/usr/sbin/nginx"

@@ -11,7 +11,8 @@ use tempfile::TempDir;
 use crate::support::{Server, etcd, eventually};
 
 /// The folders, oldest first.
-const RELEASES: [&str; 3] = ["0.5.4-7094f630", "0.6.0-fd130252", "0.7.0-40adec48"];
+const RELEASES: [&str; 4] =
+    ["0.5.4-7094f630", "0.6.0-fd130252", "0.7.0-40adec48", "0.8.0-d6ae61dc"];
 
 /// A copy of the files of a release.
 struct Release(TempDir);
@@ -71,7 +72,7 @@ fn data_directories_open_with_their_caches_and_without() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_machine"]
 fn backups_are_restored() {
     let plain = RELEASES.map(|name| (name, "backup"));
     let encrypted = RELEASES[1..].iter().map(|name| (*name, "encrypted --identity identity.txt"));
@@ -84,12 +85,12 @@ fn backups_are_restored() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_machine"]
 fn backups_are_continued_and_checked() {
     let plain = RELEASES.map(|name| (name, "backup"));
-    let others =
-        [(RELEASES[1], "encrypted"), (RELEASES[2], "encrypted"), (RELEASES[2], "shortened")];
-    for (name, backup) in plain.into_iter().chain(others) {
+    let encrypted = RELEASES[1..].iter().map(|name| (*name, "encrypted"));
+    let shortened = RELEASES[2..].iter().map(|name| (*name, "shortened"));
+    for (name, backup) in plain.into_iter().chain(encrypted).chain(shortened) {
         let release = Release::copy(name);
         let mut command =
             etcd(&["-c0", "-s0", "-ddata", "--backup-interval=50ms", "--backup-to", backup]);

@@ -3,6 +3,7 @@
 
 mod advice;
 mod bench;
+mod cache;
 mod connection;
 mod default_ports;
 mod docs;

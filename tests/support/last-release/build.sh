@@ -5,17 +5,19 @@ set -euo pipefail
 cd "$(dirname "$0")/../../.."
 source tests/support/last-release/common.sh
 
-# A release never changes, so all checkouts share its program.
-program="${XDG_CACHE_HOME:-$HOME/.cache}/etcd-first/releases/$commit/etcd"
-place="$target/last-release/$commit"
-if [ ! -x "$program" ]; then
+root=$PWD
+
+build_release() {
+  local entry=$PWD place="$target/last-release/$commit"
+  cd "$root"
   unpack "$place/source"
-  share_dependencies "$place/source/Cargo.toml" "$commit"
+  share_dependencies "$place/source/Cargo.toml" "$place"
   # Builds one small test too, so that the features are those of a test build.
-  CARGO_TARGET_DIR="$place" \
-    cargo build --quiet --workspace --test tidy --manifest-path "$place/source/Cargo.toml" >&2
-  # An interrupted copy must not count as the program.
-  install -D "$place/debug/etcd" "$program.$$"
-  mv "$program.$$" "$program"
-fi
-echo "$program"
+  cargo build --quiet --workspace --test tidy --manifest-path "$place/source/Cargo.toml"
+  cp "$place/debug/etcd" "$entry"
+  rm -r "$place"
+}
+
+# A release never changes, so all checkouts share its program.
+folder=$(cached "release-$commit" build_release)
+echo "$folder/etcd"

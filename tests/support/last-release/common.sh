@@ -2,10 +2,10 @@
 # What the scripts of this folder share. They run in the root of the repository.
 
 # The last release. The argument of a script can name an earlier one.
-last=40adec48
+last=d6ae61dc
 commit=${1:-$last}
 
-target="$(realpath -m "${CARGO_TARGET_DIR:-target}")"
+source tests/support/cache.sh
 
 # Unpacks the release into an empty folder. Exits with status 3 if the repository has no history.
 unpack() {
@@ -15,13 +15,14 @@ unpack() {
   git archive "$commit" | tar -x --touch -C "$1"
 }
 
-# Lets the workspace of a manifest share the compiled dependencies of this one, and compile its own
-# packages as fast as possible. They have the same names as ours, so their version gets a suffix.
+# share_dependencies MANIFEST TARGET
+# Lets a workspace use the dependencies that were compiled for this one, and compile its own packages as fast as possible.
 share_dependencies() {
-  sed -i -e "0,/^version = \"\(.*\)\"/s//version = \"\1+$2\"/" -e '/^\[profile/,$d' "$1"
+  sed -i '/^\[profile/,$d' "$1"
   # Only its simulation needs turmoil, which would enable other features of tokio.
-  sed -i "s/^turmoil.workspace.*/$(grep '^tokio.*test-util' Cargo.toml)/" "$1"
-  # Its program accepts the flags of the tests only with debug assertions.
+  sed -i 's/^turmoil.workspace.*/tokio = { workspace = true, features = ["io-util", "test-util"] }/' "$1"
+  # Its own packages are not optimised. Its program accepts the flags of the tests only with debug assertions.
   sed -n -e '/^etcd = /d' -e '/^etcd-/s/, opt-level.*/ }/' -e '/^\[profile/,$p' Cargo.toml >>"$1"
-  export CARGO_BUILD_BUILD_DIR="$target" CARGO_INCREMENTAL=0
+  restore_dependencies build "$2"
+  export CARGO_TARGET_DIR="$2" CARGO_INCREMENTAL=0
 }

@@ -33,7 +33,7 @@ done
 echo 'released = { path = "../released" }' >>"$old/projections/Cargo.toml"
 cp Cargo.lock "$old"
 sed -E '/^\[\[(bench|bin)\]\]/,/^$/d' Cargo.toml >"$old/Cargo.toml"
-share_dependencies "$old/Cargo.toml" programs
+share_dependencies "$old/Cargo.toml" "$place"
 # These programs use deprecated items on purpose. The warnings would hide everything else.
 sed -i '/^\[workspace.lints.rust\]/a deprecated = "allow"' "$old/Cargo.toml"
 rm -r "$old/src" "$old/benches" "$old/examples/sqlite/tests" "$old"/tests/*.rs "$old"/tests/*/main.rs
@@ -47,8 +47,7 @@ mod support;
 END
 
 in_old_workspace() {
-  CARGO_BIN_EXE_etcd="$target/debug/etcd" CARGO_TARGET_DIR="$place" \
-    cargo --quiet "$1" --workspace --manifest-path "$old/Cargo.toml" "${@:2}"
+  CARGO_BIN_EXE_etcd="$target/debug/etcd" cargo --quiet "$1" --workspace --manifest-path "$old/Cargo.toml" "${@:2}"
 }
 in_old_workspace build --examples --test '*'
 in_old_workspace test --test '*'

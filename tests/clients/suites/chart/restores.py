@@ -12,17 +12,18 @@ from .helm import ROOT, Manifest
 from .kubelet import Pod
 from .pods import lose, machines, request, roll, start, wait_until_ready
 
-LAST_RELEASE = "40adec48"
+# The commit of the last release, or of an earlier one.
+RELEASE = os.environ.get("FROM_RELEASE", "d6ae61dc")
 KEY = "/v1/keys/a"
 
 
 def run(report: Report) -> None:
     with report.step("the chart and the program of the last release upgrade in place"):
-        archive = subprocess.check_output(["git", "-C", ROOT, "archive", LAST_RELEASE, "ops"])
+        archive = subprocess.check_output(["git", "-C", ROOT, "archive", RELEASE, "ops"])
         subprocess.run(["tar", "-x"], input=archive, check=True)
         released = Manifest({}, Path("ops/chart").absolute())
         build = ROOT / "tests/support/last-release/build.sh"
-        program = Path(subprocess.check_output([build], text=True).strip())
+        program = Path(subprocess.check_output([build, RELEASE], text=True).strip())
         pods = machines(released)
         for pod in pods:
             pod.start(program)

@@ -121,10 +121,14 @@ def prepare_python(source: Path) -> list[str | Path]:
 
 
 def prepare_javascript(source: Path) -> list[str | Path]:
-    """Copies the example to its packages, where `.ci/run examples` also checks its types."""
+    """Copies the example beside a link to its packages, where `.ci/run examples` checks types."""
     manifest = source.with_name("package.json").read_text()
     lock = source.with_name("package-lock.json").read_text()
-    directory = install.once("example-javascript", install_packages, manifest, lock)
+    packages = install.once("example-javascript", install_packages, manifest, lock)
+    directory = TARGET / "example-javascript"
+    shutil.rmtree(directory, ignore_errors=True)
+    directory.mkdir(parents=True)
+    (directory / "node_modules").symlink_to(packages / "node_modules")
     shutil.copy(source, directory)
     shutil.copy(source.with_name("jsconfig.json"), directory)
     # What this version of Node.js only warns of, a later one refuses.
@@ -139,7 +143,7 @@ def install_packages(directory: Path, manifest: str, lock: str) -> None:
 
 def prepare_go(source: Path) -> list[str | Path]:
     """Builds with the settings of tests/clients/reference, to share its compiled packages."""
-    program = TARGET / "clients/example-go"
+    program = Path("example-go").absolute()
     install.fetch("go", "mod", "download", cwd=source.parent)
     flags = ["-buildvcs=false", "-gcflags=all=-N -l -dwarf=false", "-ldflags=-s -w"]
     install.build("go", "build", *flags, "-o", program, env={"CGO_ENABLED": "0"}, cwd=source.parent)

@@ -1,6 +1,7 @@
-"""Installs clients from the package registries into clients/ of the target directory."""
+"""Installs clients from the package registries into the user's cache (tests/support/cache.sh)."""
 
 import fcntl
+import hashlib
 import inspect
 import os
 import shutil
@@ -9,7 +10,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from .settings import SUITES, TARGET
+from .settings import ROOT, SUITES
 
 FETCH_LIMIT_S = 300
 
@@ -20,17 +21,27 @@ class Unavailable(Exception):
 
 def once(name, recipe, *versions):
     """Returns a directory filled by `recipe(directory, *versions)`, cached until these change."""
-    directory = TARGET / "clients" / name
-    stamp, wanted = directory / "installed", f"{directory} {versions}\n{inspect.getsource(recipe)}"
-    directory.parent.mkdir(parents=True, exist_ok=True)
+    wanted = f"{versions}\n{inspect.getsource(recipe)}"
+    checksum = hashlib.sha256(wanted.encode()).hexdigest()[:12]
+    directory = Path(with_cache('echo "$cache"')) / f"{name}-{checksum}"
+    stamp = directory / "installed"
     with open(f"{directory}.lock", "w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        if not stamp.exists() or stamp.read_text() != wanted:
+        if not stamp.exists():
             shutil.rmtree(directory, ignore_errors=True)
             directory.mkdir()
             recipe(directory, *versions)
-            stamp.write_text(wanted)
+            stamp.touch()
+            with_cache("trim_cache")
+        # The cache keeps the entries that were used last.
+        directory.touch()
     return directory
+
+
+def with_cache(line: str) -> str:
+    """Returns the output of a line of bash that uses tests/support/cache.sh."""
+    script = f"source tests/support/cache.sh && {line}"
+    return subprocess.check_output(["bash", "-c", script], cwd=ROOT, text=True).strip()
 
 
 def require(program):

@@ -4,7 +4,8 @@ import os
 from pathlib import Path
 
 SUITES = Path(__file__).resolve().parents[1]
-TARGET = SUITES.parents[2] / (os.environ.get("CARGO_TARGET_DIR") or "target")
+ROOT = SUITES.parents[2]
+TARGET = ROOT / (os.environ.get("CARGO_TARGET_DIR") or "target")
 PROGRAM = Path(os.environ.get("ETCD_BIN") or TARGET / "debug/etcd").absolute()
 ONLY = os.environ.get("ONLY", "").split()
 KEEP = bool(os.environ.get("KEEP"))
