@@ -35,7 +35,7 @@ struct Span {
 
 impl Node {
     /// Logs each condition when it begins, and when it has ended. Runs until the machine shuts down.
-    pub(crate) async fn log_conditions(self) {
+    pub async fn log_conditions(self) {
         let mut shutdown = self.shutdown();
         while shutdown.sleep(INTERVAL).await {
             self.log_changes();
@@ -43,7 +43,7 @@ impl Node {
     }
 
     /// Logs the conditions of a machine that has finished its start.
-    pub(crate) fn log_first_conditions(&self) {
+    pub fn log_first_conditions(&self) {
         lock(&self.inner.logged_conditions).is_ready = true;
         self.log_changes();
     }

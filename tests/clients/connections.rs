@@ -4,7 +4,6 @@
 use std::convert::Infallible;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
-use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, StreamBody};
@@ -20,7 +19,10 @@ use crate::clients::caller::{Caller, bytes, number};
 use crate::clients::http2::{
     KEEP_ALIVE, KEY, RANGE, WATCH, WATCH_ALL, connect_with, framed, request,
 };
+use crate::support::metrics::Metrics;
 use crate::support::{Server, eventually, timeout};
+
+const POOL_BYTES: &str = "etcd_memory_pool_used_bytes";
 
 /// The types of frames, and their flags (RFC 9113).
 const DATA: u8 = 0;
@@ -102,17 +104,14 @@ fn thousands_of_cancelled_calls_leave_the_connection_open() {
     until_version(&server, 2);
 }
 
-/// One client responds to no ping for more than a minute. Another reads neither a watch nor large
-/// responses for as long.
-#[tokio::test]
-#[ignore = "slow"]
-async fn paused_client_and_unread_streams_keep_their_connections() {
+/// A client reads neither a watch nor large responses, until the machine abandons those. `src/api/transport/http2.rs`
+/// tests a client that reads nothing at all for minutes.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "slow_clients"]
+async fn unread_streams_keep_their_connection() {
     timeout::begin();
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
-    let mut paused = RawClient::connect(&server);
-    paused.send(&call(1, PUT, KEY));
-    until_version(&server, 1);
     let caller = Caller::of(&server.url);
     caller.succeed("lease/grant", &json!({"ID": 1, "TTL": 600}));
     for key in ["a", "/b/1", "/b/2"] {
@@ -140,13 +139,16 @@ async fn paused_client_and_unread_streams_keep_their_connections() {
         unread.push(response.await.unwrap());
     }
 
-    tokio::time::sleep(Duration::from_secs(65)).await;
+    let held = || {
+        let metrics = Metrics::of(&server);
+        ["reads", "responses"].map(|pool| metrics.sum(POOL_BYTES, &[("pool", pool)]))
+    };
+    assert_ne!(held(), [0, 0]);
+    eventually("the responses are abandoned", || held() == [0, 0]);
 
     for response in unread {
         assert!(response.collect().await.is_err(), "its stream is reset");
     }
     extend(b"\x08\x01");
     assert!(extended.frame().await.unwrap().unwrap().is_data());
-    paused.send(&call(3, PUT_AGAIN, KEY));
-    until_version(&server, 3);
 }

@@ -1,4 +1,4 @@
-//! No read ends a machine: a full one with 512 MiB gets every kind of read, many at once and some slowly, beside
+//! No read ends a machine: a full one gets every kind of read, many at once and some slowly, beside
 //! overwrites. `READS_SEED` chooses another order.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -236,10 +236,10 @@ fn read_all(server: &Server, then: Then, choices: &mut Choices) {
 }
 
 /// Returns the machine after all reads, and its number of keys.
-fn survive(dir: &TempDir, shape: Shape) -> (Server, usize) {
+fn survive(dir: &TempDir, mebibytes: u64, shape: Shape) -> (Server, usize) {
     let seed = std::env::var("READS_SEED").map_or(1, |seed| seed.parse().unwrap());
-    let server =
-        Server::start_command(etcd_with_memory(512, &["-c", "0", "-s", "0", "-d"]).arg(dir.path()));
+    let mut command = etcd_with_memory(mebibytes, &["-c", "0", "-s", "0", "-d"]);
+    let server = Server::start_command(command.arg(dir.path()));
     let caller = Caller::of(&server.url);
     caller.succeed("lease/grant", &json!({"ID": 7, "TTL": 600}));
     caller.put("/small", "1");
@@ -276,19 +276,28 @@ fn survive(dir: &TempDir, shape: Shape) -> (Server, usize) {
     (server, groups * shape.together)
 }
 
+/// The small twin of the next two tests.
 #[test]
-#[ignore = "slow"]
+#[ignore = "faults: slow"]
+fn smallest_machine_survives_every_read() {
+    let dir = TempDir::new().unwrap();
+    let (_server, keys) = survive(&dir, 256, Shape { value_bytes: 2000, together: 64 });
+    assert!(keys > 10_000, "{keys} keys");
+}
+
+#[test]
+#[ignore = "slow_clients"]
 fn machine_with_large_values_survives_every_read() {
     let dir = TempDir::new().unwrap();
-    let (_server, keys) = survive(&dir, Shape { value_bytes: 400_000, together: 1 });
+    let (_server, keys) = survive(&dir, 512, Shape { value_bytes: 400_000, together: 1 });
     assert!(keys > 400, "{keys} keys");
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_clients"]
 fn machine_with_small_values_survives_every_read_and_is_emptied_in_parts() {
     let dir = TempDir::new().unwrap();
-    let (server, keys) = survive(&dir, Shape { value_bytes: 100, together: 128 });
+    let (server, keys) = survive(&dir, 512, Shape { value_bytes: 100, together: 128 });
     assert!(keys > 550_000, "{keys} keys");
     let refused = server.delete("/v1/keys/d?recursive=true");
     assert!(refused.status == 400 && refused.body.contains("In Parts"), "{refused:?}");

@@ -1,5 +1,8 @@
-//! Lasting faults: while a disk hangs or a leader receives nothing, the healthy
+//! Lasting faults: while a disk hangs or a link drops packets, the healthy
 //! majority must continue to accept writes.
+//!
+//! These tests have real disks and links. `tests/simulation/directed/progress.rs` has the variants of their
+//! faults: on a follower, and in one direction.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::process::{Command, Stdio};
@@ -13,6 +16,7 @@ use crate::support::conditions::{until_condition, until_healthy};
 use crate::support::require::{Tool, probe, require};
 use crate::support::{
     KillOnDrop, Reply, Server, StopOnDrop, WAIT_TIMEOUT, agent, eventually, time_waiting_for_cpu,
+    unhealthy,
 };
 
 /// How long a healthy majority may take to acknowledge a write.
@@ -91,7 +95,7 @@ pub(super) fn term(server: &Server) -> u64 {
 /// With several times more load than a link can carry, accepted writes are answered soon, and all
 /// others are rejected at once.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn writes_beyond_the_capacity_are_refused_at_once() {
     const WRITERS: usize = 60;
     let cluster = Cluster::start_behind_proxies(3, &LONG_ELECTION);
@@ -159,7 +163,7 @@ fn others(cluster: &Cluster, at: usize) -> [&Server; 2] {
 }
 
 #[test]
-#[ignore = "needs strace"]
+#[ignore = "faults: needs strace"]
 fn leader_with_a_hanging_disk_is_replaced() {
     let cluster = Cluster::start(3, &[]);
     let leader = cluster.leader();
@@ -168,10 +172,18 @@ fn leader_with_a_hanging_disk_is_replaced() {
     assert_ne!(cluster.leader_without(leader), leader);
     let logged = cluster.server(leader).new_log_lines();
     assert!(logged.iter().any(|line| line.contains("stepped down as leader")), "{logged:#?}");
+
+    let health = |at| cluster.server(at).get("/health").body;
+    eventually("it reports the stalled disk", || {
+        health(leader) == unhealthy("Disk Stalled: A Write Has Not Finished")
+    });
+    eventually("the new leader is healthy", || {
+        health(cluster.leader_without(leader)) == "{\"health\":\"true\"}\n"
+    });
 }
 
 #[test]
-#[ignore = "needs strace"]
+#[ignore = "slow_cluster: needs strace"]
 fn leader_with_a_slow_disk_is_replaced() {
     let cluster = Cluster::start(3, &[]);
     let leader = cluster.leader();
@@ -184,53 +196,29 @@ fn leader_with_a_slow_disk_is_replaced() {
     });
 }
 
+/// The log reports what happened, not each failed attempt. The simulation has a longer absence.
 #[test]
-#[ignore = "needs strace"]
-fn follower_with_a_hanging_disk_does_not_delay_writes() {
-    let cluster = Cluster::start(3, &LONG_ELECTION);
-    let leader = cluster.leader();
-    let before = term(cluster.server(leader));
-    let follower = (leader + 1) % 3;
-    let _slow_disk = delay_syncs(cluster.server(follower), 120_000_000);
-    write_for(Duration::from_secs(5), &others(&cluster, follower));
-    assert_eq!(term(cluster.server(leader)), before, "there was no election");
-    let health = |at| cluster.server(at).get("/health").body;
-    eventually("the follower reports the stalled disk", || {
-        health(follower) == crate::support::unhealthy("Disk Stalled: A Write Has Not Finished")
-    });
-    eventually("the leader is healthy", || health(leader) == "{\"health\":\"true\"}\n");
-}
-
-/// The log reports what happened, not each failed attempt.
-#[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn unreachable_machine_is_logged_only_when_its_state_changes() {
     let mut cluster = Cluster::start(3, &LONG_ELECTION);
     let leader = cluster.leader();
     let (away, other) = ((leader + 1) % 3, (leader + 2) % 3);
     let _before = (cluster.server(leader).new_log_lines(), cluster.server(other).new_log_lines());
     cluster.kill(away);
-    write_for(Duration::from_mins(1), &[cluster.server(leader), cluster.server(other)]);
+    let mut logged = Vec::new();
+    eventually("the leader logs that the machine is unreachable", || {
+        write_somewhere(&[cluster.server(leader), cluster.server(other)]);
+        logged.extend(cluster.server(leader).new_log_lines());
+        logged.iter().any(|line| line.contains(" is unreachable"))
+    });
     cluster.launch(away, &[]);
     cluster.wait(away);
-    let mut logged = Vec::new();
     eventually("the leader logs that the machine is reachable again", || {
         logged.extend(cluster.server(leader).new_log_lines());
         logged.iter().any(|line| line.contains(" is reachable again after "))
     });
     logged.extend(cluster.server(other).new_log_lines());
     assert!(logged.len() <= 4, "{logged:#?}");
-}
-
-/// Its messages arrive, but the responses to them are lost.
-#[test]
-#[ignore = "slow"]
-fn leader_that_receives_nothing_is_replaced() {
-    let cluster = Cluster::start_behind_proxies(3, &[]);
-    let leader = cluster.leader();
-    cluster.drop_incoming(leader);
-    write_for(Duration::from_secs(10), &others(&cluster, leader));
-    assert_ne!(cluster.leader_without(leader), leader);
 }
 
 /// Its heartbeats get their responses, and its entries do not arrive.
@@ -248,7 +236,7 @@ fn leader_whose_large_packets_are_dropped_is_replaced() {
 
 /// Without the leader, the other one is no majority. So only an operator can help.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn entries_that_reach_no_majority_are_a_condition_until_they_do() {
     let mut cluster = Cluster::start_behind_proxies(3, &LONG_ELECTION);
     cluster.make_leader(0, 0);
@@ -267,7 +255,7 @@ fn entries_that_reach_no_majority_are_a_condition_until_they_do() {
 
 /// Its heartbeats get their responses, but no other machine can forward a write to it.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn leader_whose_port_is_blocked_is_replaced() {
     let cluster = Cluster::start_behind_proxies(3, &[]);
     let leader = cluster.leader();
@@ -291,18 +279,6 @@ fn leader_whose_port_is_blocked_is_replaced() {
     write_somewhere(&[cluster.server(leader)]);
 }
 
-#[test]
-#[ignore = "slow"]
-fn follower_that_receives_nothing_does_not_delay_writes() {
-    let cluster = Cluster::start_behind_proxies(3, &LONG_ELECTION);
-    let leader = cluster.leader();
-    let before = term(cluster.server(leader));
-    let follower = (leader + 1) % 3;
-    cluster.drop_incoming(follower);
-    write_for(Duration::from_secs(5), &others(&cluster, follower));
-    assert_eq!(term(cluster.server(leader)), before, "there was no election");
-}
-
 /// A machine that reports that it is ready counts for the majority: another one may fail right
 /// then.
 #[test]
@@ -315,7 +291,7 @@ fn ready_machine_has_a_vote() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn unreachable_machines_are_named_in_errors() {
     let mut cluster = Cluster::start(2, &[]);
     let (leader, other) = (cluster.leader(), (cluster.leader() + 1) % 2);
@@ -340,7 +316,7 @@ fn post_within(server: &Server, seconds: u64) -> Reply {
 /// Abandoned writes take no memory, however long the majority is unreachable. The memory of waiting
 /// writes depends on the computer, so it is measured first.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn writes_without_a_majority_take_little_memory() {
     const WRITES: usize = 320;
     let cluster = Cluster::start(3, &[]);

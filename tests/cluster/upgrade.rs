@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::{self, ScopedJoinHandle};
+use std::thread;
 use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
@@ -74,109 +74,16 @@ pub(crate) fn until_all_respond(request: impl Fn() -> Reply) -> Reply {
 /// all can. No acknowledged write is lost.
 #[test]
 fn rolling_upgrade_from_the_first_format_loses_no_write() {
-    let cluster = upgraded(1, |server| create(server, "lock"));
-    assert_eq!(create(cluster.server(1), "lock").status, 200);
-    assert_eq!(create(cluster.server(2), "lock").body, "Key Already Exists: /lock\n");
-}
-
-/// The second format has no idempotency keys.
-#[test]
-#[ignore = "slow"]
-fn rolling_upgrade_from_the_second_format_loses_no_write() {
-    let ask = |server: &Server| {
-        server.ask("PUT", "/v1/keys/once?value=x", &[("idempotency-key", "once")])
-    };
-    let cluster = upgraded(2, ask);
-    assert_eq!(ask(cluster.server(1)).header("x-etcd-replayed"), "");
-    assert_eq!(ask(cluster.server(2)).header("x-etcd-replayed"), "true");
-}
-
-/// The third format has no users.
-#[test]
-#[ignore = "slow"]
-fn rolling_upgrade_from_the_third_format_loses_no_write() {
-    let cluster = upgraded(3, |server| server.post("/v1/auth/roles/dev", &[]));
-    assert_eq!(cluster.server(1).post("/v1/auth/roles/dev", &[]).status, 200);
-    let role = cluster.server(2).get("/v1/keys/_etcd/auth/roles/dev");
-    assert!(role.body.contains(r#""value":"nothing""#), "{}", role.body);
-}
-
-/// The fourth format has no quotas.
-#[test]
-#[ignore = "slow"]
-fn rolling_upgrade_from_the_fourth_format_loses_no_write() {
-    let limit = |server: &Server| server.put("/v1/quotas/q", &[("bytes", "1KiB")]);
-    let cluster = upgraded(4, limit);
-    assert_eq!(limit(cluster.server(2)).status, 200);
-    let refused = cluster.server(1).put("/v1/keys/q", &[("value", &"x".repeat(1100))]);
-    assert_eq!(
-        (refused.status, &*refused.body),
-        (507, "Quota Exceeded: At Most 1.0 KiB Under /q\n")
-    );
-}
-
-/// The fifth format has no refreshes.
-#[test]
-#[ignore = "slow"]
-fn rolling_upgrade_from_the_fifth_format_loses_no_write() {
-    let refresh = |server: &Server| server.put("/v1/keys/kept?refresh=true&ttl=600", &[]);
-    let cluster = upgraded(5, refresh);
-    assert_eq!(create(cluster.server(0), "kept").status, 200);
-    let refreshed = refresh(cluster.server(1));
-    assert!(
-        refreshed.body.starts_with(r#"{"action":"REFRESH","key":"/kept""#),
-        "{}",
-        refreshed.body
-    );
-}
-
-/// The sixth format has no leases, nor any other write of etcd v3.
-#[test]
-#[ignore = "slow"]
-fn rolling_upgrade_from_the_sixth_format_loses_no_write() {
-    let grant = |server: &Server| server.ask("POST", "/v3/lease/grant", &[]);
-    let cluster = upgraded(6, grant);
-    let granted = grant(cluster.server(1));
-    assert!(granted.body.contains(r#""TTL":"2""#), "{}", granted.body);
-}
-
-/// Upgrades a cluster from an old format while clients write. Meanwhile, requests that need a later
-/// format must be refused.
-fn upgraded(old: u32, later: impl Fn(&Server) -> Reply) -> Cluster {
-    let mut cluster = Cluster::start_with_first_args(3, &["--plays-format", &old.to_string()]);
+    let mut cluster = Cluster::start_with_first_args(3, &OLD);
     let urls: Vec<_> = cluster.running().map(|server| server.url.clone()).collect();
     let ends = AtomicBool::new(false);
     let acknowledged: Vec<_> = thread::scope(|scope| {
         let writing = StopOnDrop(&ends);
-        let writers: Vec<ScopedJoinHandle<'_, _>> = (0..3)
-            .map(|writer| {
-                scope.spawn({
-                    let (urls, ends) = (&urls, &ends);
-                    move || write(urls, writer, ends)
-                })
-            })
-            .collect();
+        let (urls, ends) = (&urls, &ends);
+        let writers = (0..3).map(|writer| scope.spawn(move || write(urls, writer, ends)));
+        let writers: Vec<_> = writers.collect();
         for at in 0..3 {
-            let refused = until_all_respond(|| later(cluster.server((at + 1) % 3)));
-            let named = refused.body.trim_end().strip_prefix("Upgrade Not Finished: node");
-            let named =
-                named.and_then(|rest| rest.strip_suffix(&*format!(" Reads Log Format {old}")));
-            let late = at + 1..=3;
-            let is_named = named.is_some_and(|name| late.contains(&name.parse().unwrap()));
-            let is_refused = match refused.status {
-                409 => is_named,
-                // Clients of etcd compare the text.
-                400 => refused.body.contains("\"etcdserver: not capable\""),
-                _ => false,
-            };
-            assert!(is_refused, "{}", refused.body);
-            assert!(cluster.running().all(|server| format(server) == old));
-            cluster.kill(at);
-            cluster.launch(at, &[]);
-            cluster.wait(at);
-            let index = || cluster.server(at).get("/v1/list/?timeout=60").number("x-etcd-index");
-            let before = index();
-            eventually("writes succeed after the restart", || index() > before + 10);
+            upgrade_next(&mut cluster, at);
         }
         eventually("the new format is in force", || {
             cluster.running().all(|server| format(server) == NEWEST)
@@ -184,16 +91,122 @@ fn upgraded(old: u32, later: impl Fn(&Server) -> Reply) -> Cluster {
         drop(writing);
         writers.into_iter().map(|writer| writer.join().unwrap()).collect()
     });
+
     for (key, value) in acknowledged.iter().flatten() {
         let read = cluster.server(0).get(&format!("/v1/keys{key}"));
         assert!(read.body.contains(&format!("\"value\":\"{value}\"")), "{key}: {}", read.body);
     }
-    cluster
+    assert_eq!(create(cluster.server(1), "lock").status, 200);
+    assert_eq!(create(cluster.server(2), "lock").body, "Key Already Exists: /lock\n");
+}
+
+/// Checks that a refusal names one of the machines that are not upgraded yet, and upgrades the first of them.
+fn upgrade_next(cluster: &mut Cluster, at: usize) {
+    let refused = until_all_respond(|| create(cluster.server((at + 1) % 3), "lock"));
+    let names =
+        |late| refused.body == format!("Upgrade Not Finished: node{late} Reads Log Format 1\n");
+    assert!(refused.status == 409 && (at + 1..=3).any(names), "{refused:?}");
+    assert!(cluster.running().all(|server| format(server) == 1));
+
+    cluster.kill(at);
+    cluster.launch(at, &[]);
+    cluster.wait(at);
+    let index = || cluster.server(at).get("/v1/list/?timeout=60").number("x-etcd-index");
+    let before = index();
+    eventually("writes succeed after the restart", || index() > before + 10);
+}
+
+/// What a log format lacks.
+struct Lack {
+    format: u32,
+    /// Sends a request that needs the next format.
+    request: fn(&Server) -> Reply,
+    /// Uses that after the upgrade.
+    check: fn(&Server),
+}
+
+const LACKS: [Lack; 5] = [
+    Lack { format: 2, request: set_once, check: check_idempotency_keys },
+    Lack { format: 3, request: add_role, check: check_roles },
+    Lack { format: 4, request: set_quota, check: check_quotas },
+    Lack { format: 5, request: refresh, check: check_refreshes },
+    Lack { format: 6, request: grant_lease, check: check_leases },
+];
+
+#[test]
+fn each_format_refuses_what_it_lacks_until_the_upgrade() {
+    for Lack { format: old, request, check } in LACKS {
+        let mut cluster = Cluster::start_with_first_args(1, &["--plays-format", &old.to_string()]);
+        let refused = request(cluster.server(0));
+        let is_refused = match refused.status {
+            409 => refused.body == format!("Upgrade Not Finished: node1 Reads Log Format {old}\n"),
+            // Clients of etcd compare the text.
+            400 => refused.body.contains("\"etcdserver: not capable\""),
+            _ => false,
+        };
+        assert!(is_refused, "format {old}: {refused:?}");
+        assert_eq!(format(cluster.server(0)), old);
+
+        cluster.restart(0);
+        eventually("the new format is in force", || format(cluster.server(0)) == NEWEST);
+        check(cluster.server(0));
+    }
+}
+
+fn set_once(server: &Server) -> Reply {
+    server.ask("PUT", "/v1/keys/once?value=x", &[("idempotency-key", "once")])
+}
+
+fn check_idempotency_keys(server: &Server) {
+    assert_eq!(set_once(server).header("x-etcd-replayed"), "");
+    assert_eq!(set_once(server).header("x-etcd-replayed"), "true");
+}
+
+fn add_role(server: &Server) -> Reply {
+    server.post("/v1/auth/roles/dev", &[])
+}
+
+fn check_roles(server: &Server) {
+    assert_eq!(add_role(server).status, 200);
+    let role = server.get("/v1/keys/_etcd/auth/roles/dev");
+    assert!(role.body.contains(r#""value":"nothing""#), "{}", role.body);
+}
+
+fn set_quota(server: &Server) -> Reply {
+    server.put("/v1/quotas/q", &[("bytes", "1KiB")])
+}
+
+fn check_quotas(server: &Server) {
+    assert_eq!(set_quota(server).status, 200);
+    let refused = server.put("/v1/keys/q", &[("value", &"x".repeat(1100))]);
+    assert_eq!(
+        (refused.status, &*refused.body),
+        (507, "Quota Exceeded: At Most 1.0 KiB Under /q\n")
+    );
+}
+
+fn refresh(server: &Server) -> Reply {
+    server.put("/v1/keys/kept?refresh=true&ttl=600", &[])
+}
+
+fn check_refreshes(server: &Server) {
+    assert_eq!(create(server, "kept").status, 200);
+    let refreshed = refresh(server).body;
+    assert!(refreshed.starts_with(r#"{"action":"REFRESH","key":"/kept""#), "{refreshed}");
+}
+
+fn grant_lease(server: &Server) -> Reply {
+    server.ask("POST", "/v3/lease/grant", &[])
+}
+
+fn check_leases(server: &Server) {
+    let granted = grant_lease(server);
+    assert!(granted.body.contains(r#""TTL":"2""#), "{}", granted.body);
 }
 
 /// Each machine can be downgraded until all are upgraded.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn machine_can_be_downgraded_until_the_upgrade_is_finished() {
     let mut cluster = Cluster::start_with_first_args(3, &OLD);
     for (number, (at, version_args)) in
@@ -211,7 +224,7 @@ fn machine_can_be_downgraded_until_the_upgrade_is_finished() {
 
 /// While the first format is in force, the first versions can read the entire log.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn log_in_the_first_format_has_no_later_commands() {
     let dir = TempDir::new().unwrap();
     let dir = dir.path().join("node1");

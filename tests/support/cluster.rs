@@ -256,11 +256,6 @@ impl Cluster {
         self.network.as_ref().unwrap().cut(at, cut);
     }
 
-    /// Drops everything that is sent to a machine. What it sends still arrives.
-    pub fn drop_incoming(&self, at: usize) {
-        self.network.as_ref().unwrap().drop_incoming(at);
-    }
-
     /// Silences the connections to the peer port of a machine. Those that it opens work.
     pub fn block_port(&self, at: usize) {
         self.network.as_ref().unwrap().block_port(at);

@@ -69,8 +69,6 @@ struct Machine {
     /// Its id in frames, once it is known.
     id: Option<u64>,
     cut: Option<Cut>,
-    /// Whether everything sent to it is dropped. What it sends arrives.
-    drops_incoming: bool,
     /// Whether connections to it are silent. Those that it opens work.
     is_port_blocked: bool,
     /// Whether a connection falls silent once it sends more than `MTU` at once.
@@ -123,16 +121,6 @@ impl Network {
             "its id is unknown, so its traffic cannot be recognised"
         );
         machines[at].cut = Some(cut);
-    }
-
-    /// Drops everything sent to a machine, including responses. What it sends still arrives.
-    pub fn drop_incoming(&self, at: usize) {
-        let mut machines = self.machines.lock();
-        assert!(
-            machines[at].id.is_some(),
-            "its id is unknown, so its traffic cannot be recognised"
-        );
-        machines[at].drops_incoming = true;
     }
 
     /// Silences the connections to a machine. Those that it opens work in both directions.
@@ -193,18 +181,9 @@ impl Link {
     /// Whether traffic in this direction is dropped.
     fn is_lost(&self, way: Way) -> bool {
         let machines = self.machines.lock();
-        match way {
-            _ if machines[self.called].is_port_blocked => true,
-            Way::Forth => machines[self.called].drops_incoming,
-            Way::Back
-                if self.sender.is_some() && machines[self.called].mute_towards == self.sender =>
-            {
-                true
-            }
-            Way::Back => machines
-                .iter()
-                .any(|one| one.drops_incoming && one.id.is_some() && one.id == self.sender),
-        }
+        let called = &machines[self.called];
+        let is_mute = self.sender.is_some() && called.mute_towards == self.sender;
+        called.is_port_blocked || (way == Way::Back && is_mute)
     }
 
     /// Whether a packet of this size is dropped.

@@ -132,11 +132,47 @@ async fn until_idle(state: &ConnectionState, full_flags: &[FullFlag]) {
 
 #[cfg(test)]
 mod tests {
+    use std::convert::Infallible;
+    use std::future::pending;
+
+    use bytes::Bytes;
+    use http_body_util::Full;
+    use hyper::Response;
+    use hyper::service::service_fn;
+    use tokio::io::AsyncWriteExt as _;
+    use tokio::net::UnixStream;
+    use tokio::sync::watch;
     use tokio::time::{Instant, timeout};
 
+    use super::super::socket::Wire;
     use super::*;
     use crate::memory::Memory;
     use crate::util::timeout;
+
+    /// The preface of a client, its empty settings, and `GET http://a/` on the first stream.
+    const REQUEST: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\
+        \0\0\0\x04\0\0\0\0\0\
+        \0\0\x06\x01\x05\0\0\0\x01\x82\x86\x84\x01\x01a";
+
+    /// The client neither reads its response nor responds to a ping.
+    #[tokio::test(start_paused = true)]
+    async fn paused_client_keeps_its_connection_for_five_minutes() {
+        timeout::begin();
+        let (mut client, server) = UnixStream::pair().unwrap();
+        client.write_all(REQUEST).await.unwrap();
+        let state = ConnectionState::new(Memory::of(0));
+        let _in_progress = state.begin_request();
+        let respond = service_fn(async |_request| {
+            Ok::<_, Infallible>(Response::new(Full::new(Bytes::from(vec![0; 1 << 20]))))
+        });
+        let (_running, shutdown) = watch::channel(false);
+
+        let begun = Instant::now();
+        let socket = Socket::new(Wire::Unix(server));
+        serve_http2(socket, &state, &[], respond, shutdown.into(), pending()).await;
+
+        assert_eq!(begun.elapsed().as_secs() / 60, 5, "{:?}", begun.elapsed());
+    }
 
     #[tokio::test(start_paused = true)]
     async fn only_clients_of_grpc_keep_an_idle_connection() {

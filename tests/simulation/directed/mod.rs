@@ -9,6 +9,7 @@ mod integrity;
 mod large_writes;
 mod latency;
 mod leases;
+mod log_lines;
 mod members;
 mod progress;
 mod set_back;

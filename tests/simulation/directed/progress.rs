@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use etcd_log::{Command, KeyPath};
+use etcd_log::{Command, KeyPath, Term};
 
 use super::{LONG, TIMEOUT};
 use crate::faults::{Fault, VERY_SLOW, YEAR};
@@ -12,14 +12,41 @@ use crate::{Simulation, in_own_process};
 /// 1 MB/s: the smallest bandwidth at which a healthy majority must make progress.
 const NARROWEST: u32 = 1_000_000;
 
+impl Simulation {
+    fn term_of(&self, name: &str) -> Term {
+        let machines = self.world.machines_up();
+        let (_, _, consensus) = machines.iter().find(|(other, _, _)| other == name).unwrap();
+        consensus.term()
+    }
+}
+
+/// What a fault must do to the leader.
+#[derive(Clone, Copy)]
+enum Leader {
+    /// There is no election.
+    Stays,
+    IsReplaced,
+    MayChange,
+}
+
 /// Runs with a fault for `LONG`, and then without.
-fn with_lasting_fault(fault: impl FnOnce(String, String) -> Fault) {
+fn with_lasting_fault(expected: Leader, fault: impl FnOnce(String, String) -> Fault) {
     in_own_process(|| {
         let mut simulation = Simulation::at_rest();
         let (leader, follower) = simulation.leader_and_follower();
+        let term = simulation.term_of(&leader);
         let until = simulation.sim.elapsed() + LONG;
-        simulation.begin(fault(leader, follower), until);
+        simulation.begin(fault(leader.clone(), follower), until);
         simulation.run_for(LONG);
+        match expected {
+            Leader::Stays => assert_eq!(simulation.term_of(&leader), term, "there was an election"),
+            Leader::IsReplaced => {
+                let successor = simulation.world.leader();
+                assert!(successor.is_some_and(|name| name != leader), "{leader} has no successor");
+            }
+            Leader::MayChange => {}
+        }
+
         let large = simulation.world.probes().large();
         let is_narrow = simulation.world.links().bandwidth().is_some();
         assert_eq!(large > 0, is_narrow, "{large} large values were written");
@@ -28,69 +55,75 @@ fn with_lasting_fault(fault: impl FnOnce(String, String) -> Fault) {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_computing"]
 fn writes_continue_while_the_leaders_disk_hangs() {
-    with_lasting_fault(|leader, _| Fault::DiskHangs(leader));
+    with_lasting_fault(Leader::IsReplaced, |leader, _| Fault::DiskHangs(leader));
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_computing"]
 fn writes_continue_while_a_followers_disk_hangs() {
-    with_lasting_fault(|_, follower| Fault::DiskHangs(follower));
+    with_lasting_fault(Leader::Stays, |_, follower| Fault::DiskHangs(follower));
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_computing"]
 fn writes_continue_while_the_leaders_disk_is_slow() {
-    with_lasting_fault(|leader, _| Fault::SlowDisk(leader, VERY_SLOW));
+    with_lasting_fault(Leader::IsReplaced, |leader, _| Fault::SlowDisk(leader, VERY_SLOW));
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_computing"]
 fn writes_continue_while_the_leader_cannot_send_to_a_follower() {
-    with_lasting_fault(Fault::CutOneWay);
+    with_lasting_fault(Leader::MayChange, Fault::CutOneWay);
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_computing"]
 fn writes_continue_while_a_follower_cannot_send_to_the_leader() {
-    with_lasting_fault(|leader, other| Fault::CutOneWay(other, leader));
+    with_lasting_fault(Leader::MayChange, |leader, other| Fault::CutOneWay(other, leader));
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_computing"]
 fn writes_continue_while_the_leader_sends_nothing() {
-    with_lasting_fault(|leader, _| Fault::SendsNothing(leader));
+    with_lasting_fault(Leader::MayChange, |leader, _| Fault::SendsNothing(leader));
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_computing"]
 fn writes_continue_while_the_leader_receives_nothing() {
-    with_lasting_fault(|leader, _| Fault::ReceivesNothing(leader));
+    with_lasting_fault(Leader::IsReplaced, |leader, _| Fault::ReceivesNothing(leader));
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_computing"]
+fn writes_continue_while_a_follower_receives_nothing() {
+    with_lasting_fault(Leader::Stays, |_, follower| Fault::ReceivesNothing(follower));
+}
+
+#[test]
+#[ignore = "slow_computing"]
 fn writes_continue_while_responses_to_the_leader_are_lost() {
-    with_lasting_fault(|leader, _| Fault::Loses(Lost::Responses, leader));
+    with_lasting_fault(Leader::MayChange, |leader, _| Fault::Loses(Lost::Responses, leader));
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_computing"]
 fn writes_continue_while_requests_of_the_leader_are_lost() {
-    with_lasting_fault(|leader, _| Fault::Loses(Lost::Requests, leader));
+    with_lasting_fault(Leader::MayChange, |leader, _| Fault::Loses(Lost::Requests, leader));
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_computing"]
 fn writes_continue_with_large_values_on_slow_links() {
-    with_lasting_fault(|_, _| Fault::NarrowLinks(5 * NARROWEST));
+    with_lasting_fault(Leader::MayChange, |_, _| Fault::NarrowLinks(5 * NARROWEST));
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_computing"]
 fn writes_continue_with_large_values_on_the_slowest_links() {
-    with_lasting_fault(|_, _| Fault::NarrowLinks(NARROWEST));
+    with_lasting_fault(Leader::MayChange, |_, _| Fault::NarrowLinks(NARROWEST));
 }
 
 #[test]
@@ -113,20 +146,20 @@ fn writes_continue_while_the_leaders_large_packets_are_lost() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_computing"]
 fn writes_continue_when_the_leaders_files_have_vanished() {
-    with_lasting_fault(|leader, _| Fault::FilesVanish(leader));
+    with_lasting_fault(Leader::MayChange, |leader, _| Fault::FilesVanish(leader));
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_computing"]
 fn writes_continue_when_the_leader_restarts_with_slow_names() {
-    with_lasting_fault(|leader, _| Fault::SlowNames(leader));
+    with_lasting_fault(Leader::MayChange, |leader, _| Fault::SlowNames(leader));
 }
 
 /// After a crash of all machines, the one with the slow disk starts first.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_computing"]
 fn cluster_recovers_when_a_machine_with_a_slow_disk_starts_first() {
     in_own_process(|| {
         let mut simulation = Simulation::at_rest();
@@ -190,7 +223,7 @@ fn candidate_with_a_slow_disk_requests_votes_in_one_term_only() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_computing"]
 fn writes_continue_while_the_leaders_clock_is_a_year_behind() {
-    with_lasting_fault(|leader, _| Fault::ClockJumps(leader, -YEAR));
+    with_lasting_fault(Leader::MayChange, |leader, _| Fault::ClockJumps(leader, -YEAR));
 }
