@@ -3,8 +3,8 @@
 //! If an extension of a lease failed, the client would lose its keys, and the locks among them. If a deletion
 //! failed, nothing could free a disk that the data has filled.
 //!
-//! On a leader, they are accepted until half of the disk's reserve is used. If no other machine can lead, leases then
-//! stop counting down until there is space, but keys with a TTL still expire.
+//! On a leader, these commands are accepted until half of the reserve of its disk is used. If no other machine can
+//! lead, leases then stop counting down until there is space, but keys with a TTL still expire.
 
 use etcd_log::{Command, LeaseChange, Txn, TxnStep};
 

@@ -1,6 +1,6 @@
 //! The service `Lease`: lifetimes that keys share.
 //!
-//! A keep-alive is a command of the log too. It changes no key, except the lease's own after a grace.
+//! A keep-alive is a command of the log too. It changes no key, except the lease's own after a grace period.
 
 use std::pin::pin;
 use std::sync::Mutex;
