@@ -62,7 +62,7 @@ page_tools() {
 # Runs promtool. It is only taken out of its package, which would start a service.
 promtool() {
   local folder
-  folder=$(cached prometheus unpack_prometheus)
+  folder=$(cached "prometheus-$(checksum </etc/os-release)" unpack_prometheus)
   "$folder/usr/bin/promtool" "$@"
 }
 

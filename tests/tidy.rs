@@ -18,6 +18,8 @@ mod imports;
 mod pages;
 #[path = "tidy/quotes.rs"]
 mod quotes;
+#[path = "tidy/tiers.rs"]
+mod tiers;
 #[path = "tidy/timeouts.rs"]
 mod timeouts;
 #[path = "tidy/tokens.rs"]

@@ -63,7 +63,7 @@ fn pod_has_the_fields_that_the_api_server_returns() {
 
 /// Kubernetes keeps an object of each kind with all fields set, in protobuf and in JSON.
 #[test]
-#[ignore = "needs Go and Python, and downloads k8s.io/api"]
+#[ignore = "slow_computing: needs Go and Python, and downloads k8s.io/api"]
 fn table_is_current_and_decodes_each_kind_as_kubernetes_does() {
     let run = |program: &str, args: &[&str]| {
         let output = Command::new(program).args(args).output().unwrap();

@@ -206,7 +206,7 @@ proptest! {
 
     /// For every index and time, the past state equals that of a replay.
     #[test]
-    #[ignore = "slow"]
+    #[ignore = "slow_computing"]
     fn past_state_equals_a_replay(log in log(), reverts in reverts(), key in prefix()) {
         let world = World::of(&log, &reverts);
         for (then, tree) in &world.states {

@@ -55,7 +55,7 @@ fn restore_succeeds_during_writes_to_other_keys() {
 
 /// Concurrent writes below the directory are reverted too, or the restore fails as a whole.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_machine"]
 fn restore_during_writes_to_its_keys_is_complete_or_refused() {
     let (_dir, server) = ten_keys();
     let then = files_below(&server, "/p", "&at=12");

@@ -178,7 +178,7 @@ fn too_large_request_header_gets_431_even_if_more_data_follows() {
 /// An incomplete request holds its connection only briefly. An idle connection may stay open
 /// longer.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_machine"]
 fn incomplete_request_times_out() {
     let (_dir, server) = fresh();
     let mut silent = connect(&server);
@@ -398,7 +398,7 @@ fn client_that_closes_its_sending_side_gets_its_response() {
 /// A client that has disappeared looks like one that closed its sending side, until its system
 /// resets the connection. The watched prefix has no events, so no write detects it.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_machine"]
 fn connection_of_a_disappeared_client_is_closed() {
     let (_dir, server) = fresh();
     let ask = b"GET /v1/watch/quiet HTTP/1.1\r\nHost: localhost\r\n\r\n";

@@ -88,7 +88,7 @@ fn assert_connection_reset(idle_client: &TcpStream) {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_machine"]
 fn large_response_shows_one_state_during_writes() {
     let (_dir, server) = large();
     std::thread::scope(|scope| {
@@ -129,7 +129,7 @@ fn large_response_shows_one_state_during_writes() {
 /// The connection of a client that does not read is reset, so that it cannot take the response for
 /// complete. Other clients are served meanwhile.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_machine"]
 fn connection_of_a_client_that_does_not_read_is_reset() {
     let (_dir, server) = large();
     let mut idle_clients: Vec<_> = ["1.0", "1.1"].map(|version| ask(&server, NOW, version)).into();
@@ -156,7 +156,7 @@ fn connection_of_a_client_that_does_not_read_is_reset() {
 /// A thousand clients request large responses and do not read them. The responses take no memory,
 /// and small requests are answered at once.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_machine"]
 fn thousand_clients_that_do_not_read_delay_no_other_request() {
     let (_dir, server) = large();
     let before = server.resident_kib();
@@ -185,7 +185,7 @@ fn thousand_clients_that_do_not_read_delay_no_other_request() {
 
 /// Responses about the past are reset too. A diff keeps its permit until then.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_machine"]
 fn connection_that_does_not_read_history_is_reset() {
     let (_dir, server) = large();
     let history = "/v1/history/d?recursive=true";

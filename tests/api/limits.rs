@@ -30,7 +30,7 @@ fn connections_per_address_are_limited() {
 
 /// A silent connection takes little memory.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_machine"]
 fn ten_thousand_silent_clients_block_no_other_client() {
     let dir = TempDir::new().unwrap();
     let server = start(&dir, &[]);

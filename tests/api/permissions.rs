@@ -85,7 +85,7 @@ fn grants() -> impl Strategy<Value = BTreeMap<&'static str, &'static str>> {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_machine"]
 fn users_read_and_write_only_permitted_keys() {
     timeout::begin();
     let dir = TempDir::new().unwrap();

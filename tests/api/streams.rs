@@ -192,7 +192,7 @@ fn expiry_event_contains_the_deadline() {
 
 /// A bookmark comes after 15 seconds without events.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_machine"]
 fn quiet_stream_gets_bookmarks() {
     let (_dir, server) = small_ring();
     set(&server, "/d/a");

@@ -224,7 +224,7 @@ fn write_many(server: &Server, count: usize) {
 /// buffered: for each of the 20 clients, that would take 10 MiB. (A client that reads nothing for
 /// two minutes is disconnected, so many more events would be too many for a slow computer.)
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_machine"]
 fn slow_stream_continues_from_the_log() {
     const EVENTS: usize = 5_000;
     let (_dir, server) = small_ring();
@@ -287,7 +287,7 @@ fn responses(server: &Server, live: &[String]) -> HashMap<u64, String> {
 /// From the ring and the event store, from the event store alone, and from events that are
 /// restored from the log.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_machine"]
 fn watch_from_any_index_gets_the_same_bytes_from_any_source() {
     let dir = TempDir::new().unwrap();
     let args = ["-c", "0", "-s", "0", "-m", "20", "--checkpoint-bytes", "2000"];

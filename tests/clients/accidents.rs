@@ -20,7 +20,7 @@ fn write(server: &Server, count: usize, letter: &str) -> u64 {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_clients"]
 fn values_of_280_megabytes_are_listed_before_and_after_their_deletion() {
     let dir = TempDir::new().unwrap();
     let server = Server::start_command(
@@ -55,7 +55,7 @@ fn values_of_280_megabytes_are_listed_before_and_after_their_deletion() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_clients"]
 fn overwrites_of_three_quarters_of_the_limit_are_reverted() {
     let dir = TempDir::new().unwrap();
     let server =
@@ -68,7 +68,7 @@ fn overwrites_of_three_quarters_of_the_limit_are_reverted() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_clients"]
 fn revert_without_room_says_how_to_do_it_in_parts() {
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());

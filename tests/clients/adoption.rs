@@ -72,21 +72,21 @@ fn single_member_is_adopted(folder: &Path, tool: &str, flags: &str, bump: u64) {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn single_member_of_etcd_3_4_is_adopted_once() {
     let folder = require(&ETCD_3_4);
     single_member_is_adopted(folder, "etcdctl", "", 0);
 }
 
 #[test]
-#[ignore = "builds etcd 3.7 first"]
+#[ignore = "slow_clients: builds etcd 3.7"]
 fn single_member_of_etcd_3_7_is_adopted_once() {
     let folder = require(&ETCD_3_7);
     single_member_is_adopted(folder, "etcdutl", "--bump-revision 1000 --mark-compacted", 1000);
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn three_members_are_adopted_once_the_earlier_cluster_has_stopped() {
     let tool = require(&ETCD_3_4).join("etcdctl");
     let (names, site) = (["a", "b", "c"], Site::new(&["a", "b", "c"]));
@@ -120,7 +120,7 @@ fn three_members_are_adopted_once_the_earlier_cluster_has_stopped() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn member_is_not_adopted_while_etcd_runs_as_another() {
     let folder = require(&ETCD_3_4);
     let ca = Ca::new();
@@ -138,7 +138,7 @@ fn member_is_not_adopted_while_etcd_runs_as_another() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn member_on_which_etcd_has_run_is_not_adopted() {
     let folder = require(&ETCD_3_4);
     let site = Site::new(&["a"]);
@@ -161,7 +161,7 @@ fn member_on_which_etcd_has_run_is_not_adopted() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn restored_member_stays_alone_only_if_that_is_forced() {
     let tool = require(&ETCD_3_4).join("etcdctl");
     let site = Site::new(&["a", "b"]);
@@ -186,7 +186,7 @@ fn interrupted(dir: &Path, file: &str, fault: &str) -> Command {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4 and strace"]
+#[ignore = "slow_clients: needs etcd 3.4 and strace"]
 fn interrupted_adoption_loses_nothing() {
     let folder = require(&ETCD_3_4);
     require(&STRACE);

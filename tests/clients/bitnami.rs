@@ -101,7 +101,7 @@ fn remove(root: &Caller, name: &str) {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_clients"]
 fn first_start_restart_and_replaced_volume() {
     let pods = Pods::new();
     let mut first = pods.launch_with_password(0);

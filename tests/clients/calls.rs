@@ -74,7 +74,7 @@ async fn small_request_needs_little_memory() {
 
 /// A client opens 10,000 watches on one connection and reads none. Others are served.
 #[tokio::test]
-#[ignore = "slow"]
+#[ignore = "slow_clients"]
 async fn unread_streams_harm_no_other_client() {
     timeout::begin();
     let dir = TempDir::new().unwrap();
@@ -141,7 +141,7 @@ async fn unread_old_watches_do_not_stop_those_of_other_clients() {
 
 /// A client that is connected to a machine without a leader must learn that early enough to try another.
 #[tokio::test]
-#[ignore = "slow"]
+#[ignore = "slow_clients"]
 async fn machine_without_a_majority_fails_calls_early() {
     timeout::begin();
     let mut cluster = Cluster::start(3, &[]);

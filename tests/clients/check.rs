@@ -116,7 +116,7 @@ fn fill(caller: &Caller) {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn process_command_line_and_files_give_one_result_and_change_nothing() {
     let folder = require(&ETCD_3_4);
     let member = Member::start(folder);
@@ -160,7 +160,7 @@ fn process_command_line_and_files_give_one_result_and_change_nothing() {
 
 /// There are enough keys to narrow the ranges, also to prefixes that end with the highest byte.
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn each_of_many_keys_is_read_once() {
     let folder = require(&ETCD_3_4);
     let member = Member::start(folder);
@@ -184,7 +184,7 @@ fn each_of_many_keys_is_read_once() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn all_obstacles_are_reported_at_once() {
     let folder = require(&ETCD_3_4);
     let member = Member::start(folder);
@@ -269,14 +269,14 @@ fn each_contradiction_among_the_flags_of_one_port_is_reported() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn check_agrees_with_the_restore_and_the_start() {
     follow_remedies_with(require(&ETCD_3_4).as_path());
 }
 
 /// It keeps a deletion at the revision of a compaction.
 #[test]
-#[ignore = "builds etcd 3.7 first"]
+#[ignore = "slow_clients: builds etcd 3.7"]
 fn check_agrees_with_the_restore_from_etcd_3_7() {
     follow_remedies_with(require(&ETCD_3_7).as_path());
 }
@@ -316,7 +316,7 @@ fn follow_remedies_with(folder: &Path) {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn certificates_and_members_are_checked_over_tls_with_a_user() {
     let ca = Ca::new();
     let folder = require(&ETCD_3_4);
@@ -368,7 +368,7 @@ fn certificates_and_members_are_checked_over_tls_with_a_user() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn unix_socket_with_tls_has_the_name_of_its_file() {
     let ca = Ca::new();
     let folder = require(&ETCD_3_4);
@@ -457,13 +457,13 @@ fn compare_after_a_move_from(folder: &Path) {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn comparison_names_each_difference() {
     compare_after_a_move_from(require(&ETCD_3_4).as_path());
 }
 
 #[test]
-#[ignore = "builds etcd 3.7 first"]
+#[ignore = "slow_clients: builds etcd 3.7"]
 fn comparison_names_each_difference_from_etcd_3_7() {
     compare_after_a_move_from(require(&ETCD_3_7).as_path());
 }

@@ -22,7 +22,7 @@ fn small_machine(dir: &TempDir) -> Server {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_clients"]
 fn streams_that_wait_for_a_replay_take_no_threads() {
     let dir = TempDir::new().unwrap();
     let server = small_machine(&dir);
@@ -38,7 +38,7 @@ fn streams_that_wait_for_a_replay_take_no_threads() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_clients"]
 fn values_that_a_waiting_transaction_holds_are_counted() {
     let dir = TempDir::new().unwrap();
     let server = small_machine(&dir);
@@ -68,7 +68,7 @@ fn values_that_a_waiting_transaction_holds_are_counted() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_clients"]
 fn large_deletions_get_a_batch_each_and_ignore_a_lowered_limit() {
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());

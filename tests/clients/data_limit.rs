@@ -76,7 +76,7 @@ fn run(server: &Server, args: &[&str]) -> (Option<i32>, String) {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_clients"]
 fn full_store_refuses_restarts_and_can_be_emptied() {
     let dir = TempDir::new().unwrap();
     let mut server = start_with_memory(dir.path(), 320);
@@ -153,7 +153,7 @@ fn store_above_its_limit_opens_and_refuses_only_what_adds_data() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_clients"]
 fn follower_with_little_memory_limits_the_cluster() {
     let mut cluster = Cluster::start(3, &[]);
     let small = (cluster.leader() + 1) % 3;
@@ -204,7 +204,7 @@ fn follower_with_little_memory_limits_the_cluster() {
 }
 
 #[test]
-#[ignore = "builds release 0.5.4 first"]
+#[ignore = "earlier_releases: builds 0.5.4"]
 fn machines_of_release_0_5_report_no_limit_and_get_its_refusal() {
     let released = require(&RELEASE_0_5);
     let mut cluster = Cluster::start_programs(&[None], &[]);
@@ -223,7 +223,7 @@ fn machines_of_release_0_5_report_no_limit_and_get_its_refusal() {
 }
 
 #[test]
-#[ignore = "builds release 0.5.4 first"]
+#[ignore = "earlier_releases: builds 0.5.4"]
 fn store_of_release_0_5_with_400_000_small_keys_takes_more_with_512_mebibytes() {
     let released = require(&RELEASE_0_5);
     let (dir, value) = (TempDir::new().unwrap(), "v".repeat(100));
@@ -258,7 +258,7 @@ fn status_has_the_fields_of_etcd() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_clients"]
 fn quota_of_etcd_counts_keys_and_values_alone() {
     let dir = TempDir::new().unwrap();
     let server = Server::start_with(

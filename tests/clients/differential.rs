@@ -108,7 +108,7 @@ fn compare_watch(both: &[Caller; 2], choices: &mut Choices, first: u64) {
 }
 
 #[test]
-#[ignore = "builds etcd 3.7 first"]
+#[ignore = "tools: builds etcd 3.7"]
 fn keys_leases_and_watches_are_those_of_etcd() {
     with_both(|both, mut choices, count| {
         let (mut current, mut compacted, mut watches) = (1, 1, 0);
@@ -128,7 +128,7 @@ fn keys_leases_and_watches_are_those_of_etcd() {
 
 /// etcd gets random requests. Then a machine is restored from its snapshot, and both get further ones.
 #[test]
-#[ignore = "builds etcd 3.7 first"]
+#[ignore = "tools: builds etcd 3.7"]
 fn restored_snapshot_continues_as_etcd_does() {
     let dir = TempDir::new().unwrap();
     let etcd = Etcd::start_reference(&dir.path().join("theirs"));
@@ -183,7 +183,7 @@ fn restored_snapshot_continues_as_etcd_does() {
 
 /// A client may cancel a watch twice, or after it has ended. That must not end a later one.
 #[test]
-#[ignore = "builds etcd 3.7 first"]
+#[ignore = "tools: builds etcd 3.7"]
 fn watches_of_a_stream_get_the_ids_that_etcd_gives() {
     with_both(|both, _, _| {
         let create = |id: i64| json!({"create_request": {"key": bytes("/a"), "watch_id": id}});
@@ -199,7 +199,7 @@ fn watches_of_a_stream_get_the_ids_that_etcd_gives() {
 }
 
 #[test]
-#[ignore = "builds etcd 3.7 first"]
+#[ignore = "tools: builds etcd 3.7"]
 fn users_roles_and_permissions_are_those_of_etcd() {
     with_both(|both, mut choices, count| {
         let [[their_root, their_alice], [root, alice]] = both.map(|caller| caller.enable_auth());
@@ -224,7 +224,7 @@ fn users_roles_and_permissions_are_those_of_etcd() {
 }
 
 #[test]
-#[ignore = "builds etcd 3.7 first"]
+#[ignore = "tools: builds etcd 3.7"]
 fn watch_from_a_negative_revision_is_cancelled_as_in_etcd() {
     with_both(|both, _, _| {
         let create = json!({"create_request": {"key": bytes("/a"), "start_revision": -1}});
@@ -299,7 +299,7 @@ fn calls_of_every_method() -> Vec<(&'static str, Value)> {
 }
 
 #[test]
-#[ignore = "builds etcd 3.7 first"]
+#[ignore = "tools: builds etcd 3.7"]
 fn every_method_is_denied_to_the_same_users_as_in_etcd() {
     with_both(|both, _, _| {
         let [theirs, ours] = both.map(|anonymous| {

@@ -59,7 +59,7 @@ const COUNTERS_HERE: [&str; 2] =
 const FLAGS_OF_ETCD: &str = "--listen-client-urls http://127.0.0.1:0";
 
 #[test]
-#[ignore = "builds etcd 3.7 first"]
+#[ignore = "slow_clients: builds etcd 3.7"]
 fn names_types_and_labels_are_those_of_etcd() {
     let dir = TempDir::new().unwrap();
     let etcd = Etcd::start_reference(&dir.path().join("theirs"));
@@ -254,7 +254,7 @@ fn metrics_stay_closed_in_a_cluster_that_was_created_with_own_flags() {
 }
 
 #[test]
-#[ignore = "builds release 0.6.0 first"]
+#[ignore = "earlier_releases: builds 0.6.0"]
 fn metrics_stay_closed_in_a_cluster_of_release_0_6() {
     let released = require(&RELEASE_0_6);
     assert_only_the_flag_opens(Some(released), FLAGS_OF_ETCD);

@@ -35,7 +35,7 @@ impl Etcdctl {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "tools: needs etcd 3.4"]
 fn commands_have_the_output_of_etcd() {
     require(&ETCD_3_4);
     let dir = TempDir::new().unwrap();
@@ -70,7 +70,7 @@ fn commands_have_the_output_of_etcd() {
 
 /// HTTP/2 and HTTP/1.1 share a port with TLS, too.
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "tools: needs etcd 3.4"]
 fn connections_can_have_tls() {
     require(&ETCD_3_4);
     let dir = TempDir::new().unwrap();
@@ -85,7 +85,7 @@ fn connections_can_have_tls() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "tools: needs etcd 3.4"]
 fn client_certificate_has_the_permissions_of_its_user() {
     require(&ETCD_3_4);
     let (ca, dir) = (Ca::new(), TempDir::new().unwrap());
@@ -107,7 +107,7 @@ fn client_certificate_has_the_permissions_of_its_user() {
 
 /// A mirror copies the existing keys, also binary ones, and then every change.
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "tools: needs etcd 3.4"]
 fn keys_are_mirrored_from_etcd_and_back() {
     let dir = TempDir::new().unwrap();
     let etcd = Etcd::start(&dir.path().join("theirs"));
@@ -131,7 +131,7 @@ fn keys_are_mirrored_from_etcd_and_back() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "tools: needs etcd 3.4"]
 fn users_and_roles_are_those_of_the_v1_api() {
     require(&ETCD_3_4);
     let dir = TempDir::new().unwrap();

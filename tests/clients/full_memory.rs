@@ -38,7 +38,7 @@ fn overwrite_slowly(server: &Server, is_over: &AtomicBool) {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_clients"]
 fn snapshot_is_taken_of_a_full_machine_in_use() {
     let dir = TempDir::new().unwrap();
     let server = start_smallest_machine(&dir);
@@ -66,7 +66,7 @@ fn snapshot_is_taken_of_a_full_machine_in_use() {
 
 /// The newest commits stay in memory for the stream, while it replays the earlier ones.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_clients"]
 fn stream_of_commits_catches_up_on_a_full_machine() {
     let dir = TempDir::new().unwrap();
     let server = start_smallest_machine(&dir);

@@ -119,7 +119,7 @@ fn watch_begins_in_the_past_and_continues_over_a_restart() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_clients"]
 fn keys_end_with_their_lease() {
     let (_dir, server) = fresh();
     let granted = succeed(&server, "lease/grant", &json!({"ID": 7, "TTL": 5}));
@@ -150,7 +150,7 @@ fn keys_end_with_their_lease() {
 
 /// While a machine stands still, no client can extend a lease. So none ends because of that.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_clients"]
 fn lease_outlives_pauses_and_restarts() {
     let (dir, server) = fresh();
     succeed(&server, "lease/grant", &json!({"ID": 7, "TTL": 10}));

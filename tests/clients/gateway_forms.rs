@@ -75,7 +75,7 @@ fn gateway_has_the_forms_of_etcd() {
 }
 
 #[test]
-#[ignore = "builds etcd 3.7 first"]
+#[ignore = "slow_clients: builds etcd 3.7"]
 fn etcd_has_these_forms() {
     let dir = TempDir::new().unwrap();
     let etcd = Etcd::start_reference(dir.path());
@@ -106,7 +106,7 @@ fn all_errors_are_json() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_clients"]
 fn large_puts_share_a_slow_link() {
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());

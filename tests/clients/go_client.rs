@@ -40,7 +40,7 @@ fn count(server: &Server) -> u64 {
 
 /// Each call has another timeout, so that HPACK's table evicts the authority several times.
 #[test]
-#[ignore = "builds the Go client first"]
+#[ignore = "tools: builds the Go client"]
 fn any_authority_is_served() {
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
@@ -53,7 +53,7 @@ fn any_authority_is_served() {
 }
 
 #[test]
-#[ignore = "builds the Go client first"]
+#[ignore = "tools: builds the Go client"]
 fn requests_may_be_compressed() {
     let putter = go_client();
     let watcher = go_client();
@@ -65,7 +65,7 @@ fn requests_may_be_compressed() {
 }
 
 #[test]
-#[ignore = "builds the Go client first"]
+#[ignore = "tools: builds the Go client"]
 fn large_puts_share_a_slow_link() {
     let client = go_client();
     let dir = TempDir::new().unwrap();
@@ -75,7 +75,7 @@ fn large_puts_share_a_slow_link() {
 }
 
 #[test]
-#[ignore = "builds the Go client first"]
+#[ignore = "tools: builds the Go client"]
 fn watch_continues_after_its_password_is_set_again() {
     let client = go_client();
     let dir = TempDir::new().unwrap();
@@ -90,7 +90,7 @@ fn watch_continues_after_its_password_is_set_again() {
 }
 
 #[test]
-#[ignore = "builds the Go client first"]
+#[ignore = "tools: builds the Go client"]
 fn watches_wait_for_the_rate_limit() {
     let dir = TempDir::new().unwrap();
     let server = Server::start_with(dir.path(), &["-c", "0", "-s", "0", "--rate-limit", "2"]);
@@ -103,7 +103,7 @@ fn watches_wait_for_the_rate_limit() {
 }
 
 #[test]
-#[ignore = "builds etcd 3.7 first"]
+#[ignore = "tools: builds etcd 3.7"]
 fn streamed_range_is_that_of_etcd() {
     let dir = TempDir::new().unwrap();
     let etcd = Etcd::start_reference(&dir.path().join("theirs"));

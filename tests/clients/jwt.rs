@@ -46,7 +46,7 @@ fn openssl(dir: &TempDir, line: &str) {
 
 /// Bitnami's chart gives only the private key, and etcd's own tests a certificate as the public one.
 #[test]
-#[ignore = "needs OpenSSL"]
+#[ignore = "slow_clients: needs OpenSSL"]
 fn keys_are_read_as_openssl_writes_them() {
     require(&OPENSSL);
     let dir = TempDir::new().unwrap();

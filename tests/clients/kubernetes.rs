@@ -117,7 +117,7 @@ fn write_event(client: &Failover, name: u64) {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_clients"]
 fn caches_miss_nothing_and_lists_are_never_stale_while_the_leader_is_killed() {
     let mut cluster = Cluster::start(3, &["--watch-progress", "1s"]);
     let (client, acknowledged, end) =

@@ -22,7 +22,7 @@ fn fill(caller: &Caller) {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_clients"]
 fn many_keys_are_deleted_and_come_back_with_one_revision_each() {
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
@@ -53,7 +53,7 @@ fn many_keys_are_deleted_and_come_back_with_one_revision_each() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_clients"]
 fn restore_of_many_bytes_is_staged_through_a_follower_once_the_format_permits_it() {
     let value = "v".repeat(1 << 20);
     let restore = |server: &Server| {

@@ -52,7 +52,7 @@ fn watch_v1(server: &Server, index: u64) {
 
 /// Together, their copies of the values would exceed the memory.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_clients"]
 fn many_watches_get_the_same_old_values() {
     let dir = TempDir::new().unwrap();
     let server = start_small(&dir);
@@ -62,7 +62,7 @@ fn many_watches_get_the_same_old_values() {
 
 /// The log after the checkpoint exceeds the memory too.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_clients"]
 fn small_machine_replays_many_values_and_serves_a_watch_at_each() {
     let dir = TempDir::new().unwrap();
     let mut large = etcd(&FLAGS);

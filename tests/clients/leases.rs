@@ -87,7 +87,7 @@ fn new_leader_extends_the_leases_although_nothing_is_written() {
 
 /// Each leader counts only two seconds of the lifetime. Up to log format 8, the lease would never end.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_clients"]
 fn abandoned_lease_ends_although_leaders_change_and_a_used_one_does_not() {
     let mut cluster = Cluster::start(3, &[]);
     let (abandoned, used) = (json!({"ID": 7, "TTL": 8}), json!({"ID": 8, "TTL": 8}));

@@ -11,7 +11,7 @@ use tempfile::TempDir;
 
 use crate::clients::caller::{Caller, bytes};
 use crate::clients::etcdctl::Etcdctl;
-use crate::support::require::{ETCD_3_4, releases, require};
+use crate::support::require::{ETCD_3_4, LAST_RELEASE, earlier_releases, require};
 use crate::support::users::{ROOT, enable_auth};
 use crate::support::{KillOnDrop, Server, etcd, eventually, program};
 
@@ -53,7 +53,7 @@ fn check_exclusion(name: &str, first: Locker<'_>, second: Locker<'_>) {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn lock_and_etcdctl_exclude_each_other() {
     require(&ETCD_3_4);
     for name in ["/x", "/x/", "jobs/report"] {
@@ -63,9 +63,15 @@ fn lock_and_etcdctl_exclude_each_other() {
 }
 
 #[test]
-#[ignore = "builds the last release first"]
+#[ignore = "last_release: builds that release"]
 fn lock_and_that_of_the_last_release_exclude_each_other() {
-    releases().for_each(check_exclusion_with);
+    check_exclusion_with(require(&LAST_RELEASE).as_path());
+}
+
+#[test]
+#[ignore = "earlier_releases: builds those releases"]
+fn lock_and_those_of_earlier_releases_exclude_each_other() {
+    earlier_releases().for_each(check_exclusion_with);
 }
 
 fn check_exclusion_with(released: &Path) {

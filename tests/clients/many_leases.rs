@@ -42,7 +42,7 @@ fn assert_lifetime(server: &Server, path: &str) {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_clients"]
 fn outage_moves_many_leases_with_one_key() {
     let dir = TempDir::new().unwrap();
     let data = dir.path().join("data");

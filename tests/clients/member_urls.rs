@@ -40,7 +40,7 @@ fn at_peer_port(url: &str) -> (u16, String) {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_clients"]
 fn all_urls_are_listed_and_follow_the_flags() {
     let dir = TempDir::new().unwrap();
     let ([a1, a2, b1, b2, b3], [a, b]) = (urls(), urls());
@@ -118,7 +118,7 @@ fn earlier_format_lists_the_first_urls_until_it_is_raised() {
 }
 
 #[test]
-#[ignore = "builds etcd 3.7 first"]
+#[ignore = "slow_clients: builds etcd 3.7"]
 fn peer_port_lists_the_members_as_etcd_does() {
     let dir = TempDir::new().unwrap();
     let folder = require(&ETCD_3_7);

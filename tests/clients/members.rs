@@ -13,7 +13,7 @@ use crate::support::port::kept_port;
 use crate::support::{Server, WAIT_TIMEOUT, agent, etcd, eventually};
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_clients"]
 fn session_is_valid_on_every_machine_until_the_password_changes() {
     let cluster = Cluster::start(3, &[]);
     let [root, alice] = Caller::of(&cluster.server(0).url).enable_auth();
@@ -187,7 +187,7 @@ fn only_root_manages_members() {
 
 /// A single member of each gets the same calls.
 #[test]
-#[ignore = "builds etcd 3.7 first"]
+#[ignore = "slow_clients: builds etcd 3.7"]
 fn errors_about_members_are_those_of_etcd() {
     let dir = TempDir::new().unwrap();
     let etcd = Etcd::start_reference(&dir.path().join("theirs"));
@@ -228,7 +228,7 @@ fn errors_about_members_are_those_of_etcd() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_clients"]
 fn strict_check_refuses_changes_soon_after_a_restart() {
     let mut cluster = Cluster::start(3, &["--strict-reconfig-check"]);
     let last = json!({"ID": cluster.id(2).to_string()});

@@ -57,7 +57,7 @@ fn run(args: &[&str]) -> String {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_clients"]
 fn similar_names_keep_their_own_permissions_after_a_restart_and_a_restore() {
     let dir = TempDir::new().unwrap();
     let [data, file, restored] = ["data", "keys.db", "restored"].map(|it| dir.path().join(it));
@@ -81,7 +81,7 @@ fn similar_names_keep_their_own_permissions_after_a_restart_and_a_restore() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn names_come_from_etcd_and_go_back() {
     let dir = TempDir::new().unwrap();
     let path = |name: &str| dir.path().join(name);
@@ -223,7 +223,7 @@ fn earlier_format_is_not_capable_of_other_names() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_clients"]
 fn web_token_has_the_name_of_its_user() {
     let dir = TempDir::new().unwrap();
     let key = dir.path().join("key");

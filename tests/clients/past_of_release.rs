@@ -8,7 +8,7 @@ use tempfile::TempDir;
 
 use crate::clients::caller::{Caller, bytes};
 use crate::clients::choices::Choices;
-use crate::support::require::releases;
+use crate::support::require::{LAST_RELEASE, earlier_releases, require};
 use crate::support::{Server, program};
 
 /// The first five are clean, so the v1 API writes them too.
@@ -72,9 +72,15 @@ fn reads_at(index: u64, last: u64) -> Vec<(&'static str, String)> {
 }
 
 #[test]
-#[ignore = "builds the last release first"]
+#[ignore = "last_release: builds that release"]
 fn past_is_read_as_by_the_last_release() {
-    releases().take(2).for_each(compare_reads_with);
+    compare_reads_with(require(&LAST_RELEASE).as_path());
+}
+
+#[test]
+#[ignore = "earlier_releases: builds those releases"]
+fn past_is_read_as_by_earlier_releases() {
+    earlier_releases().take(2).for_each(compare_reads_with);
 }
 
 fn compare_reads_with(released: &Path) {

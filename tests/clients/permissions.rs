@@ -124,7 +124,7 @@ fn revealed(method: &str, request: &Value, response: &Value) -> Vec<String> {
 
 /// etcd had holes in nested transactions, previous values, open ranges, and the keys of leases.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_clients"]
 fn random_requests_read_and_change_nothing_outside_of_random_permissions() {
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());

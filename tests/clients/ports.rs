@@ -27,7 +27,7 @@ fn own_address(test: u8) -> String {
 }
 
 #[test]
-#[ignore = "needs the ports 2379 and 4001"]
+#[ignore = "slow_clients: needs the ports 2379 and 4001"]
 fn default_port_has_the_same_keys_and_the_version_of_etcd() {
     let address = own_address(1);
     let dir = TempDir::new().unwrap();
@@ -44,7 +44,7 @@ fn default_port_has_the_same_keys_and_the_version_of_etcd() {
 }
 
 #[test]
-#[ignore = "needs the ports 2379 and 4001"]
+#[ignore = "slow_clients: needs the ports 2379 and 4001"]
 fn machine_starts_with_a_warning_if_the_default_port_is_taken() {
     let address = own_address(2);
     let dir = TempDir::new().unwrap();
@@ -56,7 +56,7 @@ fn machine_starts_with_a_warning_if_the_default_port_is_taken() {
 }
 
 #[test]
-#[ignore = "needs the ports 2379 and 4001"]
+#[ignore = "slow_clients: needs the ports 2379 and 4001"]
 fn client_port_2379_has_the_version_of_etcd() {
     let address = own_address(3);
     let dir = TempDir::new().unwrap();

@@ -25,7 +25,7 @@ fn without_a_majority() -> (Cluster, usize) {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_clients"]
 fn machine_without_a_majority_is_alive_and_serves_stale_reads() {
     let (cluster, stays) = without_a_majority();
     let server = cluster.server(stays);

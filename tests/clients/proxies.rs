@@ -32,7 +32,7 @@ static NGINX: Tool =
     Tool::new("nginx from Debian's packages", || provide("tests/clients/nginx.sh"));
 
 #[test]
-#[ignore = "needs etcd 3.4 and nginx"]
+#[ignore = "slow_clients: needs etcd 3.4 and nginx"]
 fn etcdctl_works_through_nginx_and_without_a_host() {
     let nginx = require(&NGINX);
     require(&ETCD_3_4);
@@ -60,7 +60,7 @@ fn etcdctl_works_through_nginx_and_without_a_host() {
 
 /// Traefik offers both versions, as curl does, and can forward gRPC only over HTTP/2.
 #[test]
-#[ignore = "needs curl"]
+#[ignore = "slow_clients: needs curl"]
 fn client_that_offers_both_versions_gets_http2() {
     let dir = TempDir::new().unwrap();
     let server = Server::start_with(dir.path(), &["-c", "0", "-s", "0", "--auto-tls"]);

@@ -124,19 +124,19 @@ impl Data {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_clients"]
 fn members_with_other_flags_take_large_requests() {
     replicate(&Data::of(FORMAT_9_BYTES + 1, 6000));
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_clients"]
 fn tools_take_large_requests() {
     copy(&Data::of(FORMAT_9_BYTES + 1, 200));
 }
 
 #[test]
-#[ignore = "takes minutes without optimisation"]
+#[ignore = "slow_clients"]
 fn largest_requests_are_replicated_and_copied() {
     let data = Data::of((50 << 20) - 100, 100_000);
     replicate(&data);
@@ -208,7 +208,7 @@ fn copy(data: &Data) {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn large_values_of_etcd_are_restored_whole() {
     let dir = TempDir::new().unwrap();
     let folder = require(&ETCD_3_4);
@@ -244,7 +244,7 @@ fn what_needs_format_10_waits_for_it() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_clients"]
 fn what_exceeds_raised_limits_is_refused() {
     let dir = TempDir::new().unwrap();
     let args = ["-c", "0", "-s", "0", "--max-request-bytes", "20000000", "--max-txn-ops", "5000"];
@@ -342,7 +342,7 @@ fn lower_limits_only_warn() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_clients"]
 fn small_member_lowers_its_limits_and_those_of_the_others() {
     let mut cluster = Cluster::start(1, &FLAGS);
     cluster.memory.insert(1, 320);

@@ -73,7 +73,7 @@ fn members(root: &Caller) -> Vec<Value> {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_clients"]
 fn stranger_is_refused_until_it_is_added() {
     let hosts = Hosts::new();
     let [first] = hosts.start([0], &hosts.listing(1));
@@ -98,7 +98,7 @@ fn stranger_is_refused_until_it_is_added() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_clients"]
 fn removed_founder_stays_out_and_present_ones_restart_with_any_token() {
     let hosts = Hosts::new();
     let listing = hosts.listing(3);
@@ -132,7 +132,7 @@ fn founders_of_a_restored_cluster_join_even_late() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_clients"]
 fn cluster_of_an_earlier_release_warns_until_the_flag_restricts_it() {
     let hosts = Hosts::new();
     let [old] = hosts.start([0], "--plays-format 9");
@@ -167,7 +167,7 @@ fn until_key(server: &Server, name: &str, text: &str) {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_clients"]
 fn restored_backup_is_as_restricted_as_its_cluster_was() {
     for was_restricted in [true, false] {
         let hosts = Hosts::new();
@@ -228,7 +228,7 @@ fn founder_that_announces_another_url_leaves_no_unstarted_member() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_clients"]
 fn any_machine_joins_a_cluster_with_our_own_list_or_without_the_restriction() {
     for is_lifted in [false, true] {
         let hosts = Hosts::new();

@@ -160,21 +160,21 @@ fn directory_is_restored_only_if_complete(folder: &Path) {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn directory_of_etcd_3_4_is_restored_only_if_complete() {
     let folder = require(&ETCD_3_4);
     directory_is_restored_only_if_complete(folder);
 }
 
 #[test]
-#[ignore = "builds etcd 3.7 first"]
+#[ignore = "slow_clients: builds etcd 3.7"]
 fn directory_of_etcd_3_7_is_restored_only_if_complete() {
     let folder = require(&ETCD_3_7);
     directory_is_restored_only_if_complete(folder);
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_clients"]
 fn new_cluster_is_forced_once_each_time_the_flag_is_set() {
     const FORCE: &str = "--force-new-cluster --strict-reconfig-check=false";
     let site = Site::new(&["a", "b"]);
@@ -265,7 +265,7 @@ fn member_with_automatic_tls_of_etcd_joins_after_a_recovery() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn maintenance_and_authentication_work_as_written() {
     require(&ETCD_3_4);
     let site = Site::new(&["a"]);
@@ -317,7 +317,7 @@ fn proxies_name_their_equivalent() {
 }
 
 #[test]
-#[ignore = "builds etcd 3.7 first"]
+#[ignore = "slow_clients: builds etcd 3.7"]
 fn proxies_of_etcd_work_and_downgrade_names_its_equivalent() {
     let folder = require(&ETCD_3_7);
     let site = Site::new(&["a"]);

@@ -123,7 +123,7 @@ fn put_member(dir: &Path, removed: &[&str]) {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn etcd_exits_on_every_directory_of_this_store() {
     let home = Home::new();
     home.run("restore backups -d copy");

@@ -27,7 +27,7 @@ fn key(name: &str) -> Value {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_clients"]
 fn own_restore_keeps_accounts_tokens_quotas_and_retention() {
     let dir = TempDir::new().unwrap();
     let [lost, file, restored] = ["lost", "keys.db", "restored"].map(|name| dir.path().join(name));
@@ -64,7 +64,7 @@ fn own_restore_keeps_accounts_tokens_quotas_and_retention() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn passwords_work_in_etcd_and_its_changes_count_on_the_way_back() {
     require(&ETCD_3_4);
     let dir = TempDir::new().unwrap();
@@ -93,7 +93,7 @@ fn passwords_work_in_etcd_and_its_changes_count_on_the_way_back() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_clients"]
 fn status_warns_of_older_passwords_until_they_are_set_again() {
     let dir = TempDir::new().unwrap();
     let old = Server::start_with(dir.path(), &[&OF_ETCD[..], &["--plays-format", "9"]].concat());

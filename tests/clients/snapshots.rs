@@ -28,7 +28,7 @@ fn fill(caller: &Caller) {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn etcd_restores_a_snapshot_and_its_own_is_imported() {
     require(&ETCD_3_4);
     let dir = TempDir::new().unwrap();

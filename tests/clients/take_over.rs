@@ -53,7 +53,7 @@ fn own_snapshot(dir: &TempDir) -> (PathBuf, (Value, u64)) {
 
 /// As with kubeadm, each member's own settings list only those that were there before it.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_clients"]
 fn members_that_are_restored_with_one_list_form_one_cluster() {
     let dir = TempDir::new().unwrap();
     let (file, expected) = own_snapshot(&dir);
@@ -118,7 +118,7 @@ fn restored_member_gets_its_vote_although_the_data_exceeds_its_limit() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_clients"]
 fn leases_do_not_end_while_the_first_member_waits_for_the_others() {
     let dir = TempDir::new().unwrap();
     let (first, file) = (Server::start(&dir.path().join("first")), dir.path().join("keys.db"));
@@ -183,7 +183,7 @@ fn doubtful_snapshots_are_refused_and_leave_nothing() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn history_and_accounts_come_from_etcd_and_accounts_go_back() {
     let dir = TempDir::new().unwrap();
     let path = |name: &str| dir.path().join(name);
@@ -232,7 +232,7 @@ fn history_and_accounts_come_from_etcd_and_accounts_go_back() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn key_that_is_too_long_is_not_left_out() {
     let dir = TempDir::new().unwrap();
     let folder = require(&ETCD_3_4);

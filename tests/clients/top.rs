@@ -208,7 +208,7 @@ fn default_span_begins_with_the_kept_history() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_clients"]
 fn busy_key_is_found_among_more_keys_than_are_counted() {
     let (_dir, server) = fresh();
     let mut client = Grpc::of(&server);
@@ -223,7 +223,7 @@ fn busy_key_is_found_among_more_keys_than_are_counted() {
 }
 
 #[test]
-#[ignore = "builds releases 0.6.0 and 0.5.4 first"]
+#[ignore = "earlier_releases: builds 0.6.0 and 0.5.4"]
 fn machine_before_release_0_7_is_named_as_too_old() {
     for released in [&RELEASE_0_6, &RELEASE_0_5].map(require) {
         let dir = TempDir::new().unwrap();

@@ -14,20 +14,26 @@ use serde_json::{Value, json};
 use crate::clients::caller::{bytes, number};
 use crate::clients::failover::Failover;
 use crate::support::cluster::Cluster;
-use crate::support::require::releases;
+use crate::support::require::{LAST_RELEASE, earlier_releases, require};
 use crate::support::{StopOnDrop, WAIT_TIMEOUT, agent, eventually};
 
 #[test]
-#[ignore = "builds the last release first"]
+#[ignore = "last_release: builds that release"]
 fn clients_lose_nothing_during_an_upgrade_from_the_last_release() {
-    for released in releases() {
+    upgrade(Cluster::start_programs(&[Some(require(&LAST_RELEASE).as_path()); 3], &[]));
+}
+
+#[test]
+#[ignore = "earlier_releases: builds those releases"]
+fn clients_lose_nothing_during_an_upgrade_from_earlier_releases() {
+    for released in earlier_releases() {
         upgrade(Cluster::start_programs(&[Some(released); 3], &[]));
     }
 }
 
 /// Format 7 is the first with etcd v3, and has no alarms.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_clients"]
 fn clients_lose_nothing_during_an_upgrade_of_the_log_format() {
     let cluster = Cluster::start_with_first_args(3, &["--plays-format", "7"]);
     let refused = Failover::of(&cluster).call("maintenance/alarm", &alarm());

@@ -36,7 +36,7 @@ fn stream(caller: &Caller, requests: &[Value]) -> impl Iterator<Item = Value> + 
 
 /// After a broken connection, a client continues after the last revision that it was sent.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_clients"]
 fn progress_is_never_behind_an_event_that_was_sent() {
     let (_dir, _server, caller) = with_large_keys(16);
     let requests = [
@@ -140,7 +140,7 @@ fn large_fragment_does_not_overtake_a_small_one() {
 
 /// A client joins fragments without regard to their watch, until one says that it is the last.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_clients"]
 fn fragments_of_a_large_revision_follow_each_other() {
     const KEYS: usize = 70;
     let (_dir, _server, caller) = with_large_keys(KEYS);

@@ -106,7 +106,7 @@ fn damage_longest(place: &Path) -> PathBuf {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn lost_cluster_is_restored_from_backups_up_to_the_newest_one() {
     let (place, found) = (TempDir::new().unwrap(), TempDir::new().unwrap());
     let acknowledged = lose_under_load(place.path());

@@ -306,7 +306,7 @@ fn event_number(line: &str) -> Option<u64> {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "faults: slow"]
 fn operations_during_faults_are_linearizable() {
     let mut cluster = Cluster::start_behind_proxies(3, &SMALL);
     assert_linearizable_while(&mut cluster, |cluster, shared| {

@@ -69,7 +69,7 @@ fn write(server: &Server, last: &str) {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn cluster_and_log_feed_the_same_commits() {
     let mut cluster = Cluster::start(3, &[]);
     let (live, urls) = (Commits::default(), cluster.running().map(|it| it.url.clone()).collect());

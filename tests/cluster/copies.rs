@@ -113,7 +113,7 @@ fn member_that_starts_out_of_reach_finds_out_once_it_is_reached() {
 
 /// The leader has no entries left that it could append there, and would send a checkpoint.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn member_on_an_older_copy_does_not_catch_up_by_a_checkpoint() {
     let mut cluster = Cluster::start(3, &[&SMALL[..], &["--retain", "100KiB"]].concat());
     set_node2_back(&mut cluster);
@@ -139,7 +139,7 @@ fn assert_write_survives_a_restart_of_all(cluster: &mut Cluster) {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn older_copy_that_no_machine_detects_loses_no_write() {
     let mut cluster = Cluster::start(3, &[]);
     set_node2_back(&mut cluster);
@@ -147,7 +147,7 @@ fn older_copy_that_no_machine_detects_loses_no_write() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn older_copy_that_no_machine_detects_loses_no_write_whose_entry_is_deleted() {
     let mut cluster = Cluster::start(3, &[&SMALL[..], &["--retain", "100KiB"]].concat());
     set_node2_back_after(&mut cluster, |leader| {
@@ -179,7 +179,7 @@ fn second_copy_stays_out_after_the_first_has_stopped_until_it_is_recovered() {
 
 /// The log cannot tell whether the other process ran on a copy, or on this very directory.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn second_process_that_has_ended_stops_the_first_only_once() {
     let mut cluster = Cluster::start(3, &[]);
     let aside = TempDir::new().unwrap();
@@ -252,7 +252,7 @@ fn copy_whose_segment_is_older_than_its_high_water_mark_is_recovered_on_request(
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn copy_whose_folders_are_of_different_moments_is_recovered_on_request() {
     let home = copy_under_writes("wal", &SMALL, write_history);
     assert_eq!(recover_intact_part(&home), "after", "the sealed files have it");

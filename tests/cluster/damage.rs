@@ -69,7 +69,7 @@ fn leader_with_damaged_history_sends_a_checkpoint() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn history_is_fetched_from_a_machine_with_undamaged_files() {
     let (mut cluster, _) = with_a_damaged_leader(2);
     cluster.add();

@@ -8,7 +8,7 @@ use memchr::memmem;
 use tempfile::TempDir;
 
 use crate::support::cluster::Cluster;
-use crate::support::require::releases;
+use crate::support::require::{LAST_RELEASE, earlier_releases, require};
 use crate::support::{Server, WAIT_TIMEOUT, agent, etcd, eventually};
 
 pub(crate) const MARKER: &str = "hunter2-hunter2";
@@ -126,7 +126,7 @@ fn restored(home: &TempDir, name: &str, args: &[&str]) -> Server {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn erased_value_leaves_every_machine_and_its_backup() {
     let (place, home) = (TempDir::new().unwrap(), TempDir::new().unwrap());
     let backup = ["--backup-to", text(place.path()), "--backup-interval", "200ms"];
@@ -219,7 +219,7 @@ fn with_longer_backup(dir: &TempDir, place: &TempDir) -> Server {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn retention_reaches_values_whose_history_is_deleted() {
     let (dir, place) = (TempDir::new().unwrap(), TempDir::new().unwrap());
     let server = with_longer_backup(&dir, &place);
@@ -238,7 +238,7 @@ fn retention_erases_when_the_history_is_shorter_than_the_lag_of_compaction() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn retention_erases_when_the_history_is_shorter_than_its_age() {
     retain_with_a_short_history("4s");
 }
@@ -266,7 +266,7 @@ fn retain_with_a_short_history(age: &str) {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn backup_with_more_history_than_the_machine_is_cleaned_too() {
     let (dir, place) = (TempDir::new().unwrap(), TempDir::new().unwrap());
     let server = with_longer_backup(&dir, &place);
@@ -287,7 +287,7 @@ fn backup_with_more_history_than_the_machine_is_cleaned_too() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn encrypted_backup_is_cleaned_with_the_private_key() {
     let home = TempDir::new().unwrap();
     let [dir, place, key] = ["data", "backups", "key"].map(|name| home.path().join(name));
@@ -361,7 +361,7 @@ fn retention_erases_only_what_is_old_and_compacted() {
 
 /// Recent commits stay in memory for as long as any stream has not read them.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn stalled_stream_keeps_no_value_for_a_new_one() {
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
@@ -404,9 +404,15 @@ fn erasure_needs_root_and_a_clear_request() {
 }
 
 #[test]
-#[ignore = "builds the last release first"]
+#[ignore = "last_release: builds that release"]
 fn history_of_the_last_release_is_erased() {
-    releases().for_each(erase_history_of);
+    erase_history_of(require(&LAST_RELEASE).as_path());
+}
+
+#[test]
+#[ignore = "earlier_releases: builds those releases"]
+fn history_of_earlier_releases_is_erased() {
+    earlier_releases().for_each(erase_history_of);
 }
 
 fn erase_history_of(released: &Path) {

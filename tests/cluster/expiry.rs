@@ -105,7 +105,7 @@ fn expiries(dir: &Path) -> (Vec<usize>, usize) {
 
 /// Meanwhile, writes succeed and the leader keeps its majority.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn expiring_many_keys_at_once_delays_no_other_request() {
     let dir = TempDir::new().unwrap();
     let path = |name: &str| dir.path().join(name);

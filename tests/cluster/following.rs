@@ -97,7 +97,7 @@ fn history(url: &str, last: u64) -> Vec<Arc<Event>> {
 
 /// Each machine is killed while the follower uses it, the leader too, and restarted.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn follower_continues_when_its_machine_is_killed() {
     let mut cluster = Cluster::start(3, &["-m", "10"]);
     let urls = addresses(&cluster);
@@ -150,7 +150,7 @@ fn follower_continues_when_its_machine_is_killed() {
 
 /// A machine that is cut off still responds, but reports that it is unhealthy.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn follower_leaves_a_partitioned_machine() {
     let cluster = Cluster::start_behind_proxies(3, &[]);
     let follower = cluster.leader();

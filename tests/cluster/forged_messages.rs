@@ -211,7 +211,7 @@ fn requests_of_unknown_machines_are_refused() {
 /// All other machines were replaced while this one was down. It knows none of the current members,
 /// and no old one is left to name them. The cluster needs it for its majority.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn machine_rejoins_although_all_members_were_replaced() {
     let mut cluster = Cluster::start(3, &[]);
     cluster.kill(2);
@@ -321,7 +321,7 @@ fn copy_of_a_running_machine_does_not_start() {
 /// A paused machine cannot respond, so its copy registers a new address. When the machine
 /// continues, it stops and names that address. No acknowledged write is lost.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn machine_stops_when_its_copy_has_taken_over() {
     let mut cluster = Cluster::start(3, &[]);
     let aside = tempfile::TempDir::new().unwrap();

@@ -226,7 +226,7 @@ fn respond_as_new(cluster: &Cluster, machines: &[usize]) -> Runtime {
 /// The other machines die after they have answered that they are new, and the founder after it has
 /// created the cluster.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn founder_refuses_writes_until_a_majority_has_joined() {
     let mut cluster = Cluster::listed(3);
     let others = respond_as_new(&cluster, &[1, 2]);

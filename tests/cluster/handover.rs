@@ -8,7 +8,7 @@ use crate::support::writers::Writers;
 const LONG_ELECTION: [&str; 2] = ["--election", "5000-9000"];
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn rolling_restart_fails_no_write() {
     // The promise has a condition (docs/operate/cluster.md): no step of a handover exceeds the election timeout. Other
     // tests share this disk, so the timeout is the 1.5 s that a stopping machine waits at most.
@@ -30,7 +30,7 @@ fn rolling_restart_fails_no_write() {
 
 /// This part of the promise has no condition.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn rolling_restart_with_default_timeouts_loses_no_write() {
     let mut cluster = Cluster::start(3, &[]);
     let written = Writers::during(&mut cluster, 3, |cluster, writers| {
@@ -43,7 +43,7 @@ fn rolling_restart_with_default_timeouts_loses_no_write() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn chosen_machine_leads_at_once() {
     let mut cluster = Cluster::start(3, &LONG_ELECTION);
     let written = Writers::during(&mut cluster, 3, |cluster, _| {

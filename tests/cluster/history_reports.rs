@@ -72,7 +72,7 @@ fn removal_of_the_last_machine_with_old_history_warns() {
 }
 
 #[test]
-#[ignore = "builds release 0.6.0 first"]
+#[ignore = "earlier_releases: builds 0.6.0"]
 fn removal_of_a_machine_of_release_0_6_warns_of_what_the_others_lack() {
     let release = require(&RELEASE_0_6);
     let mut cluster = Cluster::start_programs(&[Some(release)], &SMALL);
@@ -91,7 +91,7 @@ fn removal_of_a_machine_of_release_0_6_warns_of_what_the_others_lack() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn recovery_names_the_commands_that_were_not_fetched() {
     let mut cluster = Cluster::start(3, &SMALL);
     let leader = cluster.leader();
@@ -122,7 +122,7 @@ fn recovery_names_the_commands_that_were_not_fetched() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn status_says_when_a_large_store_cleans_its_files() {
     let cluster = Cluster::start(1, &[]);
     let server = cluster.server(0);

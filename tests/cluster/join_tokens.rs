@@ -36,7 +36,7 @@ fn start(more: &[&str]) -> Cluster {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn machine_needs_a_valid_token_to_join() {
     let cluster = start(&[]);
     let list = cluster.list();
@@ -147,7 +147,7 @@ fn certificates(cluster: &Cluster) -> Vec<String> {
 
 /// No request fails. A connection ends with its certificate, so the last third of that has to outlast a request.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn certificates_are_renewed_before_they_expire() {
     let cluster = start(&["--certificate-life", "18"]);
     write_while(&cluster, |writers| {
@@ -163,7 +163,7 @@ fn certificates_are_renewed_before_they_expire() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn ca_is_replaced_without_failed_requests() {
     let mut cluster = start(&[]);
     let ca_certificate = |at: usize| {

@@ -14,7 +14,7 @@ use etcd_follow::Follower;
 use crate::cluster::following::Received;
 use crate::cluster::upgrade::{NEWEST, format, write};
 use crate::support::cluster::Cluster;
-use crate::support::require::{RELEASE_0_5, releases, require};
+use crate::support::require::{LAST_RELEASE, RELEASE_0_5, earlier_releases, require};
 use crate::support::writers::Writers;
 use crate::support::{Reply, Server, StopOnDrop, WAIT_TIMEOUT, agent, etcd, eventually, program};
 
@@ -60,9 +60,15 @@ fn write_binary(urls: &[String], ends: &AtomicBool) -> Vec<(String, String)> {
 
 /// Acknowledged writes are kept, new ones succeed, and a watch receives each event once.
 #[test]
-#[ignore = "builds the last release first"]
+#[ignore = "last_release: builds that release"]
 fn rolling_upgrade_from_the_last_release_under_load() {
-    releases().for_each(upgrade_under_load);
+    upgrade_under_load(require(&LAST_RELEASE).as_path());
+}
+
+#[test]
+#[ignore = "earlier_releases: builds those releases"]
+fn rolling_upgrade_from_earlier_releases_under_load() {
+    earlier_releases().for_each(upgrade_under_load);
 }
 
 fn upgrade_under_load(released: &Path) {
@@ -110,7 +116,7 @@ fn upgrade_under_load(released: &Path) {
 
 /// Under load, two machines are upgraded and go back. Each version leads in between.
 #[test]
-#[ignore = "builds release 0.5.4 first"]
+#[ignore = "earlier_releases: builds 0.5.4"]
 fn unfinished_upgrade_from_0_5_hands_over_where_it_can_and_is_undone() {
     let released = require(&RELEASE_0_5).as_path();
     let mut cluster = Cluster::start_programs(&[Some(released); 3], &[]);
@@ -158,9 +164,15 @@ fn check_members_wait_for_the_upgrade(cluster: &Cluster, at: usize) {
 
 /// Until all machines run this version, each can return to the last release.
 #[test]
-#[ignore = "builds the last release first"]
+#[ignore = "last_release: builds that release"]
 fn last_release_reads_the_data_of_this_version() {
-    releases().for_each(check_way_back);
+    check_way_back(require(&LAST_RELEASE).as_path());
+}
+
+#[test]
+#[ignore = "earlier_releases: builds those releases"]
+fn earlier_releases_read_the_data_of_this_version() {
+    earlier_releases().for_each(check_way_back);
 }
 
 fn check_way_back(released: &Path) {
@@ -209,9 +221,15 @@ fn without_ttl(text: &str) -> String {
 
 /// Whichever version leads, each machine serves all requests it knows.
 #[test]
-#[ignore = "builds the last release first"]
+#[ignore = "last_release: builds that release"]
 fn last_release_and_this_version_work_in_one_cluster() {
-    releases().for_each(check_mixed_cluster);
+    check_mixed_cluster(require(&LAST_RELEASE).as_path());
+}
+
+#[test]
+#[ignore = "earlier_releases: builds those releases"]
+fn earlier_releases_and_this_version_work_in_one_cluster() {
+    earlier_releases().for_each(check_mixed_cluster);
 }
 
 fn check_mixed_cluster(released: &Path) {

@@ -10,7 +10,7 @@ use crate::support::metrics::Metrics;
 use crate::support::{etcd, eventually};
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn commands_that_only_look_name_stale_and_work_with_it() {
     let home = TempDir::new().unwrap();
     let file = home.path().join("saved.db");

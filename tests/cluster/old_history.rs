@@ -99,7 +99,7 @@ fn verify(cluster: &mut Cluster, at: usize) {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn history_stays_when_all_machines_are_replaced() {
     let (mut cluster, kept) = old_cluster(2);
     erase(cluster.server(0), 2);
@@ -115,7 +115,7 @@ fn history_stays_when_all_machines_are_replaced() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn history_stays_when_each_machine_misses_an_erasure() {
     let (mut cluster, kept) = old_cluster(3);
     for away in 0..3 {
@@ -135,7 +135,7 @@ fn history_stays_when_each_machine_misses_an_erasure() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn machine_with_a_longer_retention_fetches_what_it_had_deleted() {
     let mut cluster = Cluster::start_each(2, |at| retain(["1MiB", "40KiB"][at]), None);
     write_history(cluster.server(0));
@@ -161,7 +161,7 @@ fn machine_with_a_longer_retention_fetches_what_it_had_deleted() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn history_is_not_gone_while_its_source_restarts() {
     let mut cluster = Cluster::start_behind_proxies(2, &[]);
     cluster.change_own_args(|at| retain(["1MiB", "40KiB"][at]));
@@ -190,7 +190,7 @@ fn history_is_not_gone_while_its_source_restarts() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn damaged_files_are_fetched_from_another_machine() {
     let (mut cluster, kept) = old_cluster(2);
     damage(&mut cluster, 1, "archive", "sealed");
@@ -204,7 +204,7 @@ fn damaged_files_are_fetched_from_another_machine() {
 
 /// No read needs the file, and the check of all contents returns to it only after an hour.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn file_that_is_deleted_under_a_machine_is_fetched() {
     let (mut cluster, kept) = old_cluster(2);
     let sealed = files(&cluster, 1, "archive", "sealed");
@@ -215,7 +215,7 @@ fn file_that_is_deleted_under_a_machine_is_fetched() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn lone_machine_reports_a_deleted_file_until_it_is_put_back() {
     let (cluster, _) = old_cluster(1);
     let server = cluster.server(0);
@@ -228,7 +228,7 @@ fn lone_machine_reports_a_deleted_file_until_it_is_put_back() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn erasure_continues_once_a_damaged_file_that_no_machine_has_is_given_up() {
     let mut cluster = Cluster::start_each(1, |_| retain("1MiB"), None);
     write_history(cluster.server(0));
@@ -260,7 +260,7 @@ fn erasure_continues_once_a_damaged_file_that_no_machine_has_is_given_up() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn retention_passes_a_deleted_file() {
     let cluster = Cluster::start_each(1, |_| retain("100KiB"), None);
     let server = cluster.server(0);
@@ -275,7 +275,7 @@ fn retention_passes_a_deleted_file() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn truncated_files_are_fetched_from_another_machine() {
     let (mut cluster, kept) = old_cluster(2);
     // This trims the oldest file, and leaves a checkpoint after the newest.
@@ -327,7 +327,7 @@ fn erasure_that_meets_a_damaged_file_continues_with_a_fetched_one() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn erasure_that_meets_a_damaged_base_ends_and_the_history_returns() {
     let (mut cluster, kept) = old_cluster(2);
     cluster.kill(0);
@@ -386,7 +386,7 @@ fn watch_of_deleted_history_names_the_first_kept_revision() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn large_store_hides_outlived_values_at_once_and_cleans_its_files_later() {
     let cluster = Cluster::start(1, &[]);
     let (server, large) = (cluster.server(0), "v".repeat(1 << 19));
@@ -411,7 +411,7 @@ fn large_store_hides_outlived_values_at_once_and_cleans_its_files_later() {
 }
 
 #[test]
-#[ignore = "builds release 0.6.0 first"]
+#[ignore = "earlier_releases: builds 0.6.0"]
 fn machine_gets_its_base_once_the_source_is_upgraded() {
     let release = require(&RELEASE_0_6);
     let args = [&SMALL[..], &["--retain", "120KiB"]].concat();

@@ -44,7 +44,7 @@ fn read_past(server: &Server, path: &str) -> String {
 /// A machine that joined later fetches the history from the others. Meanwhile, it must not report
 /// it as deleted.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn all_machines_return_the_same_history() {
     let mut cluster = Cluster::start(2, &ARGS);
     let value = "v".repeat(200);
@@ -100,7 +100,7 @@ fn relative_times_count_from_now_on_every_machine() {
 /// The machine that receives the request computes the restore, and the leader adds it to the log,
 /// even if it is larger than other commands.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn restore_sent_to_a_follower_is_forwarded_to_the_leader() {
     let cluster = Cluster::start(3, &[]);
     let follower = (cluster.leader() + 1) % 3;

@@ -103,7 +103,7 @@ impl Computers {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn documented_file_survives_the_loss_of_the_first_disk() {
     let computers = Computers::new();
     let (machines, authority) = computers.start();
@@ -125,7 +125,7 @@ fn documented_file_survives_the_loss_of_the_first_disk() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn documented_file_starts_a_restored_cluster_that_clients_still_trust() {
     let computers = Computers::new();
     let (machines, authority) = computers.start();
@@ -207,7 +207,7 @@ fn assert_keeps_tls(advice: &str, dir: &Path, flags: &[&str]) {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn machine_that_joined_by_token_keeps_tls_after_restore_and_recover() {
     let mut cluster = Cluster::start(1, &["--peer-auto-tls"]);
     let (token, lost) = (tool(&["join-token"], &cluster.dir(0)), cluster.peer_address(0));

@@ -18,7 +18,7 @@ fn fill(server: &Server, machine: usize) -> usize {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn machines_agree_on_writes_that_exceed_a_quota() {
     let mut cluster = Cluster::start(3, &[]);
     assert_eq!(cluster.server(0).ask("PUT", "/v1/quotas/app?bytes=200kB", &[]).status, 200);

@@ -58,7 +58,7 @@ fn rejoin(computers: &Computers, at: usize, remedy: &str, authority: &[u8]) -> S
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn removed_machine_joins_again() {
     let computers = Computers::new();
     let (mut machines, authority) = computers.start();
@@ -70,7 +70,7 @@ fn removed_machine_joins_again() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn machine_with_a_damaged_log_is_replaced() {
     let computers = Computers::new();
     let (mut machines, authority) = computers.start();
@@ -80,7 +80,7 @@ fn machine_with_a_damaged_log_is_replaced() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn machine_that_has_lost_its_disk_is_replaced() {
     let computers = Computers::new();
     let (mut machines, authority) = computers.start();
@@ -92,7 +92,7 @@ fn machine_that_has_lost_its_disk_is_replaced() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn machine_on_an_older_copy_is_replaced() {
     let computers = Computers::new();
     let (mut machines, authority) = computers.start();
@@ -112,7 +112,7 @@ fn machine_on_an_older_copy_is_replaced() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn survivor_becomes_a_new_cluster_if_the_others_have_lost_their_files() {
     let computers = Computers::new();
     let (mut machines, authority) = computers.start();
@@ -128,7 +128,7 @@ fn survivor_becomes_a_new_cluster_if_the_others_have_lost_their_files() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn state_is_saved_and_restored_after_all_directories_were_deleted() {
     let computers = Computers::new();
     let (mut machines, authority) = computers.start();

@@ -14,7 +14,7 @@ use crate::support::{Server, etcd, eventually};
 /// A value whose transfer takes longer than a heartbeat or an election timeout is sent once, and
 /// causes no election.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn large_value_is_replicated_over_slow_links() {
     let cluster = Cluster::start_behind_proxies(3, &LONG_ELECTION);
     let leader = cluster.leader();
@@ -46,7 +46,7 @@ fn large_value_is_replicated_over_slow_links() {
 /// Values that JSON escapes make six times as long count with their encoded size: each is sent
 /// alone and once, with small values in between.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn values_with_many_escapes_are_replicated_over_slow_links() {
     // Each takes a busy computer seconds, and a new leader would send the last ones again.
     let cluster = Cluster::start_behind_proxies(3, &["--election", "10000-20000"]);
@@ -77,7 +77,7 @@ fn values_with_many_escapes_are_replicated_over_slow_links() {
 
 /// The proxies accept the bytes long before they deliver them, so only the receiver sees the progress.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn transfer_outlasts_every_timeout_while_its_bytes_keep_arriving() {
     // A heartbeat shares the link, and may wait for half a second.
     let cluster = Cluster::start_behind_proxies(2, &["--election", "5000-9000"]);
@@ -99,7 +99,7 @@ fn distant_machine(dir: &Path) -> (Server, String) {
 const LARGE_BYTES: usize = 1_000_000;
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn command_reads_a_large_value() {
     let dir = TempDir::new().unwrap();
     let (server, url) = distant_machine(dir.path());
@@ -110,7 +110,7 @@ fn command_reads_a_large_value() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn mirror_records_a_large_value() {
     let dir = TempDir::new().unwrap();
     let (source, url) = distant_machine(&dir.path().join("source"));

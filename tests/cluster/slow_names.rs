@@ -91,7 +91,7 @@ impl SlowHost {
 }
 
 #[test]
-#[ignore = "needs root, for a name server and a mount namespace"]
+#[ignore = "slow_cluster: needs root, for a name server and a mount namespace"]
 fn member_joins_and_returns() {
     let mut host = SlowHost::new();
     let ports = [host.port(), host.port()];
@@ -116,7 +116,7 @@ fn member_joins_and_returns() {
 }
 
 #[test]
-#[ignore = "needs root, for a name server and a mount namespace"]
+#[ignore = "slow_cluster: needs root, for a name server and a mount namespace"]
 fn commands_and_mirrors_connect() {
     let mut host = SlowHost::new();
     let port = host.port();

@@ -76,7 +76,7 @@ fn machines_that_join_at_once_all_become_members() {
 /// After the leader is killed, writes succeed again and no acknowledged one is lost, ten times.
 /// Prints the median time.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn killed_leader_is_replaced() {
     let mut cluster = Cluster::start(3, &[]);
     let mut times = Vec::new();
@@ -218,7 +218,7 @@ fn moved_machines_announce_their_new_addresses() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn surviving_machine_can_found_a_new_cluster() {
     let mut cluster = Cluster::start(3, &[]);
     for number in 0..20 {
@@ -252,7 +252,7 @@ fn surviving_machine_can_found_a_new_cluster() {
 /// A new machine, and one that missed many writes, receive a checkpoint and the entries after it,
 /// and later the entire history.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn machine_that_lags_far_behind_receives_a_checkpoint() {
     let args = ["--checkpoint-bytes", "100kB", "--segment-bytes", "64KiB", "-m", "10"];
     let mut cluster = Cluster::start(3, &args);

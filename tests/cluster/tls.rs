@@ -353,7 +353,7 @@ async fn impostor_at_the_address_of_a_member_receives_no_messages() {
 /// Machines are killed and paused, with TLS between them. The proxies cannot read the sender of
 /// encrypted messages, so no link is cut.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn operations_during_faults_over_tls_are_linearizable() {
     let ca = Ca::new();
     let (certs, file) = (machines(&ca, 3), ca.file());
@@ -373,7 +373,7 @@ fn operations_during_faults_over_tls_are_linearizable() {
 /// The first rolling restart enables TLS on each machine beside plain connections, the second
 /// requires it.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn cluster_migrates_to_tls_while_clients_write() {
     let ca = Ca::new();
     let (certs, file) = (Arc::new(machines(&ca, 3)), ca.file());

@@ -8,7 +8,7 @@ use crate::support::users::ROOT;
 
 /// Once a user, a role or a permission is acknowledged, it applies on every machine.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn changes_of_users_apply_on_all_machines_at_once() {
     let mut cluster = Cluster::start(3, &[]);
     cluster.enable_auth();
@@ -32,7 +32,7 @@ fn changes_of_users_apply_on_all_machines_at_once() {
 
 /// Machines are killed, paused and cut off while authentication is enabled.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn operations_during_faults_with_users_are_linearizable() {
     let mut cluster = Cluster::start_behind_proxies(3, &SMALL);
     cluster.enable_auth();

@@ -97,7 +97,7 @@ fn follower_without_its_log_does_not_count_for_a_majority() {
 
 /// Without its oldest history, the machine can only start from a checkpoint.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_cluster"]
 fn deleted_checkpoints_are_written_again() {
     let dir = TempDir::new().unwrap();
     let flags = [&SMALL[..], &["-c", "0", "-s", "0", "--retain", "100KiB"]].concat();

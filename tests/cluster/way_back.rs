@@ -14,7 +14,7 @@ use super::old_history::{SMALL, write_history};
 use super::upgrade::{NEWEST, format, until_all_respond};
 use crate::support::checkpoints::until_checkpoint;
 use crate::support::cluster::Cluster;
-use crate::support::require::{LAST_RELEASE, RELEASE_0_6, require};
+use crate::support::require::{LAST_RELEASE, RELEASE_0_6, RELEASE_0_7, require};
 use crate::support::users::{ROOT, enable_auth};
 use crate::support::writers::Writers;
 use crate::support::{Reply, Server, etcd, eventually, program};
@@ -89,8 +89,8 @@ fn format_rises_as_far_as_the_release_reads() {
 fn promise_that_cannot_be_kept_stops_the_start() {
     let home = TempDir::new().unwrap();
     for (flags, expected) in [
-        ("0.5.4", "expected one of the releases 0.6.0, 0.7.0, "),
-        ("9.9.9", "expected one of the releases 0.6.0, 0.7.0, "),
+        ("0.5.4", "expected one of the releases 0.6.0, 0.7.0, 0.8.0, "),
+        ("9.9.9", "expected one of the releases 0.6.0, 0.7.0, 0.8.0, "),
         ("0.6.0 --backup-to place --backup-retain 9d", "which has no --backup-retain"),
         ("0.6.0 --mirror 127.0.0.1:1", "which has no --mirror"),
     ] {
@@ -103,50 +103,54 @@ fn promise_that_cannot_be_kept_stops_the_start() {
 }
 
 #[test]
-#[ignore = "builds the last release first"]
-fn cluster_goes_back_to_the_last_release_under_load() {
-    go_up_and_back_and_up(require(&LAST_RELEASE).as_path(), "0.7.0");
+#[ignore = "last_release: builds that release"]
+fn cluster_goes_back_to_the_last_release() {
+    check_way_back(require(&LAST_RELEASE).as_path(), "0.8.0");
 }
 
 #[test]
-#[ignore = "builds release 0.6.0 first"]
-fn cluster_goes_back_to_release_0_6_under_load() {
-    go_up_and_back_and_up(require(&RELEASE_0_6).as_path(), "0.6.0");
+#[ignore = "earlier_releases: builds 0.7.0"]
+fn cluster_goes_back_to_release_0_7() {
+    check_way_back(require(&RELEASE_0_7).as_path(), "0.7.0");
 }
 
 #[test]
-#[ignore = "builds the last two releases first"]
-fn authentication_stays_enabled_on_the_way_back() {
-    for (released, version) in [(&LAST_RELEASE, "0.7.0"), (&RELEASE_0_6, "0.6.0")] {
-        let mut cluster = Cluster::start_with_first_args(1, &["--compatible-with", version]);
-        set(cluster.server(0), "/secret", "kept");
-        enable_auth(cluster.server(0));
-
-        cluster.set_program(0, Some(require(released).as_path()));
-        cluster.restart(0);
-        assert_eq!(cluster.server(0).get("/v1/keys/secret").status, 401);
-        assert_eq!(cluster.server(0).client_as("root", ROOT).get("/v1/keys/secret").status, 200);
-    }
+#[ignore = "earlier_releases: builds 0.6.0"]
+fn cluster_goes_back_to_release_0_6() {
+    check_way_back(require(&RELEASE_0_6).as_path(), "0.6.0");
 }
 
-#[test]
-#[ignore = "builds the last two releases first"]
-fn releases_read_a_checkpoint_with_a_preamble() {
-    for (released, version) in [(&LAST_RELEASE, "0.7.0"), (&RELEASE_0_6, "0.6.0")] {
-        let dir = TempDir::new().unwrap();
-        let flags = [&PORTS[..], &SMALL, &["--compatible-with", version]].concat();
-        let server = Server::start_with(dir.path(), &flags);
-        enable_auth(&server);
-        run(&["auth", "disable", "-d", dir.path().to_str().unwrap()]);
-        set(&server, "/large", &"v".repeat(30_000));
-        until_checkpoint(dir.path());
-        server.stop("-TERM");
+fn check_way_back(released: &Path, version: &str) {
+    go_up_and_back_and_up(released, version);
+    check_authentication_stays_enabled(released, version);
+    check_checkpoint_with_a_preamble(released, version);
+}
 
-        let mut verify = program(require(released).as_path(), &["log", "verify", "-d"]);
-        let output = verify.arg(dir.path()).output().unwrap();
-        assert!(output.status.success() && output.stderr.is_empty(), "{output:?}");
-        assert!(String::from_utf8_lossy(&output.stdout).contains("checkpoint"), "{output:?}");
-    }
+fn check_authentication_stays_enabled(released: &Path, version: &str) {
+    let mut cluster = Cluster::start_with_first_args(1, &["--compatible-with", version]);
+    set(cluster.server(0), "/secret", "kept");
+    enable_auth(cluster.server(0));
+
+    cluster.set_program(0, Some(released));
+    cluster.restart(0);
+    assert_eq!(cluster.server(0).get("/v1/keys/secret").status, 401);
+    assert_eq!(cluster.server(0).client_as("root", ROOT).get("/v1/keys/secret").status, 200);
+}
+
+fn check_checkpoint_with_a_preamble(released: &Path, version: &str) {
+    let dir = TempDir::new().unwrap();
+    let flags = [&PORTS[..], &SMALL, &["--compatible-with", version]].concat();
+    let server = Server::start_with(dir.path(), &flags);
+    enable_auth(&server);
+    run(&["auth", "disable", "-d", dir.path().to_str().unwrap()]);
+    set(&server, "/large", &"v".repeat(30_000));
+    until_checkpoint(dir.path());
+    server.stop("-TERM");
+
+    let mut verify = program(released, &["log", "verify", "-d"]);
+    let output = verify.arg(dir.path()).output().unwrap();
+    assert!(output.status.success() && output.stderr.is_empty(), "{output:?}");
+    assert!(String::from_utf8_lossy(&output.stdout).contains("checkpoint"), "{output:?}");
 }
 
 /// What a machine runs.

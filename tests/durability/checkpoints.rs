@@ -143,7 +143,7 @@ fn missing_log_prevents_the_start() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_machine"]
 fn data_without_a_node_file_is_refused() {
     for left in ["wal", "checkpoints"] {
         let dir = stopped();
@@ -161,7 +161,7 @@ fn data_without_a_node_file_is_refused() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_machine"]
 fn log_shorter_than_a_checkpoint_is_refused() {
     let dir = stopped();
     let segment = dir.path().join("wal/wal-1");

@@ -28,7 +28,7 @@ struct Known {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_machine"]
 fn kill_loses_no_acknowledged_write() {
     let dir = TempDir::new().unwrap();
     let mut known = vec![Known::default(); WRITERS];
@@ -49,7 +49,7 @@ fn kill_loses_no_acknowledged_write() {
 
 /// After a restart, even the earliest read returns no older state than was acknowledged.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_machine"]
 fn first_read_after_a_restart_returns_the_last_acknowledged_write() {
     let dir = TempDir::new().unwrap();
     let port = kept_port().to_string();

@@ -79,7 +79,7 @@ fn assert_fault_stops_the_process_without_loss(fault: &Fault, expected: &str) {
 }
 
 #[test]
-#[ignore = "needs strace"]
+#[ignore = "slow_machine: needs strace"]
 fn process_exits_when_fsync_of_a_commit_fails() {
     let fault = Fault { call: "fdatasync", path: "wal/wal-1", error: "EIO", from: 30 };
     let words = "wal/wal-1: Input/output error (os error 5)";
@@ -87,7 +87,7 @@ fn process_exits_when_fsync_of_a_commit_fails() {
 }
 
 #[test]
-#[ignore = "needs strace"]
+#[ignore = "slow_machine: needs strace"]
 fn process_exits_when_a_write_finds_the_disk_full() {
     // strace counts per thread. The thread that creates a segment first fills it with zeros, which
     // takes this many writes.
@@ -97,7 +97,7 @@ fn process_exits_when_a_write_finds_the_disk_full() {
 }
 
 #[test]
-#[ignore = "needs strace"]
+#[ignore = "slow_machine: needs strace"]
 fn process_exits_when_fsync_of_a_sealed_file_fails() {
     let fault = Fault { call: "fsync", path: "archive/draft.tmp", error: "EIO", from: 2 };
     let words = "cannot sync";
@@ -105,7 +105,7 @@ fn process_exits_when_fsync_of_a_sealed_file_fails() {
 }
 
 #[test]
-#[ignore = "needs strace"]
+#[ignore = "slow_machine: needs strace"]
 fn process_exits_when_rename_of_a_sealed_file_fails() {
     let fault = Fault { call: "rename", path: "archive/draft.tmp", error: "EIO", from: 2 };
     let words = "archive/draft.tmp: Input/output error (os error 5)";
@@ -113,7 +113,7 @@ fn process_exits_when_rename_of_a_sealed_file_fails() {
 }
 
 #[test]
-#[ignore = "needs strace"]
+#[ignore = "slow_machine: needs strace"]
 fn process_exits_when_fsync_of_the_archive_fails() {
     // One sync at the start, and one for each sealed file.
     let fault = Fault { call: "fsync", path: "archive", error: "EIO", from: 3 };
@@ -123,7 +123,7 @@ fn process_exits_when_fsync_of_the_archive_fails() {
 
 /// A file whose directory is not synced can be gone after a power loss.
 #[test]
-#[ignore = "needs strace"]
+#[ignore = "slow_machine: needs strace"]
 fn keys_and_revocations_are_not_reported_as_written_unless_their_directory_is_synced() {
     require(&STRACE);
     let dir = TempDir::new().unwrap();

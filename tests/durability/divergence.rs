@@ -67,7 +67,7 @@ fn restart_without_a_key(cluster: &mut Cluster) -> (usize, usize) {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_machine"]
 fn diverged_machine_stops_and_the_others_continue() {
     let mut cluster = Cluster::start(3, &["--checkpoint-bytes", "20000"]);
     let (follower, _) = restart_without_a_key(&mut cluster);
@@ -86,7 +86,7 @@ fn diverged_machine_stops_and_the_others_continue() {
 
 /// No digest in the log has contradicted the machine yet, but its events may already be wrong.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_machine"]
 fn diverged_machine_sends_no_events_to_other_machines() {
     let mut cluster = Cluster::start(3, &["--checkpoint-bytes", "20000"]);
     let (follower, _) = restart_without_a_key(&mut cluster);
@@ -113,7 +113,7 @@ fn diverged_machine_sends_no_events_to_other_machines() {
 /// With two machines, no majority can tell which state is correct. If the log decided, one machine
 /// would stop at each start, possibly the correct one.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_machine"]
 fn two_diverged_machines_continue_and_log_the_difference() {
     let mut cluster = Cluster::start(2, &["--checkpoint-bytes", "20000"]);
     let (_, leader) = restart_without_a_key(&mut cluster);

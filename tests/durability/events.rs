@@ -51,7 +51,7 @@ fn stopped() -> (TempDir, Vec<String>) {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_machine"]
 fn lost_event_store_is_rebuilt() {
     let (dir, seen) = stopped();
     fs::remove_dir_all(dir.path().join("events")).unwrap();
@@ -66,7 +66,7 @@ fn lost_event_store_is_rebuilt() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_machine"]
 fn damaged_event_files_are_ignored() {
     let (dir, seen) = stopped();
     for at in [3, 60, 200, 1000] {
@@ -96,7 +96,7 @@ fn damage_largest(dir: &Path, extension: &str, percent: usize) {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_machine"]
 fn long_read_that_meets_damage_waits_for_the_repair() {
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
@@ -201,7 +201,7 @@ fn with_a_wrong_checkpoint() -> (TempDir, u64, String) {
 
 /// The events are computed from the checkpoint before the wrong one.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_machine"]
 fn gap_is_not_filled_from_a_wrong_checkpoint() {
     let (dir, _, history) = with_a_wrong_checkpoint();
     let server = Server::start_with(dir.path(), &ARGS);

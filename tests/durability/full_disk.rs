@@ -78,7 +78,7 @@ fn verify(data: &Path) {
 }
 
 #[test]
-#[ignore = "needs root, to mount a small disk"]
+#[ignore = "slow_machine: needs root, to mount a small disk"]
 fn machine_refuses_writes_while_other_files_fill_the_disk() {
     let disk = SmallDisk::mount();
     let server = Server::start_with(&disk.data(), &ARGS);
@@ -107,7 +107,7 @@ fn machine_refuses_writes_while_other_files_fill_the_disk() {
 }
 
 #[test]
-#[ignore = "needs root, to mount a small disk"]
+#[ignore = "slow_machine: needs root, to mount a small disk"]
 fn machine_with_a_disk_full_of_history_recovers_with_less_retention() {
     let disk = SmallDisk::mount();
     let server = Server::start_with(&disk.data(), &ARGS);
@@ -148,7 +148,7 @@ fn add_keys_until_refused(server: &Server) -> u64 {
 }
 
 #[test]
-#[ignore = "needs root, to mount a small disk"]
+#[ignore = "slow_machine: needs root, to mount a small disk"]
 fn data_that_has_filled_the_disk_can_be_deleted() {
     let disk = SmallDisk::mount();
     let server = Server::start_with(&disk.data(), &[&ARGS[..14], &["-n", "node1"]].concat());
@@ -173,7 +173,7 @@ fn data_that_has_filled_the_disk_can_be_deleted() {
 }
 
 #[test]
-#[ignore = "needs root, to mount a small disk"]
+#[ignore = "slow_machine: needs root, to mount a small disk"]
 fn file_system_that_reports_no_size_accepts_writes() {
     let disk = SmallDisk::without_size();
     let server = Server::start_with(&disk.data(), &ARGS);
@@ -184,7 +184,7 @@ fn file_system_that_reports_no_size_accepts_writes() {
 }
 
 #[test]
-#[ignore = "builds release 0.6.0 first"]
+#[ignore = "earlier_releases: builds 0.6.0"]
 fn upgrade_from_release_0_6_deletes_no_history_while_writes_are_accepted() {
     let disk = SmallDisk::mount();
     let release = require(&RELEASE_0_6);
@@ -222,7 +222,7 @@ fn upgrade_from_release_0_6_deletes_no_history_while_writes_are_accepted() {
 }
 
 #[test]
-#[ignore = "builds release 0.6.0 first"]
+#[ignore = "earlier_releases: builds 0.6.0"]
 fn directory_that_release_0_6_has_filled_recovers_by_itself() {
     let disk = SmallDisk::mount();
     let release = require(&RELEASE_0_6);
@@ -246,7 +246,7 @@ fn directory_that_release_0_6_has_filled_recovers_by_itself() {
 }
 
 #[test]
-#[ignore = "needs root, to mount a small disk"]
+#[ignore = "slow_machine: needs root, to mount a small disk"]
 fn upgrade_on_a_disk_without_a_free_block_keeps_etcd_out() {
     let disk = SmallDisk::mount();
     assert!(Server::start_with(&disk.data(), &ARGS).stop("-TERM").0.success());
@@ -260,7 +260,7 @@ fn upgrade_on_a_disk_without_a_free_block_keeps_etcd_out() {
 }
 
 #[test]
-#[ignore = "needs root, to mount a small disk"]
+#[ignore = "slow_machine: needs root, to mount a small disk"]
 fn log_that_needs_space_to_open_gets_that_of_the_ballast() {
     let disk = SmallDisk::mount();
     assert!(Server::start_with(&disk.data(), &ARGS).stop("-TERM").0.success());
@@ -285,7 +285,7 @@ fn overwrite(server: &Server, count: u64) {
 }
 
 #[test]
-#[ignore = "needs root, to mount a small disk"]
+#[ignore = "slow_machine: needs root, to mount a small disk"]
 fn btrfs_refuses_no_overwrite() {
     // With the default sizes: on a smaller volume, btrfs commits early by itself.
     let disk = SmallDisk::btrfs(800 << 20);
@@ -297,7 +297,7 @@ fn btrfs_refuses_no_overwrite() {
 }
 
 #[test]
-#[ignore = "needs root, to mount a small disk"]
+#[ignore = "slow_machine: needs root, to mount a small disk"]
 fn hidden_quota_shortens_the_history() {
     let disk = SmallDisk::btrfs(1 << 30);
     disk.set_quota("80M");
@@ -307,7 +307,7 @@ fn hidden_quota_shortens_the_history() {
 }
 
 #[test]
-#[ignore = "needs root, to mount a small disk"]
+#[ignore = "slow_machine: needs root, to mount a small disk"]
 fn hidden_quota_is_found_under_a_limit_of_file_sizes() {
     let disk = SmallDisk::btrfs(1 << 30);
     disk.set_quota("80M");
@@ -334,7 +334,7 @@ fn checkpoint_beyond_the_limit_of_file_sizes_stops_no_writes() {
 }
 
 #[test]
-#[ignore = "needs root, to mount a small disk"]
+#[ignore = "slow_machine: needs root, to mount a small disk"]
 fn hidden_quota_refuses_writes_also_after_a_restart_until_it_is_raised() {
     let disk = SmallDisk::btrfs(1 << 30);
     disk.set_quota("80M");
@@ -360,7 +360,7 @@ fn hidden_quota_refuses_writes_also_after_a_restart_until_it_is_raised() {
 }
 
 #[test]
-#[ignore = "needs root, to mount a small disk"]
+#[ignore = "slow_machine: needs root, to mount a small disk"]
 fn hidden_quota_without_fallocate_is_found_by_the_next_start() {
     require(&STRACE);
     let disk = SmallDisk::btrfs(1 << 30);
@@ -388,7 +388,7 @@ fn hidden_quota_without_fallocate_is_found_by_the_next_start() {
 }
 
 #[test]
-#[ignore = "needs root, to mount a small disk"]
+#[ignore = "slow_machine: needs root, to mount a small disk"]
 fn search_for_a_quota_does_not_make_xfs_seem_full() {
     // With the default sizes: when hardly any space is left, XFS frees a file at once.
     let disk = SmallDisk::xfs();

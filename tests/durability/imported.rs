@@ -39,7 +39,7 @@ fn load(server: &Server, stop: &AtomicBool, done: &AtomicU64) {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_machine"]
 fn imported_machine_does_not_affect_the_original_cluster() {
     let mut cluster = Cluster::start(3, &[]);
     assert_eq!(cluster.server(0).post("/v1/keys/before", &[("value", "v")]).status, 200);

@@ -38,7 +38,7 @@ fn last_commands(dir: &Path, extension: &str) -> Vec<u64> {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_machine"]
 fn large_store_is_replayed_without_a_second_copy() {
     let dir = TempDir::new().unwrap();
     let server = Server::start_with(dir.path(), &ARGS);

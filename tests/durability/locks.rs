@@ -11,7 +11,7 @@ use crate::support::require::{STRACE, require};
 /// NFS grants a shared lock on a file that is open for reading, as it can be in a directory that may not be
 /// written. Some file systems lock no file.
 #[test]
-#[ignore = "needs strace"]
+#[ignore = "slow_machine: needs strace"]
 fn log_is_read_on_file_systems_with_unusual_locks() {
     require(&STRACE);
     let dir = TempDir::new().unwrap();

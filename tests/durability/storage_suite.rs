@@ -70,14 +70,14 @@ impl StoreBuilder<TypeConfig, LogStore<MemoryLog>, StateMachine, TempDir> for In
 }
 
 #[tokio::test]
-#[ignore = "slow"]
+#[ignore = "slow_machine"]
 async fn log_on_disk_passes_the_openraft_suite() {
     timeout::begin();
     Suite::test_all(OnDisk).await.unwrap();
 }
 
 #[tokio::test]
-#[ignore = "slow"]
+#[ignore = "slow_machine"]
 async fn log_in_memory_passes_the_openraft_suite() {
     timeout::begin();
     Suite::test_all(InMemory).await.unwrap();

@@ -38,7 +38,7 @@ fn has_entries(window: &Window<'_>, entries: &[&str]) {
 }
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "page: needs Chromium"]
 fn deletion_revert_and_transaction_are_one_entry_each() {
     let browser = Browser::take();
     let dir = TempDir::new().unwrap();
@@ -71,7 +71,7 @@ fn deletion_revert_and_transaction_are_one_entry_each() {
 }
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "page: needs Chromium"]
 fn entry_opens_to_list_its_keys_as_text_and_stays_open() {
     let browser = Browser::take();
     let dir = TempDir::new().unwrap();
@@ -99,7 +99,7 @@ fn entry_opens_to_list_its_keys_as_text_and_stays_open() {
 
 /// An expiry has the index of the command before it.
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "page: needs Chromium"]
 fn keys_that_expire_together_are_an_entry_apart_from_the_last_command() {
     let browser = Browser::take();
     let dir = TempDir::new().unwrap();
@@ -111,7 +111,7 @@ fn keys_that_expire_together_are_an_entry_apart_from_the_last_command() {
 }
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "page: needs Chromium"]
 fn huge_deletion_is_counted_up_to_a_limit_and_hides_nothing() {
     let browser = Browser::take();
     let dir = TempDir::new().unwrap();

@@ -28,7 +28,7 @@ fn with_keys(dir: &TempDir) -> Server {
 }
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "page: needs Chromium"]
 fn page_without_a_key_follows_compares_and_restores_all_keys() {
     let browser = Browser::take();
     let dir = TempDir::new().unwrap();
@@ -59,7 +59,7 @@ fn page_without_a_key_follows_compares_and_restores_all_keys() {
 }
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "page: needs Chromium"]
 fn any_key_is_edited_deleted_and_restored() {
     let browser = Browser::take();
     let dir = TempDir::new().unwrap();
@@ -96,7 +96,7 @@ fn any_key_is_edited_deleted_and_restored() {
 }
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "page: needs Chromium"]
 fn user_who_may_read_only_the_root_sees_its_keys() {
     let browser = Browser::take();
     let dir = TempDir::new().unwrap();

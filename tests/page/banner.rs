@@ -5,7 +5,7 @@ use crate::page::{WIDE, assert_usable, shows};
 use crate::support::cluster::Cluster;
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "page: needs Chromium"]
 fn condition_of_another_machine_is_shown_until_it_is_over() {
     let browser = Browser::take();
     let mut cluster = Cluster::start(3, &[]);

@@ -20,7 +20,7 @@ fn press(window: &Window<'_>, button: &str, message: &str) {
 }
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "page: needs Chromium"]
 fn format_changes_only_whitespace() {
     let browser = Browser::take();
     let dir = TempDir::new().unwrap();
@@ -50,7 +50,7 @@ const DELAYED: &str = "const real = fetch; window.puts = 0; \
     return real(url, options) }";
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "page: needs Chromium"]
 fn slow_save_loses_no_input() {
     let browser = Browser::take();
     let dir = TempDir::new().unwrap();
@@ -78,7 +78,7 @@ fn slow_save_loses_no_input() {
 }
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "page: needs Chromium"]
 fn carriage_returns_and_the_deadline_stay() {
     let browser = Browser::take();
     let dir = TempDir::new().unwrap();
@@ -98,7 +98,7 @@ fn carriage_returns_and_the_deadline_stay() {
 
 /// A user other than root cannot revert, so the page undoes changes in another way.
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "page: needs Chromium"]
 fn lease_stays_until_a_ttl_is_entered() {
     let browser = Browser::take();
     for has_users in [false, true] {
@@ -146,7 +146,7 @@ fn lease_stays_until_a_ttl_is_entered() {
 }
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "page: needs Chromium"]
 fn editor_grows_with_its_text_and_keeps_its_buttons_visible() {
     let browser = Browser::take();
     let dir = TempDir::new().unwrap();
@@ -163,7 +163,7 @@ fn editor_grows_with_its_text_and_keeps_its_buttons_visible() {
 }
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "page: needs Chromium"]
 fn broken_json_is_saved_only_after_a_warning() {
     let browser = Browser::take();
     let dir = TempDir::new().unwrap();
@@ -188,7 +188,7 @@ fn broken_json_is_saved_only_after_a_warning() {
 }
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "page: needs Chromium"]
 fn unsaved_changes_are_lost_only_after_a_warning() {
     let browser = Browser::take();
     let dir = TempDir::new().unwrap();
@@ -230,7 +230,7 @@ fn unsaved_changes_are_lost_only_after_a_warning() {
 }
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "page: needs Chromium"]
 fn text_of_a_new_key_survives_cancelling_and_a_refusal() {
     let browser = Browser::take();
     let dir = TempDir::new().unwrap();

@@ -14,7 +14,7 @@ fn start_at(window: &Window<'_>, selector: &str) {
 }
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "page: needs Chromium"]
 fn opened_view_gets_the_focus_and_going_back_returns_it() {
     let browser = Browser::take();
     let dir = TempDir::new().unwrap();
@@ -40,7 +40,7 @@ fn opened_view_gets_the_focus_and_going_back_returns_it() {
 }
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "page: needs Chromium"]
 fn live_changes_leave_the_focus_on_its_row() {
     let browser = Browser::take();
     let dir = TempDir::new().unwrap();
@@ -71,7 +71,7 @@ fn live_changes_leave_the_focus_on_its_row() {
 }
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "page: needs Chromium"]
 fn dialog_and_message_return_the_focus() {
     let browser = Browser::take();
     let dir = TempDir::new().unwrap();
@@ -102,7 +102,7 @@ fn dialog_and_message_return_the_focus() {
 }
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "page: needs Chromium"]
 fn button_that_is_disabled_or_removed_passes_the_focus_on() {
     let browser = Browser::take();
     let dir = TempDir::new().unwrap();

@@ -31,7 +31,7 @@ fn assert_one_stop(window: &Window<'_>, list: &str) {
 }
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "page: needs Chromium"]
 fn keys_activity_and_timeline_are_one_stop_each() {
     let browser = Browser::take();
     let dir = TempDir::new().unwrap();
@@ -67,7 +67,7 @@ fn keys_activity_and_timeline_are_one_stop_each() {
 }
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "page: needs Chromium"]
 fn histories_comparisons_and_rankings_are_one_stop_each() {
     let browser = Browser::take();
     let dir = TempDir::new().unwrap();
@@ -97,7 +97,7 @@ fn histories_comparisons_and_rankings_are_one_stop_each() {
 }
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "page: needs Chromium"]
 fn deletion_is_found_and_reverted_with_few_keys() {
     let browser = Browser::take();
     let dir = TempDir::new().unwrap();
@@ -128,7 +128,7 @@ fn deletion_is_found_and_reverted_with_few_keys() {
 }
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "page: needs Chromium"]
 fn shortcuts_lead_to_each_part_and_are_listed() {
     let browser = Browser::take();
     let dir = TempDir::new().unwrap();

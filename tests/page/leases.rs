@@ -27,7 +27,7 @@ fn has_rows(window: &Window<'_>, table: &str, count: usize) {
 }
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "page: needs Chromium"]
 fn key_shows_its_revisions_and_leads_to_its_lease() {
     let browser = Browser::take();
     let dir = TempDir::new().unwrap();
@@ -52,7 +52,7 @@ fn key_shows_its_revisions_and_leads_to_its_lease() {
 }
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "page: needs Chromium"]
 fn leases_and_their_keys_have_pages() {
     let browser = Browser::take();
     let dir = TempDir::new().unwrap();
@@ -85,7 +85,7 @@ fn leases_and_their_keys_have_pages() {
 }
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "page: needs Chromium"]
 fn without_the_gateway_keys_are_saved_but_no_lease_is_dropped() {
     let browser = Browser::take();
     let dir = TempDir::new().unwrap();

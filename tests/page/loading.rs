@@ -31,7 +31,7 @@ fn release(window: &Window<'_>) {
 }
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "page: needs Chromium"]
 fn first_load_and_each_later_one_is_shown() {
     let browser = Browser::take();
     let dir = TempDir::new().unwrap();
@@ -72,7 +72,7 @@ fn first_load_and_each_later_one_is_shown() {
 }
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "page: needs Chromium"]
 fn live_change_of_the_shown_key_does_not_flicker() {
     let browser = Browser::take();
     let dir = TempDir::new().unwrap();

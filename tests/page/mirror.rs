@@ -41,7 +41,7 @@ fn run_command(window: &Window<'_>) -> String {
 }
 
 #[test]
-#[ignore = "needs Chromium and etcd 3.4"]
+#[ignore = "page: needs Chromium and etcd 3.4"]
 fn mirror_shows_its_state_and_edits_nothing() {
     let browser = Browser::take();
     let mut pair = Pair::start();
@@ -76,7 +76,7 @@ fn mirror_shows_its_state_and_edits_nothing() {
 }
 
 #[test]
-#[ignore = "needs Chromium and etcd 3.4"]
+#[ignore = "page: needs Chromium and etcd 3.4"]
 fn open_page_shows_a_gap_and_steps_over_it() {
     let browser = Browser::take();
     let mut pair = Pair::start();
@@ -121,7 +121,7 @@ fn open_page_shows_a_gap_and_steps_over_it() {
 }
 
 #[test]
-#[ignore = "needs Chromium and etcd 3.4"]
+#[ignore = "page: needs Chromium and etcd 3.4"]
 fn previews_end_with_a_command_that_reverts_any_key_in_etcd() {
     let browser = Browser::take();
     let pair = Pair::start();
@@ -172,7 +172,7 @@ fn previews_end_with_a_command_that_reverts_any_key_in_etcd() {
 }
 
 #[test]
-#[ignore = "needs Chromium and etcd 3.4"]
+#[ignore = "page: needs Chromium and etcd 3.4"]
 fn command_names_the_user_of_the_mirror() {
     let browser = Browser::take();
     let pair = Pair::start();
@@ -191,7 +191,7 @@ fn command_names_the_user_of_the_mirror() {
 }
 
 #[test]
-#[ignore = "needs Chromium and etcd 3.4"]
+#[ignore = "page: needs Chromium and etcd 3.4"]
 fn neighbouring_gaps_are_one_line() {
     let browser = Browser::take();
     let pair = Pair::start();
@@ -209,7 +209,7 @@ fn neighbouring_gaps_are_one_line() {
 }
 
 #[test]
-#[ignore = "needs Chromium and etcd 3.4"]
+#[ignore = "page: needs Chromium and etcd 3.4"]
 fn step_into_a_listing_that_has_not_ended_leads_to_the_present() {
     let browser = Browser::take();
     let mut pair = Pair::start();

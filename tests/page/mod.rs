@@ -87,7 +87,7 @@ fn set_many(server: &Server, count: usize) {
 const DETAIL: &str = "document.querySelector('#detail').textContent";
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "page: needs Chromium"]
 fn key_can_be_changed_and_restored_and_other_windows_follow() {
     let browser = Browser::take();
     let dir = TempDir::new().unwrap();
@@ -126,7 +126,7 @@ fn key_can_be_changed_and_restored_and_other_windows_follow() {
 }
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "page: needs Chromium"]
 fn states_can_be_compared_and_a_directory_restored() {
     let browser = Browser::take();
     let dir = TempDir::new().unwrap();
@@ -151,7 +151,7 @@ fn states_can_be_compared_and_a_directory_restored() {
 
 /// Saving does not overwrite a value that changed since it was shown.
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "page: needs Chromium"]
 fn concurrent_change_is_shown_before_overwriting() {
     let browser = Browser::take();
     let dir = TempDir::new().unwrap();
@@ -175,7 +175,7 @@ fn concurrent_change_is_shown_before_overwriting() {
 
 /// Markup, bidirectional controls and invisible characters are shown as plain text.
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "page: needs Chromium"]
 fn markup_in_keys_and_values_is_shown_as_text() {
     let browser = Browser::take();
     let dir = TempDir::new().unwrap();
@@ -199,7 +199,7 @@ fn markup_in_keys_and_values_is_shown_as_text() {
 }
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "page: needs Chromium"]
 fn page_works_after_the_leader_is_killed() {
     let browser = Browser::take();
     let mut cluster = Cluster::start(3, &[]);
@@ -216,7 +216,7 @@ fn page_works_after_the_leader_is_killed() {
 }
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "page: needs Chromium"]
 fn user_can_log_in() {
     let browser = Browser::take();
     let dir = TempDir::new().unwrap();
@@ -275,7 +275,7 @@ fn assert_usable(window: &Window<'_>, view: &str) {
 }
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "page: needs Chromium"]
 fn page_is_accessible() {
     let browser = Browser::take();
     let dir = TempDir::new().unwrap();
@@ -303,7 +303,7 @@ fn page_is_accessible() {
 
 /// `UPDATE_GOLDENFILES=1` takes the screenshots of docs/start/web-page.md again.
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "page: needs Chromium"]
 fn page_fits_windows_of_all_sizes() {
     let browser = Browser::take();
     let dir = TempDir::new().unwrap();

@@ -18,7 +18,7 @@ fn parse(window: &Window<'_>, text: &str) -> String {
 }
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "page: needs Chromium"]
 fn typed_time_is_shown_and_selects_the_state() {
     let browser = Browser::take();
     let dir = TempDir::new().unwrap();
@@ -59,7 +59,7 @@ fn typed_time_is_shown_and_selects_the_state() {
 }
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "page: needs Chromium"]
 fn page_takes_the_forms_of_the_command_line() {
     let browser = Browser::take();
     let dir = TempDir::new().unwrap();

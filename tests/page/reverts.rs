@@ -12,7 +12,7 @@ use crate::support::users::{ALICE, ROOT, enable_auth};
 use crate::support::{Server, etcd};
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "page: needs Chromium"]
 fn changes_of_a_user_and_deleted_keys_are_previewed_and_reverted() {
     let browser = Browser::take();
     let dir = TempDir::new().unwrap();
@@ -61,7 +61,7 @@ fn changes_of_a_user_and_deleted_keys_are_previewed_and_reverted() {
 }
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "page: needs Chromium"]
 fn exactly_the_shown_plan_is_applied_however_long_it_is() {
     let browser = Browser::take();
     let dir = TempDir::new().unwrap();
@@ -133,7 +133,7 @@ fn span_of_time_brings_back_no_key_that_was_deleted_before_the_takeover() {
 }
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "page: needs Chromium"]
 fn default_span_leaves_the_takeover_alone_and_the_button_counts_deletions() {
     let browser = Browser::take();
     let dir = TempDir::new().unwrap();
@@ -162,7 +162,7 @@ fn default_span_leaves_the_takeover_alone_and_the_button_counts_deletions() {
 }
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "page: needs Chromium"]
 fn undo_of_a_deletion_shows_a_hazard_and_names_what_did_not_stay() {
     const NAMESPACE: &str = "/registry/namespaces/shop";
     const POD: &str = "/registry/pods/shop/web";

@@ -14,7 +14,7 @@ const INEXACT: &str = "const real = fetch; window.fetch = async (url, options) =
     top.writes.exact = top.data.exact = false; return Response.json(top) }";
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "page: needs Chromium"]
 fn writers_are_ranked_for_a_span_an_order_and_a_prefix() {
     let browser = Browser::take();
     let dir = TempDir::new().unwrap();

@@ -47,7 +47,7 @@ pub(crate) fn errors(window: &Window<'_>) -> Vec<String> {
 }
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "page: needs Chromium"]
 fn page_opens_at_the_directory_that_the_user_may_read() {
     let browser = Browser::take();
     let dir = TempDir::new().unwrap();
@@ -91,7 +91,7 @@ fn page_opens_at_the_directory_that_the_user_may_read() {
 }
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "page: needs Chromium"]
 fn user_with_two_directories_sees_both() {
     let browser = Browser::take();
     let dir = TempDir::new().unwrap();
@@ -112,7 +112,7 @@ fn user_with_two_directories_sees_both() {
 }
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "page: needs Chromium"]
 fn logging_out_revokes_the_token_and_removes_the_keys() {
     let browser = Browser::take();
     let dir = TempDir::new().unwrap();
@@ -140,7 +140,7 @@ fn logging_out_revokes_the_token_and_removes_the_keys() {
 }
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "page: needs Chromium"]
 fn page_follows_the_permissions_of_a_user_and_of_guests() {
     let browser = Browser::take();
     let dir = TempDir::new().unwrap();
@@ -166,7 +166,7 @@ fn page_follows_the_permissions_of_a_user_and_of_guests() {
 }
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "page: needs Chromium"]
 fn name_with_a_colon_and_markup_logs_in_and_is_shown_as_text() {
     let browser = Browser::take();
     let dir = TempDir::new().unwrap();
@@ -184,7 +184,7 @@ fn name_with_a_colon_and_markup_logs_in_and_is_shown_as_text() {
 }
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "page: needs Chromium"]
 fn users_and_roles_are_listed_with_their_permissions() {
     let browser = Browser::take();
     let dir = TempDir::new().unwrap();
@@ -214,7 +214,7 @@ fn users_and_roles_are_listed_with_their_permissions() {
 
 /// `etcdctl role grant-permission ROLE readwrite /app/ --prefix` does not include the key `/app`.
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "page: needs Chromium"]
 fn user_with_a_prefix_browses_it_and_learns_what_is_not_permitted() {
     let browser = Browser::take();
     let dir = TempDir::new().unwrap();

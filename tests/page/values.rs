@@ -9,7 +9,7 @@ use crate::support::Server;
 use crate::support::kubernetes_values::stored;
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "page: needs Chromium"]
 fn objects_are_decoded_and_secrets_masked_until_asked_for() {
     let browser = Browser::take();
     let dir = TempDir::new().unwrap();

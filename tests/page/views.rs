@@ -13,7 +13,7 @@ const EVENTS: &str = "document.querySelector('#events').textContent";
 
 /// A new machine shows how to set a key. After that, it lists the key, but not those of the system.
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "page: needs Chromium"]
 fn new_machine_shows_how_to_set_first_key() {
     let browser = Browser::take();
     let dir = TempDir::new().unwrap();
@@ -37,7 +37,7 @@ fn new_machine_shows_how_to_set_first_key() {
 }
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "page: needs Chromium"]
 fn cluster_is_shown_with_roles_sizes_and_latest_changes() {
     let browser = Browser::take();
     let cluster = Cluster::start(3, &[]);
@@ -59,7 +59,7 @@ fn cluster_is_shown_with_roles_sizes_and_latest_changes() {
 
 /// Children are listed in parts, so that a directory may have any number of them.
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "page: needs Chromium"]
 fn large_directory_is_listed_in_parts() {
     let browser = Browser::take();
     let dir = TempDir::new().unwrap();
@@ -79,7 +79,7 @@ fn large_directory_is_listed_in_parts() {
 
 /// At #3, everything shows #3: the value, its history, the difference, the activity, the timeline.
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "page: needs Chromium"]
 fn past_is_shown_consistently() {
     let browser = Browser::take();
     let dir = TempDir::new().unwrap();
@@ -107,7 +107,7 @@ fn past_is_shown_consistently() {
 
 /// The message that confirms a deletion brings the key back, with its time to live.
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "page: needs Chromium"]
 fn deletion_can_be_undone() {
     let browser = Browser::take();
     let dir = TempDir::new().unwrap();
@@ -130,7 +130,7 @@ fn deletion_can_be_undone() {
 
 /// Data from other stores has empty and binary values, which a form cannot contain.
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "page: needs Chromium"]
 fn empty_and_binary_values_can_be_changed_and_deleted() {
     let browser = Browser::take();
     let dir = TempDir::new().unwrap();
@@ -175,7 +175,7 @@ fn empty_and_binary_values_can_be_changed_and_deleted() {
 }
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "page: needs Chromium"]
 fn search_ignores_case() {
     let browser = Browser::take();
     let dir = TempDir::new().unwrap();

@@ -334,7 +334,7 @@ fn alert_of_a_full_disk_frees_space() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_machine"]
 fn alert_of_an_expiring_certificate_renews_it() {
     let home = TempDir::new().unwrap();
     let home = home.path();

@@ -69,7 +69,7 @@ fn has_all(workload: &str, measures: &[&str], results: &Value) -> bool {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_machine"]
 fn each_workload_measures_latencies_and_removes_its_keys() {
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
@@ -154,7 +154,7 @@ fn credentials_and_the_socket_of_a_machine_are_used() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_machine"]
 fn session_token_authenticates_with_the_v3_api() {
     let mut cluster = Cluster::start(3, &[]);
     cluster.enable_auth();
@@ -209,7 +209,7 @@ fn refused_requests_are_counted_by_their_status() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_machine"]
 fn stopped_machine_ends_with_status_6() {
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
@@ -297,7 +297,7 @@ fn other_api_is_named() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_machine: needs etcd 3.4"]
 fn etcd_2_and_3_are_measured() {
     let folder = require(&ETCD_3_4);
     let dir = TempDir::new().unwrap();

@@ -58,7 +58,7 @@ fn guide_to_replay_works_in_a_shell_and_in_rust() {
 }
 
 #[test]
-#[ignore = "needs curl and jq"]
+#[ignore = "tools: needs curl and jq"]
 fn documented_commands_print_the_documented_output() {
     require(&CURL);
     require(&JQ);

@@ -11,7 +11,7 @@ use tempfile::TempDir;
 
 use crate::support::certs::{Ca, CertSpec};
 use crate::support::port::kept_address;
-use crate::support::require::{ETCD_3_7, releases, require};
+use crate::support::require::{ETCD_3_7, LAST_RELEASE, earlier_releases, require};
 use crate::support::{Server, WAIT_TIMEOUT, agent, eventually, program};
 
 /// Settings with which only etcd starts. The manual gives the reason for the first flag of each.
@@ -190,7 +190,7 @@ fn yaml(flags: &[(String, String)]) -> String {
 }
 
 #[test]
-#[ignore = "builds etcd 3.7"]
+#[ignore = "slow_machine: builds etcd 3.7"]
 fn both_start_with_all_flags_in_each_spelling() {
     let programs = programs();
     let host = Host::new();
@@ -228,7 +228,7 @@ fn both_start_with_all_flags_in_each_spelling() {
 }
 
 #[test]
-#[ignore = "builds etcd 3.7"]
+#[ignore = "slow_machine: builds etcd 3.7"]
 fn both_start_with_odd_values() {
     let programs = programs();
     let host = Host::new();
@@ -243,7 +243,7 @@ fn both_start_with_odd_values() {
 }
 
 #[test]
-#[ignore = "builds etcd 3.7"]
+#[ignore = "slow_machine: builds etcd 3.7"]
 fn manual_lists_the_settings_with_which_only_etcd_starts() {
     let [etcd, own] = programs();
     let host = Host::new();
@@ -271,9 +271,15 @@ fn manual_lists_the_settings_with_which_only_etcd_starts() {
 
 /// Each flag of etcd is tried with values that Go refuses, too: the last release has read some, and ignored others.
 #[test]
-#[ignore = "builds etcd 3.7 and the last release"]
+#[ignore = "last_release: builds that release and etcd 3.7"]
 fn what_starts_the_last_release_starts_this_version() {
-    releases().take(2).for_each(compare_starts_with);
+    compare_starts_with(require(&LAST_RELEASE).as_path());
+}
+
+#[test]
+#[ignore = "earlier_releases: builds those releases and etcd 3.7"]
+fn what_starts_earlier_releases_starts_this_version() {
+    earlier_releases().take(2).for_each(compare_starts_with);
 }
 
 fn compare_starts_with(released: &Path) {

@@ -39,7 +39,7 @@ fn curl_flags(ca: &Ca, user: &str) -> [String; 2] {
 }
 
 #[test]
-#[ignore = "needs curl"]
+#[ignore = "slow_machine: needs curl"]
 fn machine_with_only_unix_sockets_opens_no_port_for_clients() {
     let dir = TempDir::new().unwrap();
     let line = "-s 0 --listen-client-urls unix://etcd.sock --advertise-client-urls unix://etcd.sock \
@@ -62,7 +62,7 @@ fn machine_with_only_unix_sockets_opens_no_port_for_clients() {
 }
 
 #[test]
-#[ignore = "needs curl"]
+#[ignore = "slow_machine: needs curl"]
 fn unix_socket_with_tls_takes_the_certificate_as_the_user() {
     let (dir, ca) = (TempDir::new().unwrap(), Ca::new());
     let line = format!("-s 0 --listen-client-urls unixs://etcd.sock {}", tls_flags(&ca));
@@ -90,7 +90,7 @@ fn unix_socket_with_tls_takes_the_certificate_as_the_user() {
 
 /// As in the manifests of `OpenShift`.
 #[test]
-#[ignore = "needs curl"]
+#[ignore = "slow_machine: needs curl"]
 fn metrics_with_tls_need_the_certificate_of_a_client_from_the_start_on() {
     let (dir, ca) = (TempDir::new().unwrap(), Ca::new());
     let [secured, plain] = ["https", "http"].map(|it| format!("{it}://127.0.0.1:{}", kept_port()));

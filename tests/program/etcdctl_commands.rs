@@ -90,7 +90,7 @@ fn misspelled_name_gets_no_destructive_suggestion() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.7"]
+#[ignore = "slow_machine: builds etcd 3.7"]
 fn each_command_of_etcdctl_and_etcdutl_exists_or_is_answered() {
     let mut count = 0;
     for name in ["etcdctl", "etcdutl"] {
@@ -127,7 +127,7 @@ fn exists(words: &[&str]) -> bool {
 }
 
 #[test]
-#[ignore = "needs etcd 3.7"]
+#[ignore = "slow_machine: builds etcd 3.7"]
 fn command_that_reaches_etcd_says_so() {
     let dir = TempDir::new().unwrap();
     let etcd = Etcd::start_reference(dir.path());

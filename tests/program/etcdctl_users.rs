@@ -97,7 +97,7 @@ fn prefix_is_deleted_by_one_command_unless_it_is_empty() {
 }
 
 #[test]
-#[ignore = "builds releases 0.6.0 and 0.5.4 first"]
+#[ignore = "earlier_releases: builds 0.6.0 and 0.5.4"]
 fn released_machine_gives_an_error_instead_of_other_keys() {
     for release in [&RELEASE_0_6, &RELEASE_0_5].map(require) {
         let dir = TempDir::new().unwrap();

@@ -13,7 +13,7 @@ fn help(path: &[&str], flag: &str) -> String {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_machine"]
 fn short_help_fits_on_a_screen_and_no_help_omits_a_flag() {
     let cli = Cli::command();
     let mut commands = vec![(Vec::new(), &cli)];

@@ -62,7 +62,7 @@ fn remove_outdated(built: &Path, commit: &str) {
 
 /// A debug build, which shares the dependencies of the tests.
 #[test]
-#[ignore = "builds the program a second time"]
+#[ignore = "installation: builds the program a second time"]
 fn program_installed_from_git_runs_outside_the_checkout() {
     let root = Path::new(env!("CARGO_TARGET_TMPDIR")).join("installing");
     fs::create_dir_all(&root).unwrap();
@@ -113,7 +113,7 @@ fn assert_first_example(prefix: &Path, readme: &str) {
 }
 
 #[test]
-#[ignore = "needs the GNU tools that make an archive"]
+#[ignore = "installation: needs the GNU tools that make an archive"]
 fn archive_of_a_program_runs_the_first_example() {
     let (checkout, outside) = (Path::new(env!("CARGO_MANIFEST_DIR")), TempDir::new().unwrap());
     let outside = outside.path();

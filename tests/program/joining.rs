@@ -28,7 +28,7 @@ fn free_address() -> String {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_machine"]
 fn joining_machine_responds_to_health_checks() {
     let dir = TempDir::new().unwrap();
     let (notify, founder) = (dir.path().join("notify"), free_address());
@@ -128,7 +128,7 @@ fn tools_wait_for_a_starting_machine() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_machine"]
 fn tools_report_that_no_machine_runs() {
     let dir = TempDir::new().unwrap();
     Server::start(dir.path()).stop("-TERM");

@@ -298,7 +298,7 @@ fn sealed_files_of_a_running_machine_can_be_read_and_verified() {
 
 /// The binary search over checkpoints finds the same index as a linear search.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_machine"]
 fn bisect_finds_the_same_index_as_a_linear_search() {
     let dir = TempDir::new().unwrap();
     let server = busy(dir.path(), 300);

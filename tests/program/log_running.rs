@@ -87,7 +87,7 @@ fn tools_give_the_same_results_as_after_a_stop() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_machine"]
 fn tools_read_a_prefix_while_the_machine_writes_seals_and_trims() {
     let dir = TempDir::new().unwrap();
     let (dir, server) = (dir.path(), sealing(dir.path(), "64KiB"));
@@ -164,7 +164,7 @@ fn damaged_segment_of_a_running_machine_is_found() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_machine"]
 fn members_of_a_cluster_export_only_committed_commands() {
     let mut cluster = Cluster::start(2, &[]);
     let leader = cluster.leader();

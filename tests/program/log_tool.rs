@@ -266,7 +266,7 @@ fn import_refuses_invalid_recordings_and_existing_data() {
 
 /// A recording truncated at any position is refused, and the error names its last command.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_machine"]
 fn truncated_recording_is_refused() {
     let dir = stopped();
     let exported = tool(&["export"], dir.path());

@@ -127,7 +127,7 @@ fn checkpoints_before_the_oldest_command_are_verified() {
 
 /// Two logs are compared only where both have commands.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_machine"]
 fn deleted_history_is_not_compared() {
     let logs = Logs::make();
     let (whole, trimmed) = (logs.whole(), logs.trimmed());
@@ -182,7 +182,7 @@ fn start_fork(dir: &Path, command: u64) -> Server {
 
 /// A range that begins before the oldest command is refused, as in `show`.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_machine"]
 fn deleted_history_is_not_exported() {
     let logs = Logs::make();
     let trimmed = logs.trimmed();

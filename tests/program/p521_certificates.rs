@@ -89,7 +89,7 @@ mod with_the_feature {
     use crate::support::port::kept_port;
 
     #[test]
-    #[ignore = "needs OpenSSL and curl"]
+    #[ignore = "aws_lc: needs OpenSSL and curl"]
     fn client_needs_a_valid_issuer_key_and_date() {
         require(&OPENSSL);
         let of_port = Party::authority(VALID);
@@ -113,7 +113,7 @@ mod with_the_feature {
     }
 
     #[test]
-    #[ignore = "needs OpenSSL"]
+    #[ignore = "aws_lc: needs OpenSSL"]
     fn members_form_a_cluster() {
         require(&OPENSSL);
         let ca = Authority::new(ALL_P521, &Party::authority(VALID));
@@ -136,7 +136,7 @@ mod without_the_feature {
     const REMEDY: &str = "a build with --features aws-lc-rs";
 
     #[test]
-    #[ignore = "needs OpenSSL and curl"]
+    #[ignore = "slow_machine: needs OpenSSL and curl"]
     fn refusal_of_a_client_names_it() {
         require(&OPENSSL);
         let of_port = Party::authority(VALID);
@@ -157,7 +157,7 @@ mod without_the_feature {
     }
 
     #[test]
-    #[ignore = "needs OpenSSL"]
+    #[ignore = "slow_machine: needs OpenSSL"]
     fn start_with_such_a_certificate_names_it() {
         require(&OPENSSL);
         for (kind, cause) in [(ALL_P521, "unsupported key"), (LONG_HASH, "would refuse")] {

@@ -294,7 +294,7 @@ fn failed_reinitialisation_keeps_the_previous_data() {
 /// A directory stores only its own name, so the memory for deep keys is linear in their length, not
 /// quadratic.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_machine"]
 fn memory_for_deep_keys_is_linear_in_their_length() {
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());

@@ -62,7 +62,7 @@ fn invalid_certificates(ca: &Ca, other: &Ca) -> [(Signed, &'static str); 5] {
 }
 
 #[test]
-#[ignore = "needs curl"]
+#[ignore = "slow_machine: needs curl"]
 fn client_port_logs_each_cause() {
     let (dir, ca, other) = (TempDir::new().unwrap(), Ca::new(), Ca::new());
     let server = &mut start(dir.path(), &ca);
@@ -104,7 +104,7 @@ fn offer_protocol(url: &str, protocol: &[u8]) {
 }
 
 #[test]
-#[ignore = "needs curl"]
+#[ignore = "slow_machine: needs curl"]
 fn peer_port_logs_each_cause() {
     let (dir, ca, other) = (TempDir::new().unwrap(), Ca::new(), Ca::new());
     let server = &mut start(dir.path(), &ca);
@@ -127,7 +127,7 @@ fn peer_port_logs_each_cause() {
 }
 
 #[test]
-#[ignore = "needs curl"]
+#[ignore = "slow_machine: needs curl"]
 fn ports_without_tls_log_handshakes() {
     let dir = TempDir::new().unwrap();
     let args = ["-c", "0", "-s", "0", "--metrics-address", "127.0.0.1:0"];
@@ -145,7 +145,7 @@ fn ports_without_tls_log_handshakes() {
 }
 
 #[test]
-#[ignore = "needs curl"]
+#[ignore = "slow_machine: needs curl"]
 fn advice_without_tls_names_the_flags_of_etcd_beside_its_urls() {
     let (dir, ca) = (TempDir::new().unwrap(), Ca::new());
     let member = |name: &str, peers: &str, more: &str| {
@@ -170,7 +170,7 @@ fn advice_without_tls_names_the_flags_of_etcd_beside_its_urls() {
 }
 
 #[test]
-#[ignore = "needs curl"]
+#[ignore = "slow_machine: needs curl"]
 fn probes_and_repetitions_are_not_logged() {
     let (dir, ca) = (TempDir::new().unwrap(), Ca::new());
     let server = start(dir.path(), &ca);

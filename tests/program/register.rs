@@ -114,7 +114,7 @@ fn signals_reach_the_command() {
 
 /// The client knows only the address of the leader at first.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_machine"]
 fn key_is_renewed_without_events_after_a_failover() {
     let mut cluster = Cluster::start(3, &[]);
     let leader = cluster.leader();

@@ -134,7 +134,7 @@ fn image_and_package_have_ca_certificates() {
 
 /// Checked by systemd itself. Older versions do not know the newest settings.
 #[test]
-#[ignore = "needs systemd-analyze"]
+#[ignore = "slow_machine: needs systemd-analyze"]
 fn systemd_accepts_the_units() {
     static SYSTEMD: Tool<()> = Tool::new("systemd-analyze", || probe("systemd-analyze --version"));
     require(&SYSTEMD);

@@ -73,7 +73,7 @@ fn start_logs_the_retention() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_machine"]
 fn tilde_is_the_home_directory_in_settings_and_commands() {
     let user = User::new();
     user.run("cert init --dir=~/certs");

@@ -111,7 +111,7 @@ fn backup_has_no_age_until_one_has_succeeded() {
 
 /// The follower hears its leader, and responds to all others.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_machine"]
 fn link_that_only_the_leader_misses_is_a_problem_wherever_one_asks() {
     let cluster = Cluster::start_behind_proxies(3, &["--election", "1500-3000"]);
     cluster.make_leader(0, 0);
@@ -203,7 +203,7 @@ fn logged_time_far_ahead_is_a_warning() {
 
 /// That release reports no details, and refuses the request for them.
 #[test]
-#[ignore = "builds release 0.5.4 first"]
+#[ignore = "earlier_releases: builds 0.5.4"]
 fn machine_of_release_0_5_is_listed() {
     let released = require(&RELEASE_0_5);
     let cluster = Cluster::start_programs(&[Some(released), None], &[]);

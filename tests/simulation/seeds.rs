@@ -157,7 +157,7 @@ impl Totals {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "simulations: slow"]
 fn many_seeds() {
     let marks = marks::all();
     let minutes = number("SIM_MINUTES");

@@ -34,6 +34,11 @@ pub static LAST_RELEASE: Tool = Tool::new("the Git history, or ETCD_LAST_RELEASE
     named_by("ETCD_LAST_RELEASE").or_else(|| provide("tests/support/last-release/build.sh"))
 });
 
+/// Release 0.7.0, the first with log format 10.
+pub static RELEASE_0_7: Tool = Tool::new("the Git history, or ETCD_RELEASE_0_7", || {
+    named_by("ETCD_RELEASE_0_7").or_else(|| provide("tests/support/last-release/build.sh 40adec48"))
+});
+
 /// Release 0.6.0, which has log format 9, and reads no prefixes.
 pub static RELEASE_0_6: Tool = Tool::new("the Git history, or ETCD_RELEASE_0_6", || {
     named_by("ETCD_RELEASE_0_6").or_else(|| provide("tests/support/last-release/build.sh fd130252"))
@@ -62,13 +67,13 @@ pub static STRACE: Tool<()> = Tool::new("strace, and the permission to trace", |
 pub fn require<T>(tool: &'static Tool<T>) -> &'static T {
     let name = tool.name;
     let runs_ignored = env::args().any(|flag| flag == "--ignored" || flag == "--include-ignored");
-    assert!(runs_ignored, "this test needs {name}: mark it with #[ignore = \"why\"]");
+    assert!(runs_ignored, "this test needs {name}: mark it with #[ignore = \"STEP: why\"]");
     tool.found.as_ref().unwrap_or_else(|| panic!("this test needs {name}"))
 }
 
-/// Requires the programs of the last three releases, newest first.
-pub fn releases() -> impl Iterator<Item = &'static Path> {
-    [&LAST_RELEASE, &RELEASE_0_6, &RELEASE_0_5].into_iter().map(require).map(PathBuf::as_path)
+/// Requires the programs of the releases before the last one, newest first.
+pub fn earlier_releases() -> impl Iterator<Item = &'static Path> {
+    [&RELEASE_0_7, &RELEASE_0_6, &RELEASE_0_5].into_iter().map(require).map(PathBuf::as_path)
 }
 
 /// Returns the path in an environment variable.

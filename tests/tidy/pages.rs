@@ -21,6 +21,7 @@ const FOREIGN_FLAGS: &[&str] = &[
     "--discovery-srv",
     "--features",
     "--learner",
+    "--no-default-features",
     "--peer-client-cert-file",
     "--release",
     "--test",

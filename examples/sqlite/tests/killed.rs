@@ -172,7 +172,7 @@ fn by_chance(max: u32) -> u32 {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_machine"]
 fn table_equals_a_replay_after_any_kill() {
     let dir = TempDir::new().unwrap();
     let (log, database) = (dir.path().join("log.jsonl"), dir.path().join("keys.db"));

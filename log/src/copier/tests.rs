@@ -107,7 +107,7 @@ fn full_file_is_followed_by_another() {
 
 /// Entries that compress to a hundredth of their size are copied completely, and only once.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_computing"]
 fn well_compressed_entries_are_copied_once() {
     let dirs = [(); 3].map(|()| TempDir::new().unwrap());
     let [dir, drafts, to] = dirs.each_ref().map(TempDir::path);

@@ -288,7 +288,7 @@ fn shown(step: &DiskOp) -> String {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "simulations: slow"]
 fn crash_at_any_step_loses_no_acknowledged_write() {
     let work = workload();
     let steps = work.disk.steps();
@@ -305,7 +305,7 @@ fn crash_at_any_step_loses_no_acknowledged_write() {
 
 /// Each file has all its original entries or none, and no original follows a redacted one.
 #[test]
-#[ignore = "slow"]
+#[ignore = "simulations: slow"]
 fn crash_during_an_erasure_loses_nothing_else() {
     let mut work = Workload::new();
     work.vote();

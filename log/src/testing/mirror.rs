@@ -266,7 +266,7 @@ impl Mirror {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_computing"]
 fn three_logs_agree_after_random_operations() {
     let config = ProptestConfig {
         cases: CASES,

@@ -156,7 +156,7 @@ fn mark(log: &mut [Batch]) -> Vec<(usize, KeyPath, Value)> {
 
 proptest! {
     #[test]
-    #[ignore = "slow"]
+    #[ignore = "slow_computing"]
     fn replay_ends_in_the_same_state_after_each_step(
         log in storable_log(), range in range(), span in 3..12_usize, bound: sample::Index, crash: sample::Index,
     ) {
@@ -173,7 +173,7 @@ proptest! {
 
     /// The second erasure starts from what the first has left, as those of a retention do.
     #[test]
-    #[ignore = "slow"]
+    #[ignore = "slow_computing"]
     fn exactly_the_covered_values_are_gone(
         mut log in storable_log(), range in range(), span in 3..12_usize, bounds: [sample::Index; 2],
     ) {

@@ -75,7 +75,7 @@ impl States {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_computing"]
 fn shift_of_many_leases_changes_few_keys_and_gives_the_same_deadlines() {
     timeout::begin();
     let mut states = States::new();

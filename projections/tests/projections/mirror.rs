@@ -399,7 +399,7 @@ fn late_gap_without_changes_leaves_no_trace() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_computing"]
 fn frequent_late_gaps_hide_no_revision() {
     let mut cluster = Cluster::with_copy(&[]);
     for after in 10..1020 {
@@ -413,7 +413,7 @@ fn frequent_late_gaps_hide_no_revision() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_computing"]
 fn beyond_a_thousand_gaps_two_become_one() {
     let mut cluster = Cluster::with_copy(&[]);
     for after in 10..1010 {

@@ -135,7 +135,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(1000))]
 
     #[test]
-    #[ignore = "slow"]
+    #[ignore = "slow_computing"]
     fn partial_state_has_the_commits_of_the_whole_one(log in log(), restored_at in 0..30_u64) {
         let (mut whole, mut partial) = (State::new(8), PartialState::new(EvictAll));
         for (entry, batch) in (0..).step_by(2).map(RaftIndex).zip(&log) {

@@ -100,7 +100,7 @@ fn output_of(program: &Path) -> String {
 }
 
 #[test]
-#[ignore = "builds etcd 3.7 first"]
+#[ignore = "tools: builds etcd 3.7"]
 fn methods_and_messages_are_those_of_etcd() {
     let build = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/clients/reference/build.sh");
     let samples = Path::new(output_of(&build).trim_end()).join("samples");

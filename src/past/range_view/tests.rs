@@ -112,7 +112,7 @@ proptest! {
 
     /// Whatever is pending, indexed, merged or deleted, each kept revision has the keys that it had.
     #[test]
-    #[ignore = "slow"]
+    #[ignore = "slow_computing"]
     fn old_revision_equals_the_state_of_that_time(
         steps in proptest::collection::vec(step(), 1..200),
         ranges in proptest::collection::vec((range(), 1..20_usize), 3),
@@ -223,7 +223,7 @@ fn revision_before_a_deletion_of_large_values_is_readable() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_computing"]
 fn revision_before_a_deletion_of_many_keys_is_readable() {
     let mut test = TestStore::new(1 << 20);
     for batch in 0..500 {

@@ -28,7 +28,7 @@ fn use_all_connections(server: &Server) -> Vec<TcpStream> {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_machine"]
 fn client_beyond_the_connection_limit_gets_503() {
     let dir = TempDir::new().unwrap();
     let server = Server::start_limited(dir.path(), 128);

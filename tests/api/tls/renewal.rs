@@ -72,7 +72,7 @@ fn ask_until(server: &Server, is_over: &AtomicBool, trust: &TlsConfig, requests:
 
 /// A connection ends when the client's certificate expires, even if no file changes.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_machine"]
 fn watch_ends_when_the_clients_certificate_expires() {
     let (ca, dir) = (Ca::new(), TempDir::new().unwrap());
     let own = ca.sign("own", &CertSpec::default());

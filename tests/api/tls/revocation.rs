@@ -12,7 +12,7 @@ use crate::support::{Server, etcd, eventually};
 
 /// Revocations take effect even if the machine's own certificate has expired.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_machine"]
 fn revocation_is_effective_although_the_server_certificate_has_expired() {
     let (ca, dir) = (Ca::new(), TempDir::new().unwrap());
     let own = ca.sign("own", &CertSpec { valid_seconds: Some(10), ..CertSpec::default() });
@@ -110,7 +110,7 @@ fn revocation_outlasts_a_failed_change_of_the_ca() {
 
 /// Nothing but their signatures tells the lists of these two apart.
 #[test]
-#[ignore = "needs OpenSSL"]
+#[ignore = "slow_machine: needs OpenSSL"]
 fn revocation_outlasts_a_failed_change_to_a_ca_of_the_same_name() {
     require(&OPENSSL);
     let ca = Ca::named("ca");

@@ -5,7 +5,7 @@ use crate::support::eventually;
 use crate::support::require::{ETCD_3_4, require};
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn keys_of_v2_are_an_obstacle() {
     let folder = require(&ETCD_3_4);
     let peer = free_url();

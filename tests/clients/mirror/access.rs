@@ -83,14 +83,14 @@ fn refused(status: i32, command: &mut Command) -> String {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn mirror_reads_with_a_password_or_a_certificate() {
     let folder = require(&ETCD_3_4);
     read_with_credentials(folder);
 }
 
 #[test]
-#[ignore = "builds etcd 3.7 first"]
+#[ignore = "slow_clients: builds etcd 3.7"]
 fn mirror_reads_the_reference_with_a_password_or_a_certificate() {
     let folder = require(&ETCD_3_7);
     read_with_credentials(folder);
@@ -125,7 +125,7 @@ fn read_with_credentials(folder: &Path) {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn snapshot_takes_the_accounts_of_an_etcd_with_certificates_and_no_users() {
     let mut pair = with_files(require(&ETCD_3_4).as_path());
     pair.etcd().put("/a", "first");
@@ -193,7 +193,7 @@ fn assert_closed(server: &Server) {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn mirror_with_credentials_is_closed_until_it_has_authentication() {
     let folder = require(&ETCD_3_4);
     let mut pair = with_files(folder);
@@ -243,7 +243,7 @@ fn mirror_with_credentials_is_closed_until_it_has_authentication() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn peer_port_stays_closed_without_the_flags_of_its_certificates() {
     let folder = require(&ETCD_3_4);
     let (mut pair, ca) = (with_files(folder), Ca::new());
@@ -269,7 +269,7 @@ fn peer_port_stays_closed_without_the_flags_of_its_certificates() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn mirror_ignores_the_variables_of_etcd() {
     let folder = require(&ETCD_3_4);
     let pair = Pair::without_mirror(folder);
@@ -331,7 +331,7 @@ fn invalid_settings_are_refused_with_their_cause() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn directory_with_other_data_is_refused() {
     let folder = require(&ETCD_3_4);
     let pair = with_files(folder);
@@ -357,7 +357,7 @@ fn directory_with_other_data_is_refused() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn mirror_without_its_flag_still_refuses_writes() {
     let mut pair = Pair::start();
     pair.etcd().put("/a", "first");

@@ -55,7 +55,7 @@ fn assert_no_linearizable_read(pair: &Pair) {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn compaction_leaves_a_gap_that_no_read_or_watch_enters() {
     let mut pair = Pair::start();
     let etcd = pair.etcd();
@@ -109,7 +109,7 @@ fn compaction_leaves_a_gap_that_no_read_or_watch_enters() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn backlog_is_caught_up_with_up_to_its_limit_and_is_a_gap_beyond() {
     let mut pair = Pair::start();
     let mut miss = |count: u32| {
@@ -131,7 +131,7 @@ fn backlog_is_caught_up_with_up_to_its_limit_and_is_a_gap_beyond() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn running_watch_that_falls_behind_is_dropped() {
     let mut pair = Pair::start();
     pair.start_mirror(&["--mirror-backlog", "5"]);
@@ -151,7 +151,7 @@ fn running_watch_that_falls_behind_is_dropped() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn reserved_key_stops_the_mirror_until_it_is_deleted_and_open_watches_end() {
     let mut pair = Pair::start();
     let etcd = pair.etcd();
@@ -171,7 +171,7 @@ fn reserved_key_stops_the_mirror_until_it_is_deleted_and_open_watches_end() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn data_limit_stops_the_mirror_until_it_is_raised() {
     let folder = require(&ETCD_3_4);
     let mut pair = Pair::without_mirror(folder);
@@ -189,7 +189,7 @@ fn data_limit_stops_the_mirror_until_it_is_raised() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn listing_continues_after_a_kill_and_its_partial_state_is_never_read() {
     let mut pair = Pair::start();
     let etcd = pair.etcd();
@@ -223,7 +223,7 @@ fn listing_continues_after_a_kill_and_its_partial_state_is_never_read() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn late_changes_have_revisions_but_no_times() {
     let mut pair = Pair::start();
     put(&pair.etcd(), "/a", "1");
@@ -245,7 +245,7 @@ fn late_changes_have_revisions_but_no_times() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn time_of_an_outage_is_unknown_until_etcd_turns_out_to_be_unchanged() {
     let mut pair = Pair::start();
     put(&pair.etcd(), "/a", "1");
@@ -261,7 +261,7 @@ fn time_of_an_outage_is_unknown_until_etcd_turns_out_to_be_unchanged() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn mirror_without_its_flag_warns_and_knows_no_later_time() {
     let mut pair = Pair::start();
     put(&pair.etcd(), "/a", "1");
@@ -282,7 +282,7 @@ fn mirror_without_its_flag_warns_and_knows_no_later_time() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn large_listed_value_can_be_read_after_it_is_replaced() {
     let mut pair = Pair::start();
     // A restart puts the events into files, in which a large previous value is only a reference.
@@ -308,7 +308,7 @@ fn large_listed_value_can_be_read_after_it_is_replaced() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn another_cluster_at_the_url_is_not_followed() {
     let mut pair = Pair::start();
     put(&pair.etcd(), "/a", "1");
@@ -385,13 +385,13 @@ fn write_other_keys(etcd: &Caller) {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn etcd_at_a_lower_revision_stops_the_mirror() {
     assert_diverges(|_| {}, "etcd is at revision 2, but has been at 4");
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn etcd_with_another_history_stops_the_mirror() {
     // A comparison could find it first, but needs a second connection.
     let one_connection = |pair: &Pair| relay(pair, ("never", 0), |_| true);
@@ -400,7 +400,7 @@ fn etcd_with_another_history_stops_the_mirror() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn etcd_with_another_history_that_is_compacted_stops_the_mirror() {
     let write = |etcd: &Caller| {
         write_other_keys(etcd);
@@ -410,7 +410,7 @@ fn etcd_with_another_history_that_is_compacted_stops_the_mirror() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn comparison_after_a_reconnection_finds_what_the_watch_cannot() {
     // The last revision is the same in both histories, and so are all versions.
     let write = |etcd: &Caller| {
@@ -421,7 +421,7 @@ fn comparison_after_a_reconnection_finds_what_the_watch_cannot() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn comparison_is_not_misled_by_changes_that_hide_the_difference() {
     let write = |etcd: &Caller| {
         for (key, value) in [("/a", "other"), ("/last", "1"), ("/new", "1"), ("/a", "hidden")] {
@@ -432,7 +432,7 @@ fn comparison_is_not_misled_by_changes_that_hide_the_difference() {
 }
 
 #[test]
-#[ignore = "builds etcd 3.7 first"]
+#[ignore = "slow_clients: builds etcd 3.7"]
 fn restore_with_a_higher_revision_is_a_gap() {
     let folder = require(&ETCD_3_7);
     let mut pair = Pair::without_mirror(folder);

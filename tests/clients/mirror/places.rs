@@ -46,19 +46,19 @@ fn follows_through_the_proxy(folder: &Path) {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn mirror_follows_through_the_proxy_of_etcd_3_4() {
     follows_through_the_proxy(require(&ETCD_3_4).as_path());
 }
 
 #[test]
-#[ignore = "builds etcd 3.7 first"]
+#[ignore = "slow_clients: builds etcd 3.7"]
 fn mirror_follows_through_the_proxy_of_etcd_3_7() {
     follows_through_the_proxy(require(&ETCD_3_7).as_path());
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn new_mirror_of_a_private_socket_is_closed_and_an_existing_one_warns() {
     let mut pair = Pair::start();
     put(&pair.etcd(), "/secret", "1");
@@ -90,7 +90,7 @@ fn new_mirror_of_a_private_socket_is_closed_and_an_existing_one_warns() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn status_says_how_far_back_the_kept_history_reaches() {
     let mut pair = Pair::without_mirror(require(&ETCD_3_4).as_path());
     let first = put(&pair.etcd(), "/a", "first");

@@ -79,7 +79,7 @@ fn mirror_of_this_store_copies_its_keys_and_records_its_changes() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "tools: needs etcd 3.4"]
 fn first_copy_under_writes_has_the_bytes_revisions_and_leases_of_etcd() {
     let folder = require(&ETCD_3_4);
     let mut pair = Pair::without_mirror(folder);
@@ -117,7 +117,7 @@ fn first_copy_under_writes_has_the_bytes_revisions_and_leases_of_etcd() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "tools: needs etcd 3.4"]
 fn revision_is_atomic_and_keeps_the_order_of_its_changes() {
     let pair = Pair::start();
     let (etcd, copy) = (pair.etcd(), pair.copy());
@@ -142,7 +142,7 @@ fn revision_is_atomic_and_keeps_the_order_of_its_changes() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "tools: needs etcd 3.4"]
 fn deletion_that_needs_several_commands_is_atomic() {
     let pair = Pair::start();
     let (etcd, copy) = (pair.etcd(), pair.copy());
@@ -162,7 +162,7 @@ fn deletion_that_needs_several_commands_is_atomic() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "tools: needs etcd 3.4"]
 fn lease_expires_only_in_etcd() {
     let mut pair = Pair::start();
     let etcd = pair.etcd();
@@ -184,7 +184,7 @@ fn lease_expires_only_in_etcd() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "tools: needs etcd 3.4"]
 fn writes_are_refused_with_the_url_of_etcd() {
     let pair = Pair::start();
     let (mirror, url, key) = (pair.server(), &pair.source.url, bytes("/a"));
@@ -226,7 +226,7 @@ fn writes_are_refused_with_the_url_of_etcd() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "tools: needs etcd 3.4"]
 fn linearizable_read_has_the_last_write_or_fails() {
     let mut pair = Pair::start();
     let copy = pair.copy();
@@ -246,7 +246,7 @@ fn linearizable_read_has_the_last_write_or_fails() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "tools: needs etcd 3.4"]
 fn erasure_and_retention_remove_values_although_etcd_has_not_compacted() {
     let mut pair = Pair::start();
     let (etcd, dir) = (pair.etcd(), pair.mirror_dir());
@@ -279,7 +279,7 @@ fn erasure_and_retention_remove_values_although_etcd_has_not_compacted() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "tools: needs etcd 3.4"]
 fn restored_backup_has_the_same_revisions_and_continues() {
     let mut pair = Pair::start();
     let etcd = pair.etcd();
@@ -305,7 +305,7 @@ fn restored_backup_has_the_same_revisions_and_continues() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "tools: needs etcd 3.4"]
 fn mirror_with_trimmed_history_resumes() {
     const SMALL: [&str; 4] =
         ["--segment-bytes=4096", "--checkpoint-bytes=8000", "--retain=1KiB", "--ring-size=10"];
@@ -329,7 +329,7 @@ fn mirror_with_trimmed_history_resumes() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "tools: needs etcd 3.4"]
 fn next_leader_of_a_mirror_continues() {
     let folder = require(&ETCD_3_4);
     let pair = Pair::without_mirror(folder);
@@ -367,7 +367,7 @@ fn start_members(folder: &Path, dir: &Path) -> Vec<(String, KillOnDrop)> {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "tools: needs etcd 3.4"]
 fn follower_of_etcd_is_watched_and_another_member_replaces_it() {
     let folder = require(&ETCD_3_4);
     let dir = TempDir::new().unwrap();

@@ -64,7 +64,7 @@ fn compacted_gap(pair: &Pair) -> Value {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn status_and_metrics_show_gaps_comparisons_and_interruptions() {
     let mut pair = pair_with_gap();
     assert_has(&run(&pair, "mirror verify", 0), "equals its source at revision 5: 1 key\n");
@@ -106,7 +106,7 @@ fn status_and_metrics_show_gaps_comparisons_and_interruptions() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn divergence_is_reported_and_only_root_sees_its_key() {
     let mut pair = Pair::start();
     pair.etcd().put("/secret-name", "1");
@@ -137,7 +137,7 @@ fn divergence_is_reported_and_only_root_sees_its_key() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn follower_reports_its_leader_and_a_leader_needs_the_flag() {
     let pair = Pair::start();
     let leader = pair.server().peer_url.trim_start_matches("http://");
@@ -178,7 +178,7 @@ fn other_cluster_shows_no_mirror() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn history_has_a_line_for_each_gap_in_its_span() {
     let pair = pair_with_gap();
     let gap = compacted_gap(&pair);
@@ -226,7 +226,7 @@ fn history_has_a_line_for_each_gap_in_its_span() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn top_across_a_gap_is_inexact_and_names_it() {
     let pair = pair_with_gap();
     let gap = compacted_gap(&pair);
@@ -243,7 +243,7 @@ fn top_across_a_gap_is_inexact_and_names_it() {
 
 /// Clients take this status for lost history, and list the keys again.
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn stream_that_resumes_before_a_gap_is_gone() {
     let pair = pair_with_gap();
     let changes = pair.server().get("/v1/history/a").body;
@@ -254,7 +254,7 @@ fn stream_that_resumes_before_a_gap_is_gone() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn past_is_readable_during_a_listing_that_never_ends() {
     let mut pair = Pair::start();
     pair.etcd().put("/a", "1");
@@ -277,7 +277,7 @@ fn past_is_readable_during_a_listing_that_never_ends() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn leases_have_no_expiry_and_retention_needs_no_compaction() {
     let pair = Pair::start();
     let lease = pair.etcd().succeed("lease/grant", &json!({"TTL": 600}))["ID"].take();

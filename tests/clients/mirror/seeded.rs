@@ -173,7 +173,7 @@ fn run_seeds(folder: &Path) {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn streams_are_equal_outside_reported_gaps() {
     run_seeds(require(&ETCD_3_4).as_path());
     for folder in env::var_os("MIRROR_ETCD").iter().flat_map(env::split_paths) {
@@ -182,7 +182,7 @@ fn streams_are_equal_outside_reported_gaps() {
 }
 
 #[test]
-#[ignore = "builds etcd 3.7 first"]
+#[ignore = "tools: builds etcd 3.7"]
 fn streams_of_etcd_3_7_are_equal_outside_reported_gaps() {
     run_seeds(require(&ETCD_3_7).as_path());
 }

@@ -59,7 +59,7 @@ fn now() -> String {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_clients"]
 fn machine_directory_and_backup_give_the_same_past() {
     let dir = TempDir::new().unwrap();
     let server = Server::start(&dir.path().join("node"));
@@ -140,7 +140,7 @@ fn damage_after_the_point_does_not_hide_that_keys_need_credentials() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn mirror_that_does_not_follow_says_what_it_lacks() {
     let mut pair = Pair::start();
     pair.etcd().put("/a", "1");
@@ -175,7 +175,7 @@ fn erased_values_are_left_out_with_a_warning() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_clients"]
 fn trimmed_history_gives_what_is_kept() {
     let dir = TempDir::new().unwrap();
     let small = ["--segment-bytes", "4096", "--checkpoint-bytes", "8000", "--retain", "1KiB"];
@@ -199,7 +199,7 @@ fn trimmed_history_gives_what_is_kept() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn etcd_gets_its_past_back_without_the_users_of_the_mirror() {
     let pair = Pair::start();
     let source = pair.etcd();
@@ -233,7 +233,7 @@ fn etcd_gets_its_past_back_without_the_users_of_the_mirror() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn protected_source_needs_a_choice_of_accounts() {
     let folder = require(&ETCD_3_4);
     let mut pair = Pair::without_mirror(folder);
@@ -280,7 +280,7 @@ fn protected_source_needs_a_choice_of_accounts() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn no_tool_returns_a_state_from_a_gap() {
     let mut pair = Pair::start();
     pair.etcd().put("/a", "1");
@@ -325,7 +325,7 @@ fn no_tool_returns_a_state_from_a_gap() {
 }
 
 #[test]
-#[ignore = "builds etcd 3.7 first"]
+#[ignore = "slow_clients: builds etcd 3.7"]
 fn etcdutl_restores_with_the_printed_command() {
     let folder = require(&ETCD_3_7);
     let mut pair = Pair::without_mirror(folder);

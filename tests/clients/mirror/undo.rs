@@ -43,7 +43,7 @@ fn until_restore_is_reported(pair: &Pair) {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn undo_spares_a_hotfix_and_leases_and_can_be_undone() {
     let pair = Pair::start();
     let source = pair.etcd();
@@ -68,7 +68,7 @@ fn undo_spares_a_hotfix_and_leases_and_can_be_undone() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn way_back_spares_the_writes_between_parts() {
     let pair = Pair::start();
     let at = pair.catch_up();
@@ -139,19 +139,19 @@ fn lost_writes_return(flags: &[&str], has_new_id: bool) {
 }
 
 #[test]
-#[ignore = "builds etcd 3.7 first"]
+#[ignore = "slow_clients: builds etcd 3.7"]
 fn lost_writes_return_after_a_plain_restore() {
     lost_writes_return(&[], false);
 }
 
 #[test]
-#[ignore = "builds etcd 3.7 first"]
+#[ignore = "slow_clients: builds etcd 3.7"]
 fn lost_writes_return_after_a_restore_with_a_higher_revision() {
     lost_writes_return(&BUMP, false);
 }
 
 #[test]
-#[ignore = "builds etcd 3.7 first"]
+#[ignore = "slow_clients: builds etcd 3.7"]
 fn lost_writes_return_to_a_new_id_only_with_a_flag() {
     lost_writes_return(&[], true);
     lost_writes_return(&BUMP, true);
@@ -159,7 +159,7 @@ fn lost_writes_return_to_a_new_id_only_with_a_flag() {
 
 /// The later keys of etcd fit into the memory of the mirror, and so do the lost ones, but not both.
 #[test]
-#[ignore = "builds etcd 3.7 first"]
+#[ignore = "slow_clients: builds etcd 3.7"]
 fn lost_writes_that_do_not_fit_beside_the_later_ones_are_refused() {
     let mut pair = Pair::without_mirror(require(&ETCD_3_7).as_path());
     put(&pair.etcd(), "/kept", "saved");
@@ -184,7 +184,7 @@ fn lost_writes_that_do_not_fit_beside_the_later_ones_are_refused() {
 }
 
 #[test]
-#[ignore = "builds etcd 3.7 first"]
+#[ignore = "slow_clients: builds etcd 3.7"]
 fn restore_that_has_only_lost_new_keys_is_noticed_and_remembered() {
     let mut pair = Pair::without_mirror(require(&ETCD_3_7).as_path());
     pair.start_mirror(&[]);
@@ -212,7 +212,7 @@ fn restore_that_has_only_lost_new_keys_is_noticed_and_remembered() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn diverged_mirror_does_not_write_to_another_etcd_with_the_same_id() {
     let mut pair = Pair::start();
     let snapshot = pair.save_snapshot();

@@ -131,28 +131,28 @@ fn leases_come_back_on_request(pair: &Pair) {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn revert_is_one_revision_with_exact_bytes() {
     let pair = Pair::start();
     any_bytes_come_back_in_one_revision(&pair);
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn large_revert_needs_parts_and_can_be_run_again() {
     let pair = Pair::start();
     parts_stop_at_a_conflict_and_continue(&pair);
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn keys_get_their_leases_only_on_request() {
     let pair = Pair::start();
     leases_come_back_on_request(&pair);
 }
 
 #[test]
-#[ignore = "builds etcd 3.7 first"]
+#[ignore = "slow_clients: builds etcd 3.7"]
 fn revert_writes_to_etcd_3_7() {
     let folder = require(&ETCD_3_7);
     let mut pair = Pair::without_mirror(folder);
@@ -164,7 +164,7 @@ fn revert_writes_to_etcd_3_7() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn conflict_writes_nothing_and_a_lost_connection_is_not_retried() {
     let pair = Pair::start();
     let source = pair.etcd();
@@ -184,7 +184,7 @@ fn conflict_writes_nothing_and_a_lost_connection_is_not_retried() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn conflict_after_the_check_of_a_nested_transaction_is_reported_with_what_is_written() {
     let pair = Pair::start();
     let source = pair.etcd();
@@ -197,7 +197,7 @@ fn conflict_after_the_check_of_a_nested_transaction_is_reported_with_what_is_wri
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn only_the_source_of_a_mirror_is_written_to() {
     let folder = require(&ETCD_3_4);
     let mut pair = Pair::without_mirror(folder);
@@ -225,7 +225,7 @@ fn only_the_source_of_a_mirror_is_written_to() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn operator_needs_permission_to_write() {
     let folder = require(&ETCD_3_4);
     let mut pair = Pair::without_mirror(folder);
@@ -266,7 +266,7 @@ fn operator_needs_permission_to_write() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn values_are_compared_after_a_divergence() {
     let mut pair = Pair::start();
     pair.etcd().put("/a", "1");
@@ -301,7 +301,7 @@ fn values_are_compared_after_a_divergence() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.4"]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn revert_passes_a_gap_but_does_not_end_in_one() {
     let mut pair = Pair::start();
     pair.etcd().put("/app/a", "1");

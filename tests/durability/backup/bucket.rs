@@ -360,7 +360,7 @@ fn log_for_slow_link() -> TempDir {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "s3: slow"]
 fn upload_takes_as_long_as_its_link_needs() {
     let dir = log_for_slow_link();
     let bucket = Bucket::start();
@@ -371,7 +371,7 @@ fn upload_takes_as_long_as_its_link_needs() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "s3: slow"]
 fn download_takes_as_long_as_its_link_needs() {
     let dir = log_for_slow_link();
     let bucket = Bucket::start();

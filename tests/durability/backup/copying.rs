@@ -125,7 +125,7 @@ fn lost_machine_is_restored_with_its_history() {
 }
 
 #[test]
-#[ignore = "needs root"]
+#[ignore = "slow_machine: needs root"]
 fn restored_files_belong_to_the_owner_of_the_directory() {
     require(&ROOT);
     let home = TempDir::new().unwrap();
@@ -146,7 +146,7 @@ fn restored_files_belong_to_the_owner_of_the_directory() {
 
 /// Files are replaced by longer ones while they are read.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_machine"]
 fn backup_can_be_read_while_it_is_written() {
     let (dir, target) = (TempDir::new().unwrap(), TempDir::new().unwrap());
     let (data, restored) = (dir.path().join("node"), dir.path().join("found"));
@@ -186,7 +186,7 @@ fn backup_can_be_read_while_it_is_written() {
 
 /// The backup keeps history that the machine has deleted, and continues after it.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_machine"]
 fn backup_keeps_history_that_the_log_has_deleted() {
     let (dir, target) = (TempDir::new().unwrap(), TempDir::new().unwrap());
     let small = ["--retain", "100kB", "--checkpoint-bytes", "200kB", "--segment-bytes", "128KiB"];
@@ -244,7 +244,7 @@ fn backup_keeps_history_that_the_log_has_deleted() {
 
 /// Only the history that a machine deletes while it has no backup is missing.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_machine"]
 fn backup_has_a_gap_only_where_history_was_deleted_without_backup() {
     let (dir, target) = (TempDir::new().unwrap(), TempDir::new().unwrap());
     let (data, target, restored) =
@@ -346,7 +346,7 @@ fn backup_on_demand_of_a_running_or_stopped_machine() {
 
 /// Wherever the process is killed, the backup can be restored, and the next process continues it.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_machine"]
 fn killed_process_leaves_a_valid_backup() {
     let (dir, target) = (TempDir::new().unwrap(), TempDir::new().unwrap());
     let mut last = 0;
@@ -372,7 +372,7 @@ fn killed_process_leaves_a_valid_backup() {
 /// Whichever system call is the last one, the backup is valid, with or without the new commands,
 /// and the next run completes it.
 #[test]
-#[ignore = "needs strace"]
+#[ignore = "slow_machine: needs strace"]
 fn backup_killed_at_any_system_call_is_valid() {
     require(&STRACE);
     let dir = TempDir::new().unwrap();

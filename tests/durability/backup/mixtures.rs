@@ -161,7 +161,7 @@ fn restore_to_a_redacted_command_keeps_the_log_format() {
 
 /// Its clients have seen what the mixture resulted in, so that is its history.
 #[test]
-#[ignore = "builds release 0.6.0 first"]
+#[ignore = "earlier_releases: builds 0.6.0"]
 fn cluster_that_release_0_6_restored_from_a_mixture_keeps_working() {
     let released = require(&RELEASE_0_6);
     let backup = Backup::with(&["--plays-format", "9"]);

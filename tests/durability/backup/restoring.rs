@@ -130,7 +130,7 @@ fn time_after_a_clock_was_ahead_is_refused() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_machine"]
 fn slow_restore_shows_its_progress() {
     let home = Home::new(false);
     with_bases(&home);

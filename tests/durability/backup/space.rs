@@ -37,7 +37,7 @@ fn overwrite(home: &Home, server: &Server, bytes: usize) {
 }
 
 #[test]
-#[ignore = "needs root"]
+#[ignore = "slow_machine: needs root"]
 fn backup_larger_than_the_volume_is_erased_verified_and_restored() {
     const VOLUME: u64 = 20 << 20;
     let home = Home::new(false);
@@ -64,7 +64,7 @@ fn backup_larger_than_the_volume_is_erased_verified_and_restored() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_machine"]
 fn backup_stays_near_its_size() {
     let home = Home::new(false);
     let server = home.start(&format!("{SMALL} --backup-retain 4MiB"));
@@ -78,7 +78,7 @@ fn backup_stays_near_its_size() {
 }
 
 #[test]
-#[ignore = "needs root"]
+#[ignore = "slow_machine: needs root"]
 fn full_destination_gives_up_history_only_with_a_retention() {
     let home = Home::new(false);
     let _disk = mount(&home, "place", 8 << 20);
@@ -102,7 +102,7 @@ fn full_destination_gives_up_history_only_with_a_retention() {
 }
 
 #[test]
-#[ignore = "needs root"]
+#[ignore = "slow_machine: needs root"]
 fn refused_deletion_is_reported() {
     let home = Home::new(false);
     let _disk = mount(&home, "place", 20 << 20);

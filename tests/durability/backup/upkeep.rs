@@ -97,19 +97,19 @@ fn shorten_across_erasures(home: &Home) {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_machine"]
 fn shortened_backup_restores_its_age_without_erased_values() {
     shorten_across_erasures(&Home::new(false));
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_machine"]
 fn encrypted_backup_is_shortened_without_the_private_key() {
     shorten_across_erasures(&Home::new(true));
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_machine"]
 fn damaged_base_replaces_no_history() {
     let home = Home::new(true);
     let (server, base) = home.with_base();

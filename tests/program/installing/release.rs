@@ -20,7 +20,7 @@ fn unpack(script: &str) -> TempDir {
 }
 
 #[test]
-#[ignore = "needs a release"]
+#[ignore = "release: needs the files of a release"]
 fn checksums_cover_all_files() {
     let release = require(&RELEASE);
     let checked = shell(release, "sha256sum --check SHA256SUMS | LC_ALL=C sort");
@@ -32,7 +32,7 @@ fn checksums_cover_all_files() {
 }
 
 #[test]
-#[ignore = "needs a release"]
+#[ignore = "release: needs the files of a release"]
 fn programs_need_nothing_but_glibc_2_17() {
     let dir = unpack("for it in release/*.tar.gz; do tar -xf $it; done");
     let needed = |pattern| format!("readelf -dV etcd-*/bin/etcd | grep -o '{pattern}' | sort -uV");
@@ -44,7 +44,7 @@ fn programs_need_nothing_but_glibc_2_17() {
 
 /// The package is installed below a root of its own, so its scripts do not run.
 #[test]
-#[ignore = "needs a release"]
+#[ignore = "release: needs the files of a release"]
 fn package_runs_the_first_example() {
     let root = unpack("dpkg-deb --extract release/etcd-first_*_amd64.deb .");
     shell(root.path(), "ls etc/etcd.toml usr/share/doc/etcd-first/{CHANGELOG.md,DEPENDENCIES.txt}");
@@ -52,7 +52,7 @@ fn package_runs_the_first_example() {
 }
 
 #[test]
-#[ignore = "needs a release"]
+#[ignore = "release: needs the files of a release"]
 fn program_for_arm64_matches_the_transcript() {
     let dir = unpack("tar -xf release/*-aarch64.tar.gz --strip-components 1");
     let line = ["-L", "/usr/aarch64-linux-gnu", "bin/etcd", "-c", "0", "-s", "0"];
@@ -65,7 +65,7 @@ fn program_for_arm64_matches_the_transcript() {
 }
 
 #[test]
-#[ignore = "needs a release"]
+#[ignore = "release: needs the files of a release"]
 fn package_of_the_mirror_takes_nothing_from_etcd() {
     let root = unpack("dpkg-deb --raw-extract release/etcd-first-mirror_*_amd64.deb files");
     assert_eq!(shell(root.path(), "find files -type f | sed '/DEBIAN\\|mirror/d'"), "");

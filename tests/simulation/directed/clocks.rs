@@ -23,7 +23,7 @@ impl Simulation {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_computing"]
 fn no_key_expires_when_the_leaders_clock_jumps_a_year_ahead() {
     in_own_process(|| {
         let mut simulation = Simulation::with_lasting_key();
@@ -40,7 +40,7 @@ fn no_key_expires_when_the_leaders_clock_jumps_a_year_ahead() {
 /// All wall clocks jump ahead together, as when wrong clocks are corrected. The log clock
 /// approaches them slowly, and must not jump to them at a restart.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_computing"]
 fn no_key_expires_when_all_clocks_jump_a_year_before_a_restart() {
     in_own_process(|| {
         let mut simulation = Simulation::with_lasting_key();
@@ -61,7 +61,7 @@ fn no_key_expires_when_all_clocks_jump_a_year_before_a_restart() {
 
 /// A machine that starts cannot tell that its clock is wrong, but the others can.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_computing"]
 fn no_key_expires_when_a_leader_starts_a_year_ahead() {
     in_own_process(|| {
         let mut simulation = Simulation::with_lasting_key();
@@ -97,7 +97,7 @@ fn no_key_expires_when_a_leader_starts_a_year_ahead() {
 /// The clock of a machine is corrected while it is stopped, so that its log clock is five minutes
 /// ahead. No other machine can be elected: one is down, and the other has a shorter log.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_computing"]
 fn writes_continue_if_only_a_machine_with_a_wrong_log_clock_can_lead() {
     in_own_process(|| {
         let mut simulation = Simulation::at_rest();
@@ -136,7 +136,7 @@ impl io::Write for LogBuffer {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_computing"]
 fn leader_with_a_clock_ahead_is_logged_by_name() {
     let log = LogBuffer::default();
     let writer = log.clone();

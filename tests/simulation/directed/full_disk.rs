@@ -56,7 +56,7 @@ fn leader_hands_over_and_forwards_keep_alives() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_computing"]
 fn lease_stands_still_while_all_are_full() {
     in_own_process(|| {
         let mut simulation = Simulation::with_a_lease();

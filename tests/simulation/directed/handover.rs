@@ -32,7 +32,7 @@ impl Simulation {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_computing"]
 fn handovers_leave_no_outcome_unknown() {
     in_own_process(|| {
         let mut simulation = Simulation::at_rest_with(Config::busy());
@@ -59,7 +59,7 @@ fn handovers_leave_no_outcome_unknown() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_computing"]
 fn replica_with_a_fault_delays_no_write() {
     in_own_process(|| {
         let mut simulation =
@@ -93,7 +93,7 @@ fn replica_with_a_fault_delays_no_write() {
 /// The commands of the successor reach the former leader while that forwards its own to the successor.
 /// Neither may wait for the other.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_computing"]
 fn commands_that_cross_in_a_handover_have_known_outcomes() {
     in_own_process(|| {
         let mut simulation = Simulation::at_rest_with(Config::busy());

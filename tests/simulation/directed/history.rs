@@ -56,7 +56,7 @@ impl Simulation {
 
 /// A checkpoint would replace the log of the only machine that still has the whole history.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_computing"]
 fn leader_that_lacks_history_sends_entries_to_the_machine_that_has_it() {
     in_own_process(|| {
         let mut simulation = Simulation::at_rest();

@@ -9,7 +9,7 @@ use crate::links::Lost;
 use crate::{Simulation, in_own_process};
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_computing"]
 fn forged_messages_do_not_depose_the_leader() {
     in_own_process(|| {
         let mut simulation = Simulation::at_rest();
@@ -26,7 +26,7 @@ fn forged_messages_do_not_depose_the_leader() {
 
 /// Forged messages in the name of a crashed leader must not count as its heartbeats.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_computing"]
 fn forged_messages_of_a_dead_leader_do_not_delay_an_election() {
     in_own_process(|| {
         let mut simulation = Simulation::at_rest();
@@ -59,13 +59,13 @@ fn machine_without_a_key_stops(whose: impl FnOnce(String, String) -> String) {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_computing"]
 fn follower_without_a_key_stops() {
     machine_without_a_key_stops(|_, follower| follower);
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_computing"]
 fn leader_without_a_key_stops() {
     machine_without_a_key_stops(|leader, _| leader);
 }
@@ -73,7 +73,7 @@ fn leader_without_a_key_stops() {
 /// After a crash of all machines, the one that lost a key becomes leader first. It must stop, not
 /// the others.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_computing"]
 fn damaged_leader_stops_and_not_the_other_machines() {
     in_own_process(|| {
         let mut simulation = Simulation::at_rest_with(Config::busy());

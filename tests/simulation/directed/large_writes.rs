@@ -55,13 +55,13 @@ fn write_keeps_the_leader(keys: usize, value_bytes: usize) {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_computing"]
 fn put_of_32_mib_causes_no_election() {
     in_own_process(|| write_keeps_the_leader(1, 32 << 20));
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_computing"]
 fn transaction_of_100_000_operations_causes_no_election() {
     in_own_process(|| write_keeps_the_leader(100_000, 50));
 }

@@ -68,7 +68,7 @@ impl Simulation {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_computing"]
 fn votes_of_slow_disks_count() {
     in_own_process(|| {
         for (machines, sync) in [(3, 650), (5, 650), (3, 1500), (5, 1500)] {
@@ -90,7 +90,7 @@ fn handover_waits_for_slow_disks() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_computing"]
 fn handshake_does_not_count_for_a_request() {
     in_own_process(|| {
         for round_trip in [220 * MILLI, 280 * MILLI] {
@@ -109,7 +109,7 @@ fn handshake_may_outlast_an_election_timeout() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_computing"]
 fn timeouts_follow_the_settings() {
     in_own_process(|| {
         for heartbeat in [350 * MILLI, 600 * MILLI] {

@@ -53,7 +53,7 @@ impl Simulation {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_computing"]
 fn abandoned_leases_end_although_leaders_change() {
     in_own_process(|| {
         Simulation::leases_end_despite(|simulation| {
@@ -64,7 +64,7 @@ fn abandoned_leases_end_although_leaders_change() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_computing"]
 fn abandoned_leases_end_although_the_leaders_clock_steps() {
     in_own_process(|| {
         Simulation::leases_end_despite(|simulation| {

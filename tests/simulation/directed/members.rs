@@ -9,7 +9,7 @@ use crate::{Simulation, in_own_process, trace_text};
 
 /// A machine announces a new address while it is being removed and the leader changes.
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_computing"]
 fn removed_machine_cannot_return_by_moving() {
     in_own_process(|| {
         let mut simulation = Simulation::at_rest();
@@ -56,7 +56,7 @@ fn one_of_two_voters_restarts_during_its_removal() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_computing"]
 fn cluster_continues_after_removal_of_founder_and_leader() {
     in_own_process(|| {
         let mut simulation = Simulation::at_rest();
@@ -77,7 +77,7 @@ fn cluster_continues_after_removal_of_founder_and_leader() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_computing"]
 fn dead_leaders_are_replaced_by_new_machines() {
     in_own_process(|| {
         let mut simulation = Simulation::at_rest();
@@ -146,7 +146,7 @@ fn copy_that_cannot_reach_the_original_stops() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_computing"]
 fn machine_stops_when_its_copy_has_taken_over() {
     in_own_process(|| {
         let mut simulation = Simulation::at_rest();

@@ -40,13 +40,13 @@ fn slow_down_names(simulation: &mut Simulation, of: &str) {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_computing"]
 fn leader_is_the_witness() {
     follower_stops(|_, _, _| {});
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow_computing"]
 fn former_leader_is_the_witness() {
     follower_stops(|simulation, _, other| hand_over(simulation, other));
 }

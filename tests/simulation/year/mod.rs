@@ -151,7 +151,7 @@ impl Year {
 
 /// Runs `YEAR_SEEDS` seeds from `YEAR_FIRST` on, each in a process of its own.
 #[test]
-#[ignore = "slow"]
+#[ignore = "simulations: slow"]
 fn history_stays_and_the_disk_never_fills() {
     if env::var_os(ALONE).is_some() {
         timeout::begin();

@@ -147,7 +147,7 @@ proptest! {
 
     /// With arbitrary responses, the checker agrees with the search of all orders.
     #[test]
-    #[ignore = "slow"]
+    #[ignore = "slow_computing"]
     fn checker_agrees_with_trying_every_order(
         steps in any_steps(),
         wrong_responses in proptest::collection::vec((0..OPERATIONS, any_response()), 1..3),
