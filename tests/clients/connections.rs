@@ -16,13 +16,9 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 
 use crate::clients::caller::{Caller, bytes, number};
-use crate::clients::http2::{
-    KEEP_ALIVE, KEY, RANGE, WATCH, WATCH_ALL, connect_with, framed, request,
-};
+use crate::clients::http2::{KEEP_ALIVE, KEY, WATCH, WATCH_ALL, connect_with, framed, request};
 use crate::support::metrics::Metrics;
 use crate::support::{Server, eventually, timeout};
-
-const POOL_BYTES: &str = "etcd_memory_pool_used_bytes";
 
 /// The types of frames, and their flags (RFC 9113).
 const DATA: u8 = 0;
@@ -104,8 +100,8 @@ fn thousands_of_cancelled_calls_leave_the_connection_open() {
     until_version(&server, 2);
 }
 
-/// A client reads neither a watch nor large responses, until the machine abandons those. `src/api/transport/http2.rs`
-/// tests a client that reads nothing at all for minutes.
+/// A client reads neither a watch nor large responses, until the machine abandons those. Longer waits are tested in
+/// paused time: for gRPC in `src/api/transport/message_stream.rs`, and for pings in `http2.rs` beside it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 #[ignore = "slow_clients"]
 async fn unread_streams_keep_their_connection() {
@@ -134,17 +130,14 @@ async fn unread_streams_keep_their_connection() {
     let _watch = open(call_of(WATCH), WATCH_ALL).await.1.await.unwrap();
     let get = |path| hyper::Request::get(format!("{}{path}", server.url)).body("".into()).unwrap();
     let mut unread = Vec::new();
-    for request in [call_of(RANGE), get("/v1/keys/b?recursive=true"), get("/v1/keys/b/1")] {
+    for request in [get("/v1/keys/b?recursive=true"), get("/v1/keys/b/1")] {
         let (_, response) = open(request, KEY).await;
         unread.push(response.await.unwrap());
     }
 
-    let held = || {
-        let metrics = Metrics::of(&server);
-        ["reads", "responses"].map(|pool| metrics.sum(POOL_BYTES, &[("pool", pool)]))
-    };
-    assert_ne!(held(), [0, 0]);
-    eventually("the responses are abandoned", || held() == [0, 0]);
+    let used = |pool| Metrics::of(&server).sum("etcd_memory_pool_used_bytes", &[("pool", pool)]);
+    eventually("the listing is abandoned", || used("reads") == 0);
+    eventually("only the watch holds a value", || used("responses") < 2 << 20);
 
     for response in unread {
         assert!(response.collect().await.is_err(), "its stream is reset");

@@ -28,7 +28,7 @@ struct Known {
 }
 
 #[test]
-#[ignore = "slow_machine"]
+#[ignore = "faults: slow"]
 fn kill_loses_no_acknowledged_write() {
     let dir = TempDir::new().unwrap();
     let mut known = vec![Known::default(); WRITERS];

@@ -72,7 +72,7 @@ fn data_directories_open_with_their_caches_and_without() {
 }
 
 #[test]
-#[ignore = "slow_machine"]
+#[ignore = "last_release: slow"]
 fn backups_are_restored() {
     let plain = RELEASES.map(|name| (name, "backup"));
     let encrypted = RELEASES[1..].iter().map(|name| (*name, "encrypted --identity identity.txt"));
@@ -85,7 +85,7 @@ fn backups_are_restored() {
 }
 
 #[test]
-#[ignore = "slow_machine"]
+#[ignore = "last_release: slow"]
 fn backups_are_continued_and_checked() {
     let plain = RELEASES.map(|name| (name, "backup"));
     let encrypted = RELEASES[1..].iter().map(|name| (*name, "encrypted"));
