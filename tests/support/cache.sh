@@ -15,7 +15,7 @@ if ! mkdir -p "$cache" 2>/dev/null || [ ! -w "$cache" ]; then
   mkdir -p "$cache"
 fi
 
-# About twice as much as `.ci/run full` uses.
+# Both tiers use about 2 GiB. The rest is for the outside suites, and for other versions of the dependencies.
 max_cache_mib=${MAX_CACHE_MIB:-10240}
 
 # Prints a short checksum of its input, for the name of an entry.
