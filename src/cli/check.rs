@@ -177,6 +177,6 @@ fn parse(command: &clap::Command, line: &[OsString]) -> Result<ServeArgs, String
         // The paragraphs after the first one are about the usage.
         let text = error.to_string();
         let first = text.trim_start_matches("error: ").split("\n\n").next().unwrap_or_default();
-        format!("{}; see etcd --help", first.split_whitespace().collect::<Vec<_>>().join(" "))
+        format!("{}; see etcd --help-all", first.split_whitespace().collect::<Vec<_>>().join(" "))
     })
 }

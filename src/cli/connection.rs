@@ -113,7 +113,7 @@ pub(super) fn warnings(variables: &[Variable]) -> Vec<String> {
     let unknown =
         variables.iter().filter(|it| !it.is_link() && it.flag_of_tools().is_some_and(is_unknown));
     let warning = |it: &Variable| {
-        format!("ignoring unknown environment variable {}; etcd --help lists them", it.name)
+        format!("ignoring unknown environment variable {}; etcd --help-all lists them", it.name)
     };
     unknown.map(warning).collect()
 }

@@ -1,18 +1,21 @@
-//! The layout of the help: `-h` fits on a screen, and `--help` has everything.
+//! The layout of the help: `-h` fits on a screen, and the `--help` of a command has everything.
 //!
 //! | | `-h` | `--help` |
 //! |---|---|---|
 //! | commands | their names, a line for each group | described, in groups |
-//! | flags with a heading | their names; for a machine, only the headings | described, in groups |
+//! | flags with a heading | their names; for a machine, none | described, in groups |
 //! | other flags | described, as many as fit; the names of the rest | described |
 //! | examples | if they fit | all |
+//!
+//! The program itself has too many flags for that. Its `--help` only describes the commands, on two
+//! screens, and its `--help-all` has everything.
 //!
 //! Only the help is printed from this layout. Errors, completions and man pages are not.
 
 use std::ffi::OsString;
 use std::fmt::Write as _;
 
-use clap::{Arg, Command};
+use clap::{Arg, ArgAction, Command};
 
 /// The size of a screen.
 const LINES: usize = 24;
@@ -32,19 +35,54 @@ const GROUPS: [(&str, &[&str]); 6] = [
 const TEMPLATE: &str =
     "{about-with-newline}\n{usage-heading} {usage}\n\n{before-help}{all-args}{after-help}";
 
+/// The template of the program's `--help`, which describes no flags.
+const OVERVIEW_TEMPLATE: &str = "{about-with-newline}\n{usage-heading} {usage}{after-help}";
+
+/// The end of the program's `--help`.
+const MORE_HELP: &str = "\
+Without a command, etcd runs a machine. With no options it serves clients at
+127.0.0.1:4001 and keeps its data in ./default.etcd.
+
+More help:
+  etcd COMMAND --help   Flags and examples of a command
+  etcd -h               Basic flags of a machine
+  etcd --help-all       All flags of a machine, variables and exit statuses";
+
+/// The name of the flag that prints everything.
+const HELP_ALL: &str = "help-all";
+
+/// Returns the flag `--help-all`.
+pub(super) fn flag_for_all() -> Arg {
+    Arg::new(HELP_ALL)
+        .long(HELP_ALL)
+        .action(ArgAction::HelpLong)
+        .help("Print help with all flags of a machine")
+}
+
 /// Lays out the help of the program and of the commands that a line names.
 pub(super) fn laid_out(root: Command, line: &[OsString]) -> Command {
     let (short, long) = list_commands(&root);
-    let headings = headings(&root).join(", ");
+    let root = root
+        .override_usage("etcd [OPTIONS]    run a machine\n       etcd <COMMAND>")
+        .mut_subcommands(|command| fitted(command, line).hide(true));
+    if asks_for_overview(line) {
+        return root.help_template(OVERVIEW_TEMPLATE).after_help(format!("{long}\n\n{MORE_HELP}"));
+    }
+
     let examples = root.get_after_help().cloned().unwrap_or_default();
     root.help_template(TEMPLATE)
-        .override_usage("etcd [OPTIONS]    run a machine\n       etcd <COMMAND>")
         .before_help(short)
         .before_long_help(long)
-        .after_help(format!("In --help: {headings}"))
+        .after_help("All flags of a machine: etcd --help-all")
         .after_long_help(examples)
         .mut_args(fold_if_grouped)
-        .mut_subcommands(|command| fitted(command, line).hide(true))
+        .mut_arg(HELP_ALL, |flag| flag.hide_short_help(true))
+}
+
+/// Returns whether a line asks for the long help, but not for all of it.
+fn asks_for_overview(line: &[OsString]) -> bool {
+    let has = |word: &str| line.iter().any(|given| given == word);
+    (has("--help") || has("help")) && !has("--help-all")
 }
 
 /// Returns the commands in their groups, for the short and for the long help.

@@ -101,10 +101,14 @@ use settings::{MergedSettings, SettingError, is_tool, merge};
 use status::StatusArgs;
 use tls_args::current_flag;
 
+/// The flags that only print something, and so work despite invalid settings.
+const INFORMING_FLAGS: [&str; 5] = ["-h", "--help", "--help-all", "-V", "--version"];
+
 /// A replicated key-value store that keeps every change in a log
 #[derive(Debug, Parser)]
 #[command(name = "etcd", version = version::text())]
 #[command(args_conflicts_with_subcommands = true, max_term_width = 100)]
+#[command(arg = help::flag_for_all())]
 #[command(
     after_help = "Without a command, etcd runs a machine. With no options it serves clients at\n\
                   127.0.0.1:4001 and keeps its data in ./default.etcd. A SIZE is a number of\n\
@@ -242,9 +246,7 @@ impl Cli {
             let merged = stray_mirror::settings_without_it(&command, &line, &variables);
             let MergedSettings { line, warnings, errors, overridden_dirs } =
                 merged.unwrap_or_else(|| merge(&command, line, variables));
-            let asks = line
-                .iter()
-                .any(|it| ["-h", "--help", "-V", "--version"].iter().any(|flag| it == flag));
+            let asks = line.iter().any(|word| INFORMING_FLAGS.iter().any(|flag| word == flag));
             if !errors.is_empty() && !asks {
                 return Err(SettingError(itertools::join(errors, "; ")).into());
             }

@@ -338,7 +338,8 @@ fn variables_of_kubernetes_and_of_clients_are_no_settings() {
     command.env("ETCDCTL_CERT_FILE", "a.crt").env("ETCD_SNAPSHOT_COUNT", "10000");
     let _server = Server::start_command(command.env("ETCD_CLIENT_CERT_AUTH", "false"));
 
-    for args in [&["--version"][..], &["--help"], &["set", "/a", "1", "-d", "default.etcd"]] {
+    let set = ["set", "/a", "1", "-d", "default.etcd"];
+    for args in [&["--version"][..], &["--help"], &["--help-all"], &set] {
         let mut command = etcd(args);
         command.env("ETCD_CERT_FILE", "a.crt").env("ETCD_INITIAL_CLUSTER_STATE", "new");
         let output = command.current_dir(dir.path()).output().unwrap();

@@ -1,4 +1,5 @@
-//! The help: `-h` fits on a screen, and `--help` describes everything, in groups.
+//! The help: `-h` fits on a screen, and `--help` describes everything, in groups. For the program itself,
+//! `--help` fits on two screens, and `--help-all` describes everything.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use clap::CommandFactory as _;
@@ -18,7 +19,8 @@ fn short_help_fits_on_a_screen_and_no_help_omits_a_flag() {
     let cli = Cli::command();
     let mut commands = vec![(Vec::new(), &cli)];
     while let Some((path, command)) = commands.pop() {
-        let (short, long) = (help(&path, "-h"), help(&path, "--help"));
+        let short = help(&path, "-h");
+        let long = help(&path, if path.is_empty() { "--help-all" } else { "--help" });
         assert!(short.lines().count() <= 24, "{short}");
         for line in short.lines().chain(long.lines()) {
             assert!(line.chars().count() <= 80, "{path:?}: {line}");
@@ -45,11 +47,34 @@ fn commands_and_flags_are_grouped() {
         short.contains("\n  Keys          get, set (put), delete (rm), list (ls), "),
         "{short}"
     );
-    let long = help(&[], "--help");
+    let long = help(&[], "--help-all");
     assert!(long.contains("--listen-client-urls") && !short.contains("-urls"), "{short}");
     for heading in ["Keys", "Security", "Network", "Storage", "TLS"] {
         assert!(long.contains(&format!("\n\n{heading}:\n")), "{heading}: {long}");
     }
     assert!(help(&["get"], "-h").contains("\nConnection: -u/--url "));
     assert!(help(&["get"], "--help").contains("\nConnection:\n  -u, --url "));
+}
+
+#[test]
+fn help_of_the_program_fits_on_two_screens_and_leads_to_all_flags() {
+    let overview = help(&[], "--help");
+    assert!(overview.lines().count() <= 60, "{overview}");
+    assert!(overview.lines().all(|line| line.chars().count() <= 80), "{overview}");
+    let cli = Cli::command();
+    for command in cli.get_subcommands() {
+        let about = command.get_about().unwrap().to_string();
+        assert!(overview.contains(&about), "{about}: {overview}");
+    }
+    for other_form in ["help", "-help"] {
+        assert_eq!(help(&[], other_form), overview, "{other_form}");
+    }
+
+    assert!(overview.contains("\n  etcd --help-all "), "{overview}");
+    assert!(help(&[], "-h").ends_with(": etcd --help-all\n"));
+    let all = help(&[], "--help-all");
+    for flag in cli.get_arguments().filter(|flag| !flag.is_hide_set()) {
+        let name = flag.get_long().unwrap();
+        assert!(all.contains(&format!("--{name}")), "{name}: {all}");
+    }
 }

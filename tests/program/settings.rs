@@ -28,7 +28,10 @@ fn flags_can_be_set_in_the_environment_and_in_a_file() {
     let refused = etcd(&["--config", file.to_str().unwrap()]).output().unwrap();
     let printed = String::from_utf8(refused.stderr).unwrap();
     assert_eq!(refused.status.code(), Some(2), "{printed}");
-    assert!(printed.ends_with("etcd.toml: colour: unknown flag; see etcd --help\n"), "{printed}");
+    assert!(
+        printed.ends_with("etcd.toml: colour: unknown flag; see etcd --help-all\n"),
+        "{printed}"
+    );
 }
 
 #[test]

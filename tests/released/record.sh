@@ -33,7 +33,8 @@ fill() {
 
 "$program" --version >version.txt
 flags=(-d data -n recorded -c 0 -s 0 -m 4 --segment-bytes 8KiB --checkpoint-bytes 500 --ballast-bytes 0)
-if "$program" --help | grep -e --backup-retain >/dev/null; then
+# Up to 0.8.0, --help has all flags.
+if { "$program" --help-all 2>/dev/null || "$program" --help; } | grep -e --backup-retain >/dev/null; then
   flags+=(--backup-to shortened --backup-interval 100ms --backup-retain 3s)
 fi
 "$program" "${flags[@]}" 2>"$log" &

@@ -51,7 +51,7 @@ pub(super) fn read(
         {
             // `-disk-reserve=1MiB` would mean `-d isk-reserve=1MiB`, and `-initial-cluser` would mean `-i -n itial-cluser`.
             merged.errors.push(SettingError(format!(
-                "{written} has one dash, but long flags need two; see etcd --help"
+                "{written} has one dash, but long flags need two; see etcd --help-all"
             )));
             continue;
         } else {

@@ -218,7 +218,7 @@ impl<'c> Merger<'c> {
             (_, Some(Fate::Ignored), _) | (_, _, Source::Yaml) => {
                 self.ignored.push(setting.place.clone());
             }
-            (_, _, Source::Toml) => return Err("unknown flag; see etcd --help".to_owned()),
+            (_, _, Source::Toml) => return Err("unknown flag; see etcd --help-all".to_owned()),
             // clap adds the flags for the help and the version itself.
             (_, _, Source::Line) if !is_off => {
                 self.merged.line.push(format!("--{}", setting.name).into());

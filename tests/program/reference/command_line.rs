@@ -59,7 +59,8 @@ fn subcommands(command: &Command) -> impl Iterator<Item = &Command> {
 }
 
 fn arguments(command: &Command) -> impl Iterator<Item = &Arg> {
-    let is_generic = |argument: &Arg| matches!(argument.get_long(), Some("help" | "version"));
+    let is_generic =
+        |argument: &Arg| matches!(argument.get_long(), Some("help" | "help-all" | "version"));
     command.get_arguments().filter(move |it| !it.is_hide_set() && !is_generic(it))
 }
 
