@@ -227,6 +227,7 @@ impl Cli {
         etcdctl_commands::refuse_line(&line)?;
         let (paths, variables) = (PathResolver::default(), environment::read(std::env::vars_os()));
         let mut command = paths.install(Self::command());
+        suggestions::refuse_without_group(&command, &line)?;
         let line = etcdctl::move_global_flags(&command, line);
         let (cli, warnings) = if is_tool(&command, &line) {
             command = etcdctl::with_key_alias(command);

@@ -90,6 +90,32 @@ fn misspelled_name_gets_no_destructive_suggestion() {
 }
 
 #[test]
+fn subcommand_without_its_group_names_what_was_meant() {
+    for (line, expected) in [
+        ("replay log.jsonl --at 5", "replay is a subcommand; run etcd log replay"),
+        ("help replay", "replay is a subcommand; run etcd log replay"),
+        ("export --help", "export is a subcommand; run etcd log export, or etcd ca export"),
+        ("--endpoints a:1 lead b", "lead is a subcommand; run etcd machine lead"),
+        ("disable", "disable is a subcommand; see etcd auth disable --help"),
+    ] {
+        assert_eq!(refusal(line), format!("error: {expected}\n"), "{line}");
+    }
+}
+
+#[test]
+fn each_subcommand_is_found_without_its_group() {
+    let cli = Cli::command();
+    for group in cli.get_subcommands() {
+        for name in group.get_subcommands().map(clap::Command::get_name) {
+            if cli.find_subcommand(name).is_none() {
+                let error = refusal(name);
+                assert!(error.contains(&format!("etcd {} {name}", group.get_name())), "{error}");
+            }
+        }
+    }
+}
+
+#[test]
 #[ignore = "slow_machine: builds etcd 3.7"]
 fn each_command_of_etcdctl_and_etcdutl_exists_or_is_answered() {
     let mut count = 0;
