@@ -80,7 +80,7 @@ function summary({ actions, change }) {
     if (parts.length > 0) parts.push(el("span.verb", ", "));
     parts.push(el("span.verb", `${count.toLocaleString()} `), what({ action }));
   }
-  if (change.restored !== undefined) parts.push(el("span.verb", ` by a revert to #${change.restored}`));
+  if (change.restored !== undefined) parts.push(el("span.verb", ` by an undo to #${change.restored}`));
   return parts;
 }
 

@@ -11,7 +11,7 @@ export const isSystem = (key) => key === "/_etcd" || key.startsWith("/_etcd/");
 /** Renders the word for what an event did. */
 export function what({ action, restored = undefined }) {
   const word = WORDS[action] ?? action.toLowerCase();
-  const text = restored === undefined ? word : `${word} by a revert to #${restored}`;
+  const text = restored === undefined ? word : `${word} by an undo to #${restored}`;
   return el("span", { className: action === "SET" ? "verb" : "verb bad" }, text);
 }
 

@@ -145,8 +145,8 @@ export class Key {
   /** Names the point in time that is shown. */
   past(key, at, logged, isThere) {
     return el("div.then", el("span", `State after #${at}`, logged ? [", ", time(logged)] : ""),
-      // Any time before the first command leads to #0, and reverting to that would delete every key. So would a state before a mirror's first copy.
-      isThere && at >= (firstCopy() ?? 1) && (account.root || mirror.source) && !isSystem(key) ? button({ id: "restore", onclick: () => this.writes.revert(key, at) }, "Revert to this state…") : null,
+      // Any time before the first command leads to #0, and an undo to that state would delete every key. So would a state before a mirror's first copy.
+      isThere && at >= (firstCopy() ?? 1) && (account.root || mirror.source) && !isSystem(key) ? button({ id: "restore", onclick: () => this.writes.revert(key, at) }, "Undo later changes…") : null,
       button({ onclick: () => this.go({ at: null, from: null }) }, "Back to now"));
   }
 

@@ -221,7 +221,7 @@ const shortcuts = new Map([
   ["/", ["Search", startSearch]],
   ["n", ["New key", () => byId("new").click()]],
   ["e", ["Edit the value", () => (byId("value") ?? byId("file"))?.focus()]],
-  ["r", ["Find and revert", () => byId("revert").click()]],
+  ["r", ["Find and undo", () => byId("revert").click()]],
   ["u", ["Go to Undo in the message", () => byId("undo")?.focus()]],
   ["t", ["Go to the tree", () => tree.element.focus()]],
   ["v", ["Go to the details", () => enter(detail)]],

@@ -84,7 +84,7 @@ export function undoCommand({ key = undefined, exact = undefined, ...fields }) {
   const flag = (option, value) => (value === true ? option : /^-/.test(value) ? `${option}=${quoted(value)}` : `${option} ${quoted(String(value))}`);
   const flags = Object.entries({ exact: exact !== undefined, ...fields, "write-to": mirror.source })
     .flatMap(([option, values]) => [values].flat().filter((value) => value || value === 0).map((value) => flag(`--${option}`, value)));
-  if ([name, fields.match, fields.skip].join().includes("\0")) return el("p.bad", "A command cannot name a key with a NUL byte. Revert its directory.");
+  if ([name, fields.match, fields.skip].join().includes("\0")) return el("p.bad", "A command cannot name a key with a NUL byte. Undo the changes of its directory.");
   const words = [...flags, flag("-u", location.origin)];
   const text = ["etcd undo", ...(!name ? words : name[0] === "-" ? [...words, "--", quoted(name)] : [quoted(name), ...words])].join(" ");
   return el("div", { id: "command" },

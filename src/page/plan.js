@@ -85,7 +85,7 @@ export class Plan {
     const { head, changes, conflicts } = this;
     const isCut = changes.length > LISTED || conflicts.length > LISTED;
     fill(this.summary, head.before.map((step) => el("p.bad", `First, ${step}.`)), head.after.map((step) => el("p", `Afterwards, ${step}.`)),
-      el("p", `${count(changes.length)} to revert, ${conflicts.length} to leave alone.`, isCut && ` The first ${LISTED} of each are listed.`));
+      el("p", `${count(changes.length)} to undo, ${conflicts.length} to leave alone.`, isCut && ` The first ${LISTED} of each are listed.`));
     this.drawChanges();
     fill(this.left, conflicts.slice(0, LISTED).map(conflictRow));
 
@@ -119,8 +119,8 @@ export class Plan {
   label(send, verb) {
     const deleted = this.changes.filter(({ to }) => to === undefined).length;
     const others = this.changes.length - deleted;
-    const text = deleted === 0 ? `${verb} ${count(others)}` : `${others ? `${verb} ${count(others)} and` : "Revert:"} delete ${count(deleted)}`;
-    send.textContent = account.root ? text : "Only root can revert";
+    const text = deleted === 0 ? `${verb} ${count(others)}` : `${others ? `${verb} ${count(others)} and` : "Undo:"} delete ${count(deleted)}`;
+    send.textContent = account.root ? text : "Only root can undo";
     send.classList.toggle("danger", deleted > 0);
     send.disabled = !this.isCurrent || this.changes.length === 0 || !account.root || Boolean(mirror.source);
   }
@@ -154,7 +154,7 @@ export class Plan {
 
   /** Shows the result, and offers to undo it. */
   report({ changed, index }, done, message) {
-    const result = message ?? `Reverted ${count(changed)}, ${this.conflicts.length} left alone.`;
+    const result = message ?? `Undid ${count(changed)}, ${this.conflicts.length} left alone.`;
     const relapses = el("span");
     const onclick = () => this.takeBack(index, done).catch((error) => notify(error.message));
     notify([result, ...this.head.after.map((step) => ` Now ${step}.`), relapses], button({ id: "undo", onclick }, "Undo"));

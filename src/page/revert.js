@@ -32,7 +32,7 @@ const failed = ({ message }) => el("p", { role: "alert" }, /^From: \d+ Is Not R/
 /** Shows the dialog, at first for a key. `scope` is a directory that the user may read. */
 export async function revert(key, scope) {
   let plan = new Plan({});
-  const isSent = await dialog("Find and revert changes", (form, button, _, cancel) => {
+  const isSent = await dialog("Find and undo changes", (form, button, _, cancel) => {
     const result = el("div", { id: "found" });
     const preview = el("div.preview", result);
     if (mirror.source) withoutSending(button, cancel);
@@ -40,7 +40,7 @@ export async function revert(key, scope) {
     // A plan is only valid for the form as it was.
     const clear = () => {
       plan = new Plan({});
-      plan.onchange = () => plan.label(button, "Revert");
+      plan.onchange = () => plan.label(button, "Undo");
       plan.onchange();
       fill(result);
       return plan;

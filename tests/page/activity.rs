@@ -58,7 +58,7 @@ fn deletion_revert_and_transaction_are_one_entry_each() {
         &window,
         &[
             "3 keys: 2 set, 1 deleted",
-            &format!("450 keys in /many/deep: set by a revert to #{at}"),
+            &format!("450 keys in /many/deep: set by an undo to #{at}"),
             deletion,
             "450 keys in /many/deep: set",
             "/before: set 1",

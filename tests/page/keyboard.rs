@@ -111,15 +111,15 @@ fn deletion_is_found_and_reverted_with_few_keys() {
     has_focus(&window, "dialog [name=keys]", "");
     tab_to(&window, "[name=deleted]");
     window.press(&[" ", TAB, ENTER]);
-    shows(&window, "#found", "40 keys to revert");
+    shows(&window, "#found", "40 keys to undo");
 
     tab_to(&window, "#found li input");
     window.press(&[DOWN, " "]);
-    shows(&window, "#found", "39 keys to revert");
+    shows(&window, "#found", "39 keys to undo");
     has_focus(&window, "[value='/many/001']", "");
     assert_one_stop(&window, "#found");
     window.press(&[TAB, ENTER]);
-    shows(&window, "#message", "Reverted 39 keys");
+    shows(&window, "#message", "Undid 39 keys");
     assert_eq!(value(&server, "many/000"), "x");
     assert_eq!(value(&server, "many/001"), "");
 
@@ -159,7 +159,7 @@ fn shortcuts_lead_to_each_part_and_are_listed() {
     }
 
     window.press(&["?"]);
-    for line in ["rFind and revert", "aGo to the activity", "Home EndFirst or last row"] {
+    for line in ["rFind and undo", "aGo to the activity", "Home EndFirst or last row"] {
         shows(&window, "dialog", line);
     }
     assert_usable(&window, "shortcuts");

@@ -67,7 +67,7 @@ fn first_load_and_each_later_one_is_shown() {
     window.click("Preview");
     is_loading(&window, ".preview");
     release(&window);
-    shows(&window, "#found", "to revert");
+    shows(&window, "#found", "to undo");
     assert_eq!(window.errors(), Vec::<String>::new());
 }
 

@@ -159,7 +159,7 @@ fn previews_end_with_a_command_that_reverts_any_key_in_etcd() {
     shows(&window, "#children", "/kept");
     window.click("#revert");
     window.click("Preview");
-    shows(&window, "#found", "2 keys to revert");
+    shows(&window, "#found", "2 keys to undo");
     shows(&window, "#command", "etcd undo --all --from");
     window.click("#found [value='/kept']");
     shows(&window, "#command", "--skip /kept --plan");

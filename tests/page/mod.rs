@@ -116,7 +116,7 @@ fn key_can_be_changed_and_restored_and_other_windows_follow() {
     let address = one.run("return location.href");
     other.go(address.as_str().unwrap());
     other.until("document.querySelector('#detail pre')?.textContent === '80'");
-    one.click("Revert to this state…");
+    one.click("Undo later changes…");
     one.click("Change 1 key");
     one.until("document.querySelector('#value')?.value === '80'");
     assert_eq!(value(&server, "app/port"), "80");
@@ -133,11 +133,11 @@ fn states_can_be_compared_and_a_directory_restored() {
     let server = server(&dir);
     let window = browser.open(&format!("{}/?key=/app&at=4&from=6", server.url), WIDE);
     window.until("document.querySelector('#changed')?.textContent.includes('/app/config')");
-    window.click("Revert to this state…");
+    window.click("Undo later changes…");
     window.until("document.querySelector('dialog .main')?.disabled");
     window.write("#confirm", "/app");
     window.click("dialog .main");
-    window.until("document.querySelector('#message').textContent.includes('Reverted')");
+    window.until("document.querySelector('#message').textContent.includes('Undid')");
     assert_eq!(server.get("/v1/keys/app/config").status, 404);
     // Compares two versions of a key by their JSON structure.
     window.go(&format!("{}/?key=/app/config", server.url));
@@ -294,7 +294,7 @@ fn page_is_accessible() {
         has_loaded(&window);
         match opened {
             "" => {}
-            "restore" => window.click("Revert to this state…"),
+            "restore" => window.click("Undo later changes…"),
             button => window.click(&format!("#{button}")),
         }
         assert_accessible(&window, page);

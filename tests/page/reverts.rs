@@ -41,8 +41,8 @@ fn changes_of_a_user_and_deleted_keys_are_previewed_and_reverted() {
     shows("#found .add", "first");
     assert_accessible(&window, "revert");
     root.set("/unrelated", "1");
-    window.click("Revert 1 key");
-    shows("#message", "Reverted 1 key, 1 left alone");
+    window.click("Undo 1 key");
+    shows("#message", "Undid 1 key, 1 left alone");
     assert_eq!([value("/app/%3Cb%3E").body, value("/app/port").body], ["first", "fixed"]);
     window.click("#undo");
     shows("#message", "Undone.");
@@ -52,10 +52,10 @@ fn changes_of_a_user_and_deleted_keys_are_previewed_and_reverted() {
     window.write("[name=keys]", "/*/**");
     window.click("[name=deleted]");
     window.click("Preview");
-    shows("#found", "2 keys to revert");
+    shows("#found", "2 keys to undo");
     window.click("#found [value='/old/b']");
-    window.click("Revert 1 key");
-    shows("#message", "Reverted 1 key");
+    window.click("Undo 1 key");
+    shows("#message", "Undid 1 key");
     assert_eq!((&*value("/old/*").body, value("/old/b").status), ("first", 404));
     assert_eq!(errors(&window), Vec::<String>::new());
 }
@@ -85,18 +85,18 @@ fn exactly_the_shown_plan_is_applied_however_long_it_is() {
 
     preview();
     server.anonymous_client().set("/app/301", "hotfix");
-    window.click("Revert 302 keys");
+    window.click("Undo 302 keys");
     shows("body", "The plan was outdated");
-    shows("dialog", "301 keys to revert");
+    shows("dialog", "301 keys to undo");
     window.click("Cancel");
     assert_eq!(keys(), 0);
 
     preview();
     window.click("#found [value='/app/000']");
-    shows("#found", "300 keys to revert, 1 to leave alone");
+    shows("#found", "300 keys to undo, 1 to leave alone");
     window.click("#include-lease");
-    window.click("Revert 301 keys");
-    shows("#message", "Reverted 301 keys, 0 left alone");
+    window.click("Undo 301 keys");
+    shows("#message", "Undid 301 keys, 0 left alone");
     assert_eq!(keys(), 300);
     assert_eq!(server.get("/v1/keys/app/000").status, 404);
     assert!(server.get("/v1/keys/app/session").body.contains("expiration"));
@@ -148,15 +148,15 @@ fn default_span_leaves_the_takeover_alone_and_the_button_counts_deletions() {
         window.run("return [...document.querySelectorAll('#found li, dialog .main')].map((it) => it.textContent)")
     };
     window.click("#revert");
-    let since = json!(["/a will change", "/new will be deleted", "Revert 1 key and delete 1 key"]);
+    let since = json!(["/a will change", "/new will be deleted", "Undo 1 key and delete 1 key"]);
     assert_eq!(preview(), since);
     assert_accessible(&window, "revert that deletes");
     window.run("document.querySelector('[name=from]').value = '1'");
-    assert_eq!(preview()[3], "Revert: delete 3 keys");
+    assert_eq!(preview()[3], "Undo: delete 3 keys");
     window.run("document.querySelector('[name=from]').value = 'yesterday'");
     assert_eq!(preview(), since);
     window.click("#found [value='/a']");
-    window.click("Revert: delete 1 key");
+    window.click("Undo: delete 1 key");
     window.until("document.querySelector('#undo')");
     assert_eq!(["a", "b", "new"].map(|key| crate::page::value(&server, key)), ["new", "old", ""]);
 }
@@ -186,13 +186,13 @@ fn undo_of_a_deletion_shows_a_hazard_and_names_what_did_not_stay() {
     window.click("#undo");
     shows("dialog", "will be left alone: its namespace");
     window.click("#include-orphan");
-    shows("dialog", "1 key to revert");
+    shows("dialog", "1 key to undo");
 
     // The page reads the keys again when this test lets it.
     window.run("const real = setTimeout; window.held = [];
         window.setTimeout = (later, delay) => (delay === 3000 ? held.push(later) : real(later, delay))");
     window.click("dialog .main");
-    shows("#message", "Reverted 1 key");
+    shows("#message", "Undid 1 key");
     assert_eq!(delete(POD), 200);
     window.run("held.forEach((later) => later())");
     shows("#message", "did not stay: /registry/pods/shop/web was deleted again");
