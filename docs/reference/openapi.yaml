@@ -552,7 +552,7 @@ paths:
     post:
       operationId: revert
       tags: [undo]
-      summary: Revert keys in one step, without a plan
+      summary: Undo changes in one step, without a plan
       description: Select the changes with `at` or `from`.
       parameters: *revertParameters
       requestBody:
@@ -1496,7 +1496,7 @@ components:
         by: {type: string, description: The user who made it.}
         client: {type: string, description: 'Without a user, the address of the client.'}
         machine: {type: string, description: The machine that made it.}
-        restored: {$ref: '#/components/schemas/Count', description: 'For a revert, the index that it went back to.'}
+        restored: {$ref: '#/components/schemas/Count', description: 'For an undo, the index that it went back to.'}
         revision: {$ref: '#/components/schemas/Count', description: Its revision of etcd v3.}
         manager: {type: string, description: The field manager of Kubernetes.}
     Erased:
@@ -1649,7 +1649,7 @@ components:
 
     Selection:
       type: object
-      description: The keys and changes of an undo or a revert. `key`, `exact`, `match` and `all` replace the path.
+      description: The keys and changes of an undo. `key`, `exact`, `match` and `all` replace the path.
       properties:
         key: {type: array, items: {type: string}, description: These keys and those below them.}
         exact: {type: array, items: {type: string}, description: The same for keys as they are written.}

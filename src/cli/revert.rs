@@ -69,7 +69,7 @@ pub(super) struct RevertArgs {
     /// ended, the time that they had left
     #[arg(long, verbatim_doc_comment)]
     leases: bool,
-    /// Revert only if no key has changed after the
+    /// Undo only if no key has changed after the
     /// command with this index
     #[arg(long, value_name = "INDEX", verbatim_doc_comment)]
     if_index: Option<u64>,
@@ -84,18 +84,18 @@ pub(super) struct RevertArgs {
     write: Box<WriteArgs>,
 }
 
-/// The keys to revert.
+/// The keys to undo.
 #[derive(Debug, Args)]
 struct SelectionArgs {
-    /// Keys or directories to revert
+    /// Keys or directories to undo
     /// [default with --command or --by: all keys]
     #[arg(value_name = "KEY", verbatim_doc_comment)]
     keys: Vec<String>,
-    /// Revert the keys that match: * is any text in
+    /// Undo the keys that match: * is any text in
     /// one part, ** any parts. Can be repeated
     #[arg(long = "match", value_name = "PATTERN", verbatim_doc_comment)]
     patterns: Vec<KeyPattern>,
-    /// Revert all keys, also those outside /
+    /// Undo all keys, also those outside /
     #[arg(long, conflicts_with_all = ["keys", "patterns"])]
     all: bool,
     /// Only bring back keys that are deleted
@@ -114,7 +114,7 @@ impl SelectionArgs {
         if self.all || implies_all {
             return Ok(vec![KeyName::all()]);
         }
-        let why = "no keys to revert: add <KEY|--all> or --match <PATTERN>\n";
+        let why = "no keys to undo: add <KEY|--all> or --match <PATTERN>\n";
         Err(clap::Error::raw(ErrorKind::MissingRequiredArgument, why))
     }
 }

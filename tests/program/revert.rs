@@ -25,9 +25,9 @@ fn changes_of_a_user_are_undone_and_conflicts_are_listed() {
         format!("! /app/\\u{{1b}} is left alone: changed by root in command {between}\n");
     let preview = quiet(run("revert --by alice --from -1h --dry-run"));
     assert_eq!(preview, format!("~ /app/a = \"1\", was \"2\"\n{conflict}"));
-    assert_eq!(noted(run("revert --by alice --from -1h"), 5, "reverted 1 of 2 keys"), conflict);
+    assert_eq!(noted(run("revert --by alice --from -1h"), 5, "undid 1 of 2 keys"), conflict);
     assert_eq!(quiet(run("get /app/a")) + &quiet(run("get /app/\x1b")), "1\n4\n");
-    noted(run("revert --by alcie --from 00:00"), 0, "nothing to revert");
+    noted(run("revert --by alcie --from 00:00"), 0, "nothing to undo");
 }
 
 #[test]

@@ -40,7 +40,7 @@ pub enum KeyError {
     #[error("{} has no history: it never existed, or has not changed in the history that is kept{}", Printable(.0), slash_hint(.0))]
     NoHistory(KeyPath),
     /// Neither the present state nor the history contains the key, or a key below it.
-    #[error("{} never existed in the history that is kept; nothing was reverted{}", Printable(.0), slash_hint(.0))]
+    #[error("{} never existed in the history that is kept; nothing was undone{}", Printable(.0), slash_hint(.0))]
     NeverExisted(KeyPath),
     /// An erasure names a path, but only the key as it is written has a history.
     #[error(
@@ -58,7 +58,7 @@ pub enum KeyError {
     #[error("condition failed: {0}")]
     Condition(String),
     /// A revert has left keys alone.
-    #[error("reverted {reverted} of {} keys; the others have conflicts", reverted + left)]
+    #[error("undid {reverted} of {} keys; the others have conflicts", reverted + left)]
     Conflicts {
         /// The number of keys with a conflict.
         left: usize,

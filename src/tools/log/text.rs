@@ -314,7 +314,7 @@ impl fmt::Display for OriginText<'_> {
             AddressText(*address).fmt(f)?;
         }
         if let Some(index) = restored {
-            write!(f, ", restored to {index}")?;
+            write!(f, ", by an undo to {index}")?;
         }
         match machine {
             Some(name) => write!(f, ", by machine {}", Printable(name)),

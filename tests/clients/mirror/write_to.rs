@@ -95,9 +95,9 @@ fn parts_stop_at_a_conflict_and_continue(pair: &Pair) {
     let stopped = ends(&revert_to(pair, &url, &words), 5, "/larger/299 has changed");
     let written =
         contents(&source).iter().filter(|[_, value]| value.to_string().len() > 99).count();
-    assert!(written > 0 && stopped.contains(&format!("reverted {written} of 300")), "{stopped}");
+    assert!(written > 0 && stopped.contains(&format!("undid {written} of 300")), "{stopped}");
     let rest = 299 - written;
-    ends(&revert(pair, &words), 5, &format!("reverted {rest} of {} keys", rest + 1));
+    ends(&revert(pair, &words), 5, &format!("undid {rest} of {} keys", rest + 1));
     assert_eq!(text(&get(&source, "/larger/299")["value"]), "new");
     let done = result(&revert(pair, &format!("/large --at rev:{at} --in-parts")));
     assert_eq!((&done["changed"], &done["transactions"]), (&json!(200), &json!(2)));
@@ -173,7 +173,7 @@ fn conflict_writes_nothing_and_a_lost_connection_is_not_retried() {
         let words = format!("/app --at rev:{}", delete_below(&source, "/app"));
         let url = relay(&pair, ("/app/000", 1), |source| source.put("/app/049", "new").is_object());
         let messages = ends(&revert_to(&pair, &url, &words), 5, "/app/049 has changed");
-        assert!(messages.contains(&format!("reverted 0 of {count} keys")), "{messages}");
+        assert!(messages.contains(&format!("undid 0 of {count} keys")), "{messages}");
         assert_eq!(contents(&source).len(), 1);
     }
     let words = format!("/app --from rev:{} --to -0s", pair.catch_up());
@@ -192,7 +192,7 @@ fn conflict_after_the_check_of_a_nested_transaction_is_reported_with_what_is_wri
     let words = format!("/app --at rev:{}", delete_below(&source, "/app"));
     // The flat transaction, which is too large, names the key three times, and the check twice.
     let url = relay(&pair, ("/app/049", 6), |source| source.put("/app/049", "new").is_object());
-    ends(&revert_to(&pair, &url, &words), 5, "reverted 149 of 150 keys");
+    ends(&revert_to(&pair, &url, &words), 5, "undid 149 of 150 keys");
     assert_eq!(text(&get(&source, "/app/049")["value"]), "new");
 }
 

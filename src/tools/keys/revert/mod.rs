@@ -171,7 +171,7 @@ async fn remaining_conflicts(
 /// Logs that nothing was found, since a pattern, a user or an index may be mistyped.
 fn warn_of_empty_selection(query: &RevertQuery) {
     if query.whole_subtree().is_none() {
-        tracing::warn!("nothing to revert: no change matches, or all are undone already");
+        tracing::warn!("nothing to undo: no change matches, or all are undone already");
     }
 }
 
@@ -190,7 +190,7 @@ fn warn_of_hazards(response: &Response) {
     }
     let steps = response.header("x-etcd-steps");
     if !steps.is_empty() {
-        tracing::warn!("before such a revert, {}", Printable(steps));
+        tracing::warn!("before such an undo, {}", Printable(steps));
     }
 }
 

@@ -149,12 +149,7 @@ impl Writer {
                 }
             }
             batch = self.next_batch(spool).inspect_err(|_| {
-                tracing::error!(
-                    "reverted {} of {}; {}",
-                    self.changed,
-                    keys(self.total),
-                    self.again
-                );
+                tracing::error!("undid {} of {}; {}", self.changed, keys(self.total), self.again);
             })?;
         }
         Ok(())
@@ -181,7 +176,7 @@ impl Writer {
         };
         let url = &self.endpoint.url;
         let again = &self.again;
-        let done = format!("; reverted {} of {}", self.changed, keys(self.total));
+        let done = format!("; undid {} of {}", self.changed, keys(self.total));
         let name = |key: &[u8]| Printable(KeyPath::from_bytes(key).unwrap_or_else(KeyPath::top));
         Err(match error {
             TxnError::Conflict(key) => KeyError::Condition(format!(
