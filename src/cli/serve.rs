@@ -322,8 +322,10 @@ pub(super) struct ServeArgs {
     #[arg(long = "config", value_name = "FILE")]
     _config: Option<PathBuf>,
 
-    /// Create no cluster if a setting that -d
-    /// overrides names a directory with data
+    /// Refuse to create a cluster if there is
+    /// older data elsewhere: in the directory
+    /// that a variable or a configuration file
+    /// names, or in default.etcd below -d
     #[arg(long, verbatim_doc_comment)]
     #[arg(help_heading = "Storage")]
     only_store: bool,

@@ -182,7 +182,7 @@ codes! {
         see "runbooks.md#the-disk-is-full";
     /// The disk is too small for `--retain`.
     RetainDoesNotFit = "retain-does-not-fit", Warning,
-        noticed "a second; for an age, a thirtieth of it",
+        noticed "a second for a size; a day for `30d`",
         see "operate/disk.md#how-much-history-to-keep";
     /// The continuous backup has lost history that the machine cannot replace.
     BackupDamaged = "backup-damaged", Warning,
