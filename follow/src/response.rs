@@ -13,6 +13,9 @@ use crate::lines::{Lines, Unread};
 /// The maximum length of an error message, in bytes.
 const MAX_MESSAGE_BYTES: usize = 4 << 10;
 
+/// A function that rewrites the text of an error.
+pub(crate) type Reword = fn(&str) -> String;
+
 /// A response with any status.
 #[derive(Debug)]
 pub struct Response {
@@ -25,6 +28,7 @@ pub struct Response {
     /// The URL of the machine.
     pub url: String,
     pub(crate) unread: Option<Unread>,
+    pub(crate) reword: Option<Reword>,
 }
 
 impl Response {
@@ -74,7 +78,9 @@ impl Response {
 
     /// Returns the body of an error as one line of at most 4 KiB, with control characters escaped.
     pub fn message(&self) -> String {
-        let text = self.body.trim_ascii_end();
+        let body = self.body.trim_ascii_end();
+        let reworded = self.reword.map(|reword| reword(&String::from_utf8_lossy(body)));
+        let text = reworded.as_ref().map_or(body, String::as_bytes);
         let text = String::from_utf8_lossy(&text[..text.len().min(MAX_MESSAGE_BYTES)]);
         let mut message = String::new();
         for character in text.chars() {
@@ -111,7 +117,10 @@ impl Response {
     /// Returns whether a health check fails for the data limit. Releases before 0.8.0 say so only in its text.
     pub(crate) fn reports_data_limit(&self) -> bool {
         match self.header("x-etcd-condition") {
-            "" => self.is_temporary() && self.message().contains("Data Limit Reached"),
+            "" => {
+                self.is_temporary()
+                    && String::from_utf8_lossy(&self.body).contains("Data Limit Reached")
+            }
             condition => condition == "data-limit-reached",
         }
     }

@@ -71,6 +71,20 @@ async fn unavailable_machine_is_skipped() {
 }
 
 #[tokio::test]
+async fn error_text_is_reworded_in_the_message_but_not_in_the_body() {
+    timeout::begin();
+    let url = machine([response("400 Bad Request", "Not A File: /a\n")]).url;
+    let original = Client::new([url]).reword_errors(str::to_uppercase);
+    let mut clone = original.clone();
+    assert_eq!(clone.urls(), original.urls());
+
+    let refused = clone.send(Request::new(Method::GET, "/")).await.unwrap();
+    assert_eq!(refused.message(), "NOT A FILE: /A");
+    assert_eq!(refused.body, "Not A File: /a\n");
+    assert_eq!(refused.code(), "not-a-file");
+}
+
+#[tokio::test]
 async fn unanswered_preview_is_no_write_with_an_unknown_outcome() {
     timeout::begin();
     for dry_run in [true, false] {
