@@ -9,6 +9,7 @@ use etcd_follow::{
     Client, ClientError, Fault, Follower, Lines, Method, Request, Response, StatusCode,
 };
 
+use super::sentence::sentence;
 use super::starting;
 use crate::storage::data_dir::admin_socket_path;
 use crate::tls::TlsFileError;
@@ -104,9 +105,10 @@ pub enum TrustError {
     Password(#[source] io::Error),
 }
 
-/// Returns a client of these machines. At an admin socket, it waits for a machine that is starting.
+/// Returns a client of these machines, whose errors are sentences. At an admin socket, it waits for
+/// a machine that is starting.
 pub fn client_of(urls: Vec<String>) -> Client {
-    Client::new(urls).wait_for_socket(|socket, waited| {
+    Client::new(urls).reword_errors(sentence).wait_for_socket(|socket, waited| {
         starting::check(socket.parent().unwrap_or(socket), waited).map_err(io::Error::other)
     })
 }

@@ -98,7 +98,7 @@ fn only_places_of_a_queue_hold_a_lock() {
     }
     assert_eq!(run(&server, "app", &[]), (Some(0), String::new()));
     let (status, error) = run(&server, "/data", &[]);
-    assert!(status == Some(1) && error.contains("Not A File"), "{error}");
+    assert!(status == Some(1) && error.contains("not a file"), "{error}");
     let (status, error) = run(&server, "/queue", &[]);
     assert!(status == Some(5) && error.contains("by the client with the lease a"), "{error}");
     let leases = caller.succeed("lease/leases", &json!({}));

@@ -195,7 +195,7 @@ fn default_span_begins_with_the_kept_history() {
     }
     eventually("the oldest history is deleted", || server.get("/v1/top?from=3").status == 410);
     let error = refusal(&["top", "--from", "3", "-u", &server.url]);
-    assert!(error.contains("From: 3 Is No Longer Kept; The Oldest Is "), "{error}");
+    assert!(error.contains("from: 3 is no longer kept; the oldest is "), "{error}");
     let mut found = Value::Null;
     eventually("a read during which no history is deleted", || {
         found = serde_json::from_str(&server.get("/v1/top").body).unwrap_or_default();

@@ -337,7 +337,7 @@ fn retention_erases_only_what_is_old_and_compacted() {
         run(&["retain", "/db/", "0", "-u", &server.url]).contains("nothing has been compacted")
     );
     run(&["retain", "/app/", "1h", "-u", &server.url]);
-    assert!(try_run(&["retain", "/db/a", "1h", "-u", &server.url]).1.contains("Would Erase"));
+    assert!(try_run(&["retain", "/db/a", "1h", "-u", &server.url]).1.contains("would erase"));
     let writes = [
         ("/app/a", "young"),
         ("/app/a", "x"),

@@ -129,7 +129,7 @@ fn unfinished_upgrade_from_0_5_hands_over_where_it_can_and_is_undone() {
         }
         if cluster.leader() == old {
             let refused = cluster.machine("lead", one, one).unwrap_err();
-            assert!(refused.contains("Runs An Earlier Version"), "{refused}");
+            assert!(refused.contains("runs an earlier version"), "{refused}");
             check_members_wait_for_the_upgrade(cluster, one);
         }
         cluster.kill(old);

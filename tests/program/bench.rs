@@ -144,7 +144,7 @@ fn credentials_and_the_socket_of_a_machine_are_used() {
     enable_auth(&server);
     let refused = bench("put", &server.url, &[]);
     let error = String::from_utf8(refused.stderr).unwrap();
-    assert!(refused.status.code() == Some(1) && error.contains("User Or Token"), "{error}");
+    assert!(refused.status.code() == Some(1) && error.contains("user or token"), "{error}");
     let password = password.to_str().unwrap();
     let login = ["--user", "root", "--password-file", password, "--json", "--keys", "20"];
     results(&bench("get", &server.url, &login));

@@ -191,7 +191,7 @@ fn roles_are_granted_on_any_key() {
         ["-u", &server.url, "--user", "alice", "--password-file", password.to_str().unwrap()];
     let alice = |line: &str| run_with(line, &login);
     noted(root("role grant dev read service"), 0, "use --exact service");
-    noted(alice("get --exact service/web/1"), 1, "Not Permitted");
+    noted(alice("get --exact service/web/1"), 1, "not permitted: alice may not read");
     quiet(root("role revoke dev /service"));
     quiet(root("role grant dev readwrite --exact service"));
     assert!(quiet(root("role list")).contains("  service and below\n"));
@@ -200,7 +200,7 @@ fn roles_are_granted_on_any_key() {
     quiet(root("set --exact service/web/1 D"));
     let of_alice = quiet(root("history --by alice --limit 1"));
     assert!(of_alice.contains("= \"C\", by alice") && of_alice.lines().count() == 1, "{of_alice}");
-    noted(alice("list -r"), 1, "Not Permitted");
+    noted(alice("list -r"), 1, "not permitted: alice may not read");
     noted(root("role grant dev read /"), 0, " 1 key lies outside /;");
     assert_eq!(noted(alice("list -r"), 0, "may not read all keys"), "/app\n");
     quiet(root("role grant dev read --all"));
@@ -208,7 +208,7 @@ fn roles_are_granted_on_any_key() {
     assert_eq!(quiet(alice("list -r")), "/app\nservice/web/1\n");
     quiet(root("role revoke dev --all"));
     quiet(root("role revoke dev --exact service"));
-    noted(alice("get --exact service/web/1"), 1, "Not Permitted");
+    noted(alice("get --exact service/web/1"), 1, "not permitted: alice may not read");
 }
 
 #[test]

@@ -288,3 +288,17 @@ fn earlier_values_are_read_compared_and_restored() {
     assert_eq!(output(&revert), "");
     assert_eq!(output(&["get", "/app/port", "-u", url]), "80\n");
 }
+
+#[test]
+fn error_of_the_api_is_printed_as_a_sentence_with_the_case_of_its_key() {
+    let dir = TempDir::new().unwrap();
+    let server = Server::start(dir.path());
+    output(&["set", "/My Big App", "1", "-u", &server.url]);
+
+    let (status, error) = failure(&["set", "/My Big App/port", "80", "-u", &server.url]);
+    assert_eq!(error, "etcd: request refused: not a directory: /My Big App\n");
+    assert_eq!(status, 1);
+
+    let response = server.post("/v1/keys/My%20Big%20App/port", &[("value", "80")]);
+    assert_eq!(response.body, "Not A Directory: /My Big App\n");
+}

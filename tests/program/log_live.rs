@@ -97,7 +97,7 @@ fn running_machine_and_its_log_give_the_same_history() {
     let since = ["history", "/d", "-r", "--from", "-1s", "-u", &url];
     eventually("there was no change in the last second", || log(&since).is_empty());
     let gone = refusal(&["log", "history", "/d", "--from", "99", "-u", &url]);
-    assert!(gone.contains("From: 99 Is Not Reached"), "{gone}");
+    assert!(gone.contains("from: 99 is not reached"), "{gone}");
     let peer = refusal(&["log", "history", "/d", "-u", &server.peer_url]);
     assert!(peer.contains("not the client port of a machine"), "{peer}");
     assert!(server.stop("-TERM").0.success());

@@ -9,6 +9,7 @@ use super::api::{self, CONDITION_FAILED, LOCK, Operation, Requests};
 use super::counters::Fault;
 use super::plan::{Api, Plan, Workload};
 use crate::tools::keys::KeyError;
+use crate::tools::sentence::sentence;
 
 /// How much longer than the run the lease of locks in etcd 3 lives, in seconds.
 const LEASE_SPARE: u64 = 60;
@@ -79,7 +80,7 @@ async fn accepted(
         }
         status => {
             let Fault { kind, why } = Fault::refusal(status, &response);
-            Err((&Fault { kind, why: format!("{why}, from {url}") }).into())
+            Err((&Fault { kind, why: format!("{}, from {url}", sentence(&why)) }).into())
         }
     }
 }

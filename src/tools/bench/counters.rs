@@ -9,6 +9,7 @@ use etcd_follow::Response;
 
 use super::histogram::Histogram;
 use crate::tools::keys::KeyError;
+use crate::tools::sentence::sentence;
 use crate::util::error_chain::ErrorChain;
 use crate::util::printable::Printable;
 
@@ -175,7 +176,7 @@ impl Counters {
     /// Returns the most frequent failure.
     pub(super) fn main_fault(&self) -> Option<Fault> {
         let (&kind, main) = self.faults.iter().max_by_key(|(_, fault)| fault.count)?;
-        Some(Fault { kind, why: main.first.clone() })
+        Some(Fault { kind, why: sentence(&main.first) })
     }
 
     /// Adds the results of other workers.

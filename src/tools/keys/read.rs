@@ -14,6 +14,7 @@ use crate::api::v1::json;
 use crate::decode::{Decoded, MAX_OUTPUT_BYTES, Secrets};
 use crate::tools::client::{lines, read_request};
 use crate::tools::log::{HistoryQuery, remote, write_json_lines};
+use crate::tools::sentence::sentence;
 use crate::util::point_in_time::PointInTime;
 use crate::util::printable::{Printable, is_printable};
 use crate::util::scope::Scope;
@@ -304,7 +305,7 @@ fn ending(line: &[u8], error: serde_json::Error) -> KeyError {
         error: String,
     }
     match serde_json::from_slice(line) {
-        Ok(EndLine { error }) => KeyError::Refused(Printable(error).to_string()),
+        Ok(EndLine { error }) => KeyError::Refused(Printable(sentence(&error)).to_string()),
         Err(_) => error.into(),
     }
 }

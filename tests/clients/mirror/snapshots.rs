@@ -77,7 +77,7 @@ fn machine_directory_and_backup_give_the_same_past() {
     assert!(report.contains(&counts) && report.contains("--mark-compacted"), "{report}");
     let written = fs::read(dir.path().join("url.db")).unwrap();
     assert_refused(&dir, &format!("snapshot -u {url} url.db"), "url.db exists");
-    assert_refused(&dir, &format!("snapshot --at rev:999 -u {url} no.db"), "Is Not Reached");
+    assert_refused(&dir, &format!("snapshot --at rev:999 -u {url} no.db"), "is not reached");
     assert_refused(&dir, "snapshot save no.db", "run etcd snapshot FILE");
     run(&dir, &format!("snapshot --at {time} -d node socket.db")).unwrap();
     run(&dir, "snapshot -d node newest.db").unwrap();
@@ -108,7 +108,7 @@ fn only_root_gets_a_snapshot_with_the_passwords_of_that_time() {
     root.put("/a", "2");
     root.succeed("auth/user/changepw", &json!({"name": "alice", "password": "changed"}));
     let line = format!("snapshot --at rev:{at} -u {} old.db --user", server.url);
-    assert_refused(&dir, &format!("{line} alice:changed"), "Is Not root");
+    assert_refused(&dir, &format!("{line} alice:changed"), "is not root");
     run(&dir, &format!("{line} root:secret")).unwrap();
     let restored = restored_here(&dir, "old.db");
     Caller::of(&restored.url).log_in("alice", "secret");
@@ -186,7 +186,7 @@ fn trimmed_history_gives_what_is_kept() {
     }
     eventually("the oldest history is deleted", || server.get("/v1/top?from=3").status == 410);
     let keys = keys_at(&caller, 0);
-    assert_refused(&dir, "snapshot --at 3 -d node no.db", "Is No Longer Kept");
+    assert_refused(&dir, "snapshot --at 3 -d node no.db", "is no longer kept");
     eventually("a replay during which no history is deleted", || {
         run(&dir, "snapshot -d node running.db").is_ok()
     });
@@ -296,7 +296,11 @@ fn no_tool_returns_a_state_from_a_gap() {
     let gap = format!("The States Around It Are rev:{before} And rev:{after}");
     let points = [format!("rev:{}", before + 1), time];
     for point in &points {
-        assert_refused(&pair.dir, &format!("snapshot -d mirror no.db --at {point}"), &gap);
+        assert_refused(
+            &pair.dir,
+            &format!("snapshot -d mirror no.db --at {point}"),
+            &gap.to_lowercase(),
+        );
     }
     run(&pair.dir, &format!("snapshot -d mirror running.db --at rev:{after}")).unwrap();
     run(&pair.dir, "backup make backups -d mirror").unwrap();

@@ -54,7 +54,7 @@ fn undo_spares_a_hotfix_and_leases_and_can_be_undone() {
         .succeed("kv/put", &json!({"key": bytes("/app/leader"), "value": bytes("n2"), "lease": 7}));
     pair.catch_up();
     assert!(run(&pair, &format!("undo /app --at {at} --yes")).1.contains("add --write-to"));
-    assert!(undo(&pair, "--lost", 1).contains("Shows No Restore"));
+    assert!(undo(&pair, "--lost", 1).contains("shows no restore"));
 
     let mut asking = etcd(&["undo", "/app", "--at", &at, "--write-to", &pair.source.url]);
     asking.args(["-u", &pair.server().url]);
@@ -178,7 +178,7 @@ fn lost_writes_that_do_not_fit_beside_the_later_ones_are_refused() {
     until_restore_is_reported(&pair);
 
     let (status, printed) = run(&pair, "undo --lost --dry-run");
-    assert!(status == 1 && printed.contains("Of Memory"), "{printed}");
+    assert!(status == 1 && printed.contains("of memory"), "{printed}");
     let (_, printed) = run(&pair, "undo /lost/007 --lost --dry-run");
     assert!(printed.contains("1 key to undo"), "{printed}");
 }

@@ -208,9 +208,9 @@ fn only_the_source_of_a_mirror_is_written_to() {
     let (last, url) = (pair.catch_up(), pair.source.url.as_str());
     ends(&pair.run(&["revert", "/a", "--at", &at]), 1, &format!("add --write-to {url}"));
     for too_early in ["/a --at -10m", "--all --from 1"] {
-        ends(&revert(&pair, too_early), 1, "Before The Mirror's First Copy");
+        ends(&revert(&pair, too_early), 1, "before the mirror's first copy");
     }
-    ends(&revert(&pair, &format!("--from {at} --by bob")), 1, "A Mirror Knows No Users");
+    ends(&revert(&pair, &format!("--from {at} --by bob")), 1, "a mirror knows no users");
 
     let other = Pair::without_mirror(&pair.source.folder);
     other.etcd().put("/a", "1");
@@ -311,7 +311,7 @@ fn revert_passes_a_gap_but_does_not_end_in_one() {
             source.put(key, "2");
         }
     });
-    ends(&revert(&pair, &format!("/app --at rev:{}", at + 1)), 1, "Gap");
+    ends(&revert(&pair, &format!("/app --at rev:{}", at + 1)), 1, "is in a gap of the mirror");
     assert_eq!(result(&revert(&pair, &format!("/app --at rev:{at}")))["changed"], 3);
     assert_eq!(contents(&pair.etcd()), before);
 }
