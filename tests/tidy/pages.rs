@@ -193,7 +193,6 @@ fn contents_of_the_manual_link_each_page() {
 /// Errors, alerts, units and comments name pages by their path from the root.
 #[test]
 fn pages_named_outside_of_the_manual_exist() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let is_of_link = |character: char| character.is_alphanumeric() || "/.#-".contains(character);
     let mut named = 0;
     for path in ["src", "ops"].into_iter().flat_map(|folder| files_where(folder, |_| true)) {
@@ -204,13 +203,27 @@ fn pages_named_outside_of_the_manual_exist() {
                 continue;
             }
             named += 1;
-            let (page, anchor) = link.split_once('#').unwrap_or((link, ""));
-            let is_valid = root.join(page).exists()
-                && (anchor.is_empty() || anchors(&read(page)).contains(anchor));
-            assert!(is_valid, "{}: {link}", path.display());
+            assert!(resolves(link), "{}: {link}", path.display());
         }
     }
     assert!(named > 30, "{named} pages are named");
+}
+
+/// The program, the alerts and the chart of 0.8.0 stay in use, and so do the links in them.
+#[test]
+fn pages_named_by_the_last_release_exist() {
+    let links: Vec<_> = include_str!("released_links.txt").lines().collect();
+    assert!(links.len() > 30, "{} links", links.len());
+    for link in links {
+        assert!(resolves(link), "{link}");
+    }
+}
+
+/// Returns whether the page of a link from the root exists, and has its anchor.
+fn resolves(link: &str) -> bool {
+    let (page, anchor) = link.split_once('#').unwrap_or((link, ""));
+    let exists = Path::new(env!("CARGO_MANIFEST_DIR")).join(page).exists();
+    exists && (anchor.is_empty() || anchors(&read(page)).contains(anchor))
 }
 
 #[test]
