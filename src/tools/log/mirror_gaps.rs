@@ -8,6 +8,7 @@ use super::ToolError;
 use super::source::Source;
 use crate::api::v1::gap_text::read_in_gap;
 use crate::past::{KnownGaps, PastError};
+use crate::tools::sentence::sentence;
 use crate::util::error_chain::ErrorChain;
 use crate::util::point_in_time::PointInTime;
 
@@ -70,7 +71,7 @@ impl MirrorGaps {
         let point = point.unwrap_or(PointInTime::Index(at.index));
         match KnownGaps::of(self.0.tree()).check_outside(point, self.0.position().time, at) {
             Err(PastError::InGap { moment, gap }) => {
-                Err(ToolError::InGap(read_in_gap(subject, moment, &gap)))
+                Err(ToolError::InGap(sentence(&read_in_gap(subject, moment, &gap))))
             }
             _ => Ok(()),
         }

@@ -31,6 +31,7 @@ use crate::past::NetChange;
 use crate::peers::GapStatus;
 use crate::storage::events::Origin;
 use crate::tools::client::{SERVER_TIMEOUT_SECONDS, ask, follower, lines, read_request};
+use crate::tools::sentence::sentence;
 use crate::util::scope::Scope;
 
 /// Whether to follow new events.
@@ -323,7 +324,7 @@ fn broken(line: &[u8]) -> ToolError {
     struct EndLine {
         error: String,
     }
-    let message = serde_json::from_slice(line).map(|EndLine { error }| error);
+    let message = serde_json::from_slice(line).map(|EndLine { error }| sentence(&error));
     ToolError::Ends(message.unwrap_or_else(|_| String::from_utf8_lossy(line).into_owned()))
 }
 

@@ -66,8 +66,9 @@ impl fmt::Display for CommandText<'_> {
                 ttl(f, seconds)
             }
             Command::Create { key, value, ttl: seconds } => {
-                write!(f, "set {} = {value:?} if it does not exist", Printable(key))?;
-                ttl(f, seconds)
+                write!(f, "set {} = {value:?}", Printable(key))?;
+                ttl(f, seconds)?;
+                f.write_str(" if it does not exist")
             }
             Command::TestAndDelete { key, prev_value } => {
                 write!(f, "delete {} if it is {prev_value:?}", Printable(key))

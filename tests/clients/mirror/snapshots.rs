@@ -293,14 +293,10 @@ fn no_tool_returns_a_state_from_a_gap() {
     let keys = keys_at(&pair.etcd(), 0);
     pair.etcd().put("/c", "4");
     pair.catch_up();
-    let gap = format!("The States Around It Are rev:{before} And rev:{after}");
+    let gap = format!("the states around it are rev:{before} and rev:{after}");
     let points = [format!("rev:{}", before + 1), time];
     for point in &points {
-        assert_refused(
-            &pair.dir,
-            &format!("snapshot -d mirror no.db --at {point}"),
-            &gap.to_lowercase(),
-        );
+        assert_refused(&pair.dir, &format!("snapshot -d mirror no.db --at {point}"), &gap);
     }
     run(&pair.dir, &format!("snapshot -d mirror running.db --at rev:{after}")).unwrap();
     run(&pair.dir, "backup make backups -d mirror").unwrap();
