@@ -65,7 +65,7 @@ fn texts_of_the_api() -> Vec<String> {
                 _ if is_reason => texts.push(format!("Upgrade Not Finished: {text}")),
                 "Upgrade Not Finished: {why}" => {}
                 "{}: {} {verb} Not Respond" => {
-                    texts.push("No Leader: {} Do Not Respond".to_owned())
+                    texts.push("No Leader: {} Do Not Respond".to_owned());
                 }
                 _ => texts.push(text.replace("{subject}", "Restore")),
             }
