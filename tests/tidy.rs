@@ -97,6 +97,7 @@ const FOLDERS_OF_PROJECTIONS: Order<'_> = &[
     &["keys"],
     &["accounts", "cluster", "requests"],
     &["decide"],
+    &["pipeline"],
     &["state"],
     &["redaction"],
     &["replay"],

@@ -56,6 +56,8 @@ mod requests;
 
 mod decide;
 
+mod pipeline;
+
 mod state;
 
 mod redaction;
@@ -80,6 +82,7 @@ pub use keys::expiry::ExpiryIndex;
 pub use keys::lease_clock::LeaseClock;
 pub use keys::lease_offset::LeaseOffset;
 pub use keys::leases::{Lease, Leases};
+pub use keys::placeholders::ComparedPlaceholder;
 pub use keys::staged::{Staged, StagedPart};
 pub use keys::tree::{KeyRef, KeyTree, KeyedEntry, TreeEntry, client_ranges};
 pub use keys::watch_ring::WatchRing;
@@ -108,7 +111,7 @@ pub use requests::Requests;
 pub use state::deletions::{deletes_many, deletions};
 pub use state::partial::{PartialState, ValueStore};
 pub use state::snapshot::{CheckpointItem, RestoreError, SnapshotHeader};
-pub use state::{ComparedPlaceholder, Diverged, State};
+pub use state::{Diverged, State};
 
 // The former names of enums. Variants can be imported through these, but not through a deprecated
 // type alias.

@@ -7,11 +7,12 @@ use etcd_log::{Batch, Digest, End, Entry, Index, IndexedBatch, LogTime, RaftInde
 #[doc(hidden)]
 #[expect(deprecated, reason = "programs import them from here")]
 pub use crate::compat::replay::{Resuming, replay, replay_with};
+use crate::keys::placeholders::ComparedPlaceholder;
 use crate::keys::tree::KeyTree;
 use crate::model::commit::Commit;
 use crate::model::position::Position;
 use crate::state::partial::{PartialState, ValueStore};
-use crate::state::{ComparedPlaceholder, Diverged, State};
+use crate::state::{Diverged, State};
 
 /// The error of a replay.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

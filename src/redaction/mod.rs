@@ -25,7 +25,7 @@
 //! * A redacted file enters a backup only after the redacted entries that follow it (`backup::upkeep`).
 //!
 //! If a copy mixes them nevertheless, a replay stops at the first original that compares a placeholder
-//! (`projections/src/state/placeholders.rs`).
+//! (`projections/src/keys/placeholders.rs`).
 //!
 //! Not here: which values go (`etcd_projections::Redaction`), how a sealed file is replaced (`etcd-log`), and
 //! the steps around that on a running machine (`upkeep::erase`).

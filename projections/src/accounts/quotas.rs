@@ -179,24 +179,9 @@ impl Quotas {
         Ok(())
     }
 
-    /// Applies an event. `tree` must already include it.
-    pub(crate) fn apply(&mut self, event: &TreeEvent, tree: &KeyTree) {
-        if self.format != tree.format() {
-            *self = Self::restore_with(tree, self.evicted.take());
-            return;
-        }
+    /// Counts an event. [`Self::recount_after`] must follow.
+    pub(crate) fn apply(&mut self, event: &TreeEvent) {
         let TreeEvent { key, change, .. } = event;
-        if let Some(prefix) = quota_of(key) {
-            match change {
-                TreeChange::Set { value, .. } => self.put(prefix, value, tree),
-                TreeChange::Delete { .. }
-                | TreeChange::Expire { .. }
-                | TreeChange::DeleteDir
-                | TreeChange::Refresh { .. } => {
-                    Arc::make_mut(&mut self.all).retain(|quota| quota.prefix != prefix);
-                }
-            }
-        }
         let difference = Difference::of(self.format, key, change);
         if is_reserved(key) {
             self.system = difference.applied(self.system);
@@ -208,6 +193,19 @@ impl Quotas {
             for quota in all.filter(|quota| quota.limits(key)) {
                 quota.used = difference.applied(quota.used);
             }
+        }
+    }
+
+    /// Follows an event that has changed a quota or the log format. `tree` must already include it.
+    pub(crate) fn recount_after(&mut self, event: &TreeEvent, tree: &KeyTree) {
+        if self.format != tree.format() {
+            *self = Self::restore_with(tree, self.evicted.take());
+            return;
+        }
+        let Some(prefix) = quota_of(&event.key) else { return };
+        match event.change.value() {
+            Some(value) => self.put(prefix, value, tree),
+            None => Arc::make_mut(&mut self.all).retain(|quota| quota.prefix != prefix),
         }
     }
 

@@ -6,6 +6,7 @@ pub(crate) mod expiry;
 pub(crate) mod lease_clock;
 pub(crate) mod lease_offset;
 pub(crate) mod leases;
+pub(crate) mod placeholders;
 pub(crate) mod revisions;
 pub(crate) mod sorted_map;
 pub(crate) mod staged;

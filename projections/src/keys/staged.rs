@@ -19,6 +19,13 @@ pub struct StagedPart {
     pub(crate) stage: Stage,
 }
 
+impl StagedPart {
+    pub(crate) fn new(index: Index, time: LogTime, stage: Stage) -> Self {
+        let bytes = stage.changes.iter().map(|change| change.written_size() as u64).sum();
+        Self { index, time, bytes, stage }
+    }
+}
+
 /// The parts of each revert, by its directory.
 #[derive(Clone, Debug, Default)]
 pub struct Staged(OrdMap<KeyPath, Vector<Arc<StagedPart>>>);

@@ -15,7 +15,7 @@ use super::system_keys::is_reserved;
 pub struct KeyChange {
     event: Arc<TreeEvent>,
     #[serde(default, skip_serializing_if = "Undo::is_empty")]
-    undo: Undo,
+    pub(crate) undo: Undo,
     pub(crate) revisions: EventRevisions,
     /// The revisions after it, if a mirror has found the key by listing: they do not follow from those before.
     #[serde(default, skip_serializing_if = "Option::is_none")]

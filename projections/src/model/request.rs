@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use etcd_log::{Index, LogTime, RequestHash, RequestId, UserName, Value};
+use etcd_log::{Command, Index, LogTime, RequestHash, RequestId, UserName, Value};
 use serde::{Deserialize, Serialize};
 
 use super::event::TreeEvent;
@@ -23,6 +23,19 @@ pub struct Requested {
     /// ids.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub by: Option<UserName>,
+}
+
+impl Requested {
+    /// Returns the request of a user's command; `None` if that has no request id.
+    pub(crate) fn of(by: Option<&UserName>, command: &Command) -> Option<Self> {
+        let Command::As(idempotent) = command else { return None };
+        Some(Self {
+            id: idempotent.id.clone(),
+            hash: idempotent.hash,
+            at: idempotent.command.restored(),
+            by: by.cloned(),
+        })
+    }
 }
 
 /// The record of a command with a request id.

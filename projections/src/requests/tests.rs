@@ -45,15 +45,15 @@ fn oldest_outcomes_are_evicted_when_they_are_large() {
     let evicted = |first: &&RequestRecord| first.result == RecordedResult::Evicted;
     assert_eq!(state.requests().records().take_while(evicted).count(), 25);
     assert_eq!(state.requests().records().filter(evicted).count(), 25);
-    assert_eq!(state.requests.bytes, 15 * (2 * (1 << 20) + 2));
+    assert_eq!(state.requests().bytes, 15 * (2 * (1 << 20) + 2));
     assert!((0..40).all(|id| knows(&state, id)));
     // A small result that fits evicts nothing. The next one exceeds the limit.
-    let space = Requests::MAX_BYTES - state.requests.bytes;
+    let space = Requests::MAX_BYTES - state.requests().bytes;
     let value = Arc::from("y".repeat(space - (1 << 20) - 2));
     ask(&mut state, 40, Command::Set { key: key.clone(), value, ttl: None });
-    assert_eq!((state.requests.evicted, state.requests.bytes), (25, Requests::MAX_BYTES));
+    assert_eq!((state.requests().evicted, state.requests().bytes), (25, Requests::MAX_BYTES));
     ask(&mut state, 41, Command::Create { key, value: Arc::from("y"), ttl: None });
-    assert_eq!(state.requests.evicted, 26);
+    assert_eq!(state.requests().evicted, 26);
 }
 
 /// Checks a table of all refusals. It does not compile if a variant is missing.
@@ -158,8 +158,8 @@ fn restored_requests_are_equal_or_refused() {
     }
     assert!(state.requests().records().eq(restored.requests().records()));
     assert_eq!(
-        (state.digest(), state.requests.bytes),
-        (restored.digest(), restored.requests.bytes)
+        (state.digest(), state.requests().bytes),
+        (restored.digest(), restored.requests().bytes)
     );
 
     let first = items.len() - header.requests;

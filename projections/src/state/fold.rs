@@ -1,405 +1,246 @@
-//! The fold of one command or expiry into the state, which results in its commit.
+//! The fold: turns the next batch of the log into commits, and feeds their events to the projections.
 //!
 //! ```text
-//! command ─▶ request id, permissions, decision, quotas ─┬─▶ refusal
-//!                                                       └─▶ each change ─▶ all projections
+//! batch ─┬─▶ each due key ──────────────────────────▶ events ─▶ pipeline ─▶ commit: expired
+//!        ├─▶ each command ─▶ admit ─┬─▶ execute ────▶ events ─▶ pipeline ─▶ commit: success
+//!        │                          └─────────────────────────────────────▶ commit: refusal
+//!        └─▶ only a later time ───────────────────────────────────────────▶ commit: tick
 //! ```
 //!
-//! Nothing changes before all checks have passed. The order of the checks and of the changes is part of
-//! the log format.
+//! Each commit asserts these invariants. They hold for any batch, since a bad command is refused:
+//!
+//! 1. **It directly follows the last one.** A command takes one index, each change one event number, and the time never goes
+//!    back. So a position names one state, and a reader notices a missing commit.
+//! 2. **A refusal changes no key.** All checks come before the first event.
+//!
+//! Due keys expire before the commands of a batch, so no result depends on when a machine applies it. The digest covers each step, so their order is part of the log format.
+//!
+//! Not here: whether a command may run (`admit.rs`), which events it makes (`execute.rs`), and what a projection does with
+//! them (`pipeline.rs`).
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use etcd_log::{
-    Command, Erase, IdempotentCommand, KeyPath, LeaseChange, LeaseId, LogFormat, LogTime,
-    RestoreChange, SecretHash, Stage, Txn, UserName, Value,
-};
+use etcd_log::{Batch, Command, KeyPath, LogTime, SecretHash, UserName};
 
 use super::State;
 use super::digest::Item;
-use crate::cluster::erasures::decide_erase;
 use crate::cluster::skipped::Skipped;
-use crate::decide::revert::check_guard;
-use crate::decide::take_over::TakeOverPlan;
-use crate::decide::txn::TxnPlan;
-use crate::decide::{Decision, decide, decide_step, max_changes};
-use crate::keys::staged::StagedPart;
-use crate::keys::tree::{KeyTree, TreeEntry};
+use crate::decide::Decision;
+use crate::keys::tree::KeyTree;
 use crate::model::commit::{Commit, Success};
 use crate::model::event::{TreeChange, TreeEvent};
 use crate::model::key_change::{KeyChange, Refresh};
 use crate::model::position::Position;
 use crate::model::refusal::Refusal;
 use crate::model::request::Requested;
-use crate::model::revisions::{EventRevisions, KeyRevisions};
-use crate::model::system_keys::{attachment_key, lease_of_key, leases_key, skipped_key};
+use crate::model::system_keys::skipped_key;
+use crate::pipeline::{Details, Step};
+
+impl State {
+    /// Folds a batch, and passes each commit to `sink`. A transaction that reads comes with the keys before it.
+    pub(super) fn fold(&mut self, batch: &Batch, sink: &mut dyn FnMut(Commit, Option<KeyTree>)) {
+        // The clock of a new leader may be behind.
+        let time = batch.time.max(self.position.time);
+        self.staged.forget_abandoned(time);
+
+        while let Some(key) = self.next_due(time) {
+            sink(Fold::new(self, time).expiry(key), None);
+        }
+
+        if batch.is_skip() {
+            sink(Fold::new(self, time).skip(), None);
+            return;
+        }
+        for command in &batch.commands {
+            let (commit, keys_before) = Fold::new(self, time).command(command);
+            sink(commit, keys_before);
+        }
+
+        if time > self.position.time {
+            sink(Fold::new(self, time).tick(), None);
+        }
+    }
+
+    fn next_due(&self, time: LogTime) -> Option<KeyPath> {
+        let (deadline, key) = self.expiry().next()?;
+        (deadline <= time).then(|| key.clone())
+    }
+}
 
 /// A commit in progress.
 pub(super) struct Fold<'s> {
     pub(super) state: &'s mut State,
+    /// The logged time of the batch.
     pub(super) time: LogTime,
-    /// Whether it is of a command that has not taken its index yet.
-    takes_index: bool,
-    /// The authenticated user.
-    by: Option<UserName>,
+    /// The authenticated user of the command.
+    pub(super) by: Option<UserName>,
+    /// The hash of the password or token that the first event concerns.
+    pub(super) secret: Option<SecretHash>,
+    /// The request id of the command.
     request: Option<Arc<Requested>>,
-    secret: Option<SecretHash>,
-    /// The revisions that the key of the next event had in another store.
-    inherited: Option<KeyRevisions>,
-    /// The revisions that it has after that event, if a mirror has listed them.
-    pub(super) listed: Option<KeyRevisions>,
+    /// The position of the last commit.
+    before: Position,
+    /// Whether the commit is of a command that has not taken its index yet. Its first step does.
+    needs_index: bool,
     changes: Vec<KeyChange>,
 }
 
+/// The four kinds of commits.
 impl<'s> Fold<'s> {
-    pub(super) fn new(state: &'s mut State, time: LogTime) -> Self {
-        let (by, request, secret, inherited, listed, changes) = Default::default();
-        Self { state, time, takes_index: false, by, request, secret, inherited, listed, changes }
+    fn new(state: &'s mut State, time: LogTime) -> Self {
+        Self {
+            before: state.position,
+            state,
+            time,
+            by: None,
+            secret: None,
+            request: None,
+            needs_index: false,
+            changes: Vec::new(),
+        }
     }
 
-    /// Executes a command. Also returns the keys before it, if it is a transaction that reads.
-    pub(super) fn command(mut self, command: &Command) -> (Commit, Option<KeyTree>) {
+    fn command(mut self, command: &Command) -> (Commit, Option<KeyTree>) {
         let (by, command) = command.authored();
-        let asked = if let Command::As(asked) = command { Some(asked) } else { None };
-        (self.takes_index, self.by) = (true, by.cloned());
-        self.request = asked.map(|asked| request(by, asked));
+        self.by = by.cloned();
+        self.request = Requested::of(by, command).map(Arc::new);
+        self.needs_index = true;
+
+        let projections = &mut self.state.projections;
+        projections.placeholders.inspect(&projections.tree, command, self.before.index);
         if let Command::Sync { .. } = command {
             self.state.digester.restart_if_erased();
         }
-        let decision = self.decide(asked, command);
-        let reads = matches!(&decision, Ok(Decision::Txn(plan)) if plan.has_reads);
-        let keys_before = reads.then(|| self.state.tree.clone());
+
+        let decision = self.state.admit(by, command, self.time);
+        let keys_before = match &decision {
+            Ok(Decision::Txn(plan)) if plan.has_reads => Some(self.tree().clone()),
+            Ok(_) | Err(_) => None,
+        };
         let result = decision.and_then(|decision| self.execute(decision));
         if let Err(refusal) = &result {
-            self.advance(Item::Refusal(refusal));
+            self.record(Item::Refusal(refusal));
         }
         (self.finish(result), keys_before)
     }
 
-    /// Removes the next due key, or lease with its keys; `None` if none is due.
-    pub(super) fn expiry(mut self) -> Option<Commit> {
-        let (tree, time) = (&self.state.tree, self.time);
-        let (_, key) = self.state.expiry.next().filter(|(deadline, _)| *deadline <= time)?;
-        let Some(&TreeEntry::File { ref value, deadline: Some(deadline) }) = tree.entry(key) else {
-            unreachable!("{key} has a deadline and no value")
-        };
-        let (key, prev, lease) = (key.clone(), value.clone(), lease_of_key(key));
-        let mut leased = lease.map(|id| tree.leases().end(id)).unwrap_or_default();
-        leased.retain(|(deleted, _)| *deleted != key);
-        self.change((key, TreeChange::Expire { prev, deadline }), None);
-        self.change_and_prune(leased, &BTreeMap::new());
-        if lease.is_some() {
-            self.prune(leases_key());
-        }
-        Some(self.finish(Ok(Success::Expired)))
+    fn expiry(mut self, key: KeyPath) -> Commit {
+        self.expire(key);
+        self.finish(Ok(Success::Expired))
     }
 
-    /// Skips numbers, and records that in a key.
-    pub(super) fn skip(mut self) -> Commit {
-        let position = self.state.position.after_skip(self.time);
-        let times = Skipped::of(&self.state.tree).times + 1;
+    /// Skips the numbers that a lost cluster may have used after its backup, and notes that in a key.
+    fn skip(mut self) -> Commit {
+        let position = self.before.after_skip(self.time);
+        let times = Skipped::of(self.tree()).times + 1;
         let skipped = Skipped { times, index: position.index, event: position.event };
-        let change = self.state.tree.overwriting(skipped_key(), skipped.to_string());
-        self.apply_event(position, change, (None, None));
+        let (key, change) = self.tree().overwriting(skipped_key(), skipped.to_string());
+        self.emit_at(position, key, change, Details::default());
         self.finish(Ok(Success::Changed))
     }
 
-    /// Advances the clock.
-    pub(super) fn tick(mut self) -> Commit {
-        self.advance(Item::Tick);
+    fn tick(mut self) -> Commit {
+        self.record(Item::Tick);
         self.finish(Ok(Success::Tick))
     }
 
-    /// Decides what a command does. Refuses retries, commands that the user lacks the permission for,
-    /// and those that exceed a quota.
-    fn decide<'c>(
-        &self,
-        asked: Option<&IdempotentCommand>,
-        command: &'c Command,
-    ) -> Result<Decision<'c>, Refusal> {
-        let (state, by) = (&*self.state, self.by.as_ref());
-        asked.map_or(Ok(()), |asked| state.requests.permit(by, asked, self.time))?;
-        state.access.permit_command(by, command).map_err(Refusal::Denied)?;
-        if let Command::Lease { id, change: LeaseChange::Revoke, .. } = command {
-            state.permit_lease_write(by, *id).map_err(Refusal::Denied)?;
-        }
-        let decision =
-            decide((&state.tree, &state.access), command, self.time, state.position.index)?;
-        match &decision {
-            Decision::Change(change) => state.quotas.permit(std::slice::from_ref(change))?,
-            Decision::Changes(changes) => state.quotas.permit(changes)?,
-            Decision::Revert(steps) => state.quotas.permit_revert(&state.tree, steps.iter())?,
-            Decision::Stage(part) => state.staged.permit(part)?,
-            Decision::RevertStaged(revert) => {
-                let parts = state.staged.ending_with(&revert.scope(), revert.after)?;
-                if let Some(guard) = revert.guard {
-                    check_guard(&state.tree, (revert.base, guard), parts.changes())?;
-                }
-                state.quotas.permit_revert(&state.tree, parts.changes())?;
-            }
-            Decision::Txn(TxnPlan { changes, leases, .. }) => {
-                let taken =
-                    leases.iter().filter(|(key, id)| state.tree.leases().of_key(key) != Some(**id));
-                for id in taken.map(|(_, id)| *id).collect::<BTreeSet<_>>() {
-                    state.permit_lease_write(by, id).map_err(Refusal::Denied)?;
-                }
-                state.quotas.permit(changes)?;
-            }
-            Decision::TakeOver(plan) => state.quotas.permit(&plan.txn.changes)?,
-            // These add nothing to the keys of clients, or have no quotas.
-            Decision::Accounts(_)
-            | Decision::Mirror(_)
-            | Decision::EndLease(_)
-            | Decision::Refresh { .. }
-            | Decision::Erase(_) => {}
-        }
-        Ok(decision)
-    }
-
-    fn execute(&mut self, decision: Decision<'_>) -> Result<Success, Refusal> {
-        match decision {
-            Decision::Change(change) => self.change(change, None),
-            Decision::Changes(changes) => changes.into_iter().for_each(|it| self.change(it, None)),
-            Decision::Accounts(accounts) => {
-                self.secret = accounts.secret;
-                accounts.changes.into_iter().for_each(|change| self.change(change, None));
-            }
-            Decision::EndLease(changes) => self.change_and_prune(changes, &BTreeMap::new()),
-            Decision::Refresh { key, time, deadline } => {
-                return Ok(self.refresh(key, time, deadline));
-            }
-            Decision::Revert(steps) => return self.revert(steps.iter(), self.time),
-            Decision::Stage(stage) => return Ok(self.stage(stage)),
-            Decision::RevertStaged(revert) => {
-                let parts = self.state.staged.ending_with(&revert.scope(), revert.after)?;
-                self.revert(parts.changes(), self.time.plus_seconds(revert.lag))?;
-                self.state.staged.remove(&revert.scope());
-            }
-            Decision::Txn(plan) => return Ok(self.txn(plan)),
-            Decision::TakeOver(plan) => self.take_over(*plan),
-            Decision::Erase(erase) => self.erase(erase)?,
-            Decision::Mirror(step) => self.mirror(step)?,
-        }
-        Ok(Success::Changed)
-    }
-
-    fn refresh(&mut self, key: KeyPath, time: LogTime, deadline: LogTime) -> Success {
-        let Position { index, event: number, .. } = self.state.position;
-        let (index, change, by) = (index.next(), TreeChange::Refresh { deadline }, self.by.clone());
-        let event = Arc::new(TreeEvent { number, index, time, key, change, by });
-        self.advance(Item::Refresh(&event));
-        let (undo, _) = self.state.tree.apply(&event);
-        self.state.expiry.apply(&event);
-        Success::Refreshed(Refresh::new(event, undo))
-    }
-
-    fn stage(&mut self, stage: &Stage) -> Success {
-        self.advance(Item::Staged(stage.changes.len()));
-        let Position { index, time, .. } = self.state.position;
-        let bytes = stage.changes.iter().map(|change| change.written_size() as u64).sum();
-        self.state.staged.add(Arc::new(StagedPart { index, time, bytes, stage: stage.clone() }));
-        Success::Staged
-    }
-
-    /// Takes the steps of a revert, whose lifetimes start at a time.
-    fn revert<'c>(
-        &mut self,
-        steps: impl Iterator<Item = &'c RestoreChange>,
-        time: LogTime,
-    ) -> Result<Success, Refusal> {
-        for step in steps {
-            if let Some(change) = decide_step(&self.state.tree, step, time) {
-                self.change(change, step.lease());
-            }
-        }
-        if self.changes.is_empty() { Err(Refusal::NothingToDo) } else { Ok(Success::Changed) }
-    }
-
-    fn txn(&mut self, TxnPlan { result, changes, leases, .. }: TxnPlan) -> Success {
-        let tree = &self.state.tree;
-        let revision = if changes.is_empty() { tree.revision() } else { tree.next_revision() };
-        self.advance(Item::Txn { succeeded: result.succeeded, revision });
-        self.change_and_prune(changes, &leases);
-        Success::Txn(result)
-    }
-
-    /// Records an erasure, and removes from the state all that tells of its values.
-    fn erase(&mut self, erase: &Erase) -> Result<(), Refusal> {
-        let (erasure, change) = decide_erase(&self.state.tree, erase, self.by.as_ref())?;
-        self.change(change, None);
-        self.state.ring.erase(&erasure);
-        self.state.requests.erase(erasure.upto.index);
-        self.state.staged.erase(&erasure);
-        self.state.trail.erase();
-        self.state.digester.anchor(erase.anchor);
-        Ok(())
-    }
-
-    fn take_over(&mut self, TakeOverPlan { revision, txn, inherited }: TakeOverPlan) {
-        self.state.tree.take_over_revision(revision, self.state.position.index.next());
-        for change in txn.changes {
-            self.inherited = inherited.get(&change.0).copied();
-            self.change_and_prune(vec![change], &txn.leases);
-        }
-    }
-
-    /// Applies changes, then removes the directories that they leave empty. `leases` has those of the
-    /// changed keys.
-    pub(super) fn change_and_prune(
-        &mut self,
-        changes: Vec<(KeyPath, TreeChange)>,
-        leases: &BTreeMap<KeyPath, LeaseId>,
-    ) {
-        let mut emptied: Vec<KeyPath> = Vec::new();
-        self.changes.reserve_exact(changes.len());
-        for (key, change) in changes {
-            if matches!(change, TreeChange::Delete { .. })
-                && let Some(directory) = key.parent()
-                && emptied.last() != Some(&directory)
-            {
-                emptied.push(directory);
-            }
-            let lease = leases.get(&key).copied();
-            self.change((key, change), lease);
-        }
-        // More would take too long, and remain as they do after deletions by the v1 API.
-        let max = self.changes.len() + max_changes(&self.state.tree, Txn::MAX_CHANGES);
-        // The directory above several siblings cannot be empty before the last of them is removed.
-        for siblings in
-            emptied.chunk_by(|one, next| one.directories().next() == next.directories().next())
-        {
-            let before = self.changes.len();
-            for directory in siblings {
-                if self.changes.len() < max && self.state.tree.is_removable(directory) {
-                    self.apply_next((directory.clone(), TreeChange::DeleteDir), (None, None));
-                }
-            }
-            if self.changes.len() > before
-                && let Some(parent) = siblings[0].parent()
-            {
-                self.prune(parent);
-            }
-        }
-    }
-
-    /// Removes a directory if it is empty, then the one above it, and so on. Clients of etcd v3 do not
-    /// know of them.
-    pub(super) fn prune(&mut self, directory: KeyPath) {
-        let mut next = Some(directory);
-        while let Some(directory) = next.filter(|it| self.state.tree.is_removable(it)) {
-            next = directory.parent();
-            self.apply_next((directory, TreeChange::DeleteDir), (None, None));
-        }
-    }
-
-    /// Applies a change, and records the lease that the key has afterwards.
-    pub(super) fn change(&mut self, (key, change): (KeyPath, TreeChange), lease: Option<LeaseId>) {
-        // Before format 9, removing a directory takes the lease from a file with the same key.
-        let is_of_file = change != TreeChange::DeleteDir || self.state.format() < LogFormat::BYTES;
-        let released = self.state.tree.leases().of_key(&key).filter(|_| is_of_file);
-        if released == lease {
-            return self.apply_next((key, change), (released, lease));
-        }
-        self.apply_next((key.clone(), change), (released, lease));
-        let empty = Value::from("");
-        let release = TreeChange::Delete { prev: empty.clone(), deadline: None };
-        let take = TreeChange::Set { value: empty, prev: None, deadline: None };
-        for (id, change) in [(released, release), (lease, take)] {
-            let Some(attachment) = id.and_then(|id| attachment_key(id, &key)) else { continue };
-            let directory = attachment.parent();
-            self.apply_next((attachment, change), (None, None));
-            if let Some(directory) = directory.filter(|it| self.state.tree.is_removable(it)) {
-                self.apply_next((directory, TreeChange::DeleteDir), (None, None));
-            }
-        }
-    }
-
-    fn apply_next(
-        &mut self,
-        change: (KeyPath, TreeChange),
-        leases: (Option<LeaseId>, Option<LeaseId>),
-    ) {
-        self.apply_event(self.next_position(true), change, leases);
-    }
-
-    /// Applies an event to all projections. The key has the two leases before and after it.
-    fn apply_event(
-        &mut self,
-        position: Position,
-        (key, change): (KeyPath, TreeChange),
-        (released, lease): (Option<LeaseId>, Option<LeaseId>),
-    ) {
-        let Position { index, event: number, time } = position;
-        let event = Arc::new(TreeEvent { number, index, time, key, change, by: self.by.clone() });
-        let secret = self.secret.clone().filter(|_| self.changes.is_empty());
-        let state = &mut *self.state;
-        let (undo, mut revisions) = state.tree.apply(&event);
-        if let Some(before) = self.inherited.take() {
-            state.tree.set_revisions(&event.key, before.set_at(revisions.revision));
-            revisions.replaced = before;
-        }
-        let revisions = EventRevisions { released, lease, ..revisions };
-        state.expiry.apply(&event);
-        state.placeholders.apply(&event.change);
-        state.machines.apply(&event);
-        state.access.apply(&event, secret.as_ref());
-        state.quotas.apply(&event, &state.tree);
-        let counted = state.tree.counts_revisions().then_some(revisions);
-        self.advance_to(position, Item::Event(&event, secret.as_ref(), counted));
-        let mut change = KeyChange::new(event, undo, revisions);
-        if let Some(listed) = self.listed.take() {
-            self.state.tree.set_revisions(&change.event().key, listed);
-            self.advance_to(position, Item::Listed(listed));
-            change.listed = Some(Box::new(listed));
-        }
-        self.state.ring.apply(change.clone());
-        // Most commits have one change, and a vector would start with room for four. One with millions must
-        // not double.
-        if self.changes.len() == self.changes.capacity() {
-            let count = self.changes.len();
-            self.changes.reserve_exact(count.clamp(1, 1024).max(count / 16));
-        }
-        self.changes.push(change);
-    }
-
-    fn next_position(&self, is_event: bool) -> Position {
-        let (position, time) = (self.state.position, self.time);
-        if self.takes_index {
-            position.after_command(time, is_event)
-        } else {
-            position.after_clock(time, is_event)
-        }
-    }
-
-    /// Advances by an item that is no event.
-    fn advance(&mut self, item: Item<'_>) {
-        self.advance_to(self.next_position(false), item);
-    }
-
-    fn advance_to(&mut self, position: Position, item: Item<'_>) {
-        let is_first = std::mem::take(&mut self.takes_index);
-        let request = self.request.as_deref().filter(|_| is_first);
-        self.state.digester.add(self.state.tree.format(), position, item, request);
-        self.state.position = position;
-    }
-
     fn finish(self, result: Result<Success, Refusal>) -> Commit {
-        let Self { state, request, secret, changes, .. } = self;
-        let (position, revision, digest) = (state.position, state.tree.revision(), state.digest());
-        let commit = Commit { position, revision, digest, result, request, changes, secret };
-        state.requests.apply(&commit);
-        state.tree.position = position;
-        state.ring.position = position;
-        state.expiry.position = position;
-        state.machines.position = position;
-        state.access.position = position;
+        let Self { state, request, secret, before, changes, .. } = self;
+        let commit = Commit {
+            position: state.position,
+            revision: state.tree().revision(),
+            digest: state.digest(),
+            result,
+            request,
+            changes,
+            secret,
+        };
+        let position = commit.position;
+        assert!(commit.follows(before), "the commit at {position:?} does not follow {before:?}");
+        assert!(
+            commit.result.is_ok() || commit.changes.is_empty(),
+            "the refusal at {position:?} has changed a key"
+        );
+
+        state.projections.end_commit(&commit);
         commit
     }
 }
 
-/// Returns the request of a command with a request id.
-fn request(by: Option<&UserName>, asked: &IdempotentCommand) -> Arc<Requested> {
-    let at = asked.command.restored();
-    Arc::new(Requested { id: asked.id.clone(), hash: asked.hash, at, by: by.cloned() })
+/// The steps of a commit. Each adds to the digest, and nothing else moves the position.
+impl Fold<'_> {
+    /// Returns the keys after the events so far.
+    pub(super) fn tree(&self) -> &KeyTree {
+        self.state.tree()
+    }
+
+    /// Returns the number of events so far.
+    pub(super) fn events(&self) -> usize {
+        self.changes.len()
+    }
+
+    /// Makes room for more events.
+    pub(super) fn reserve(&mut self, events: usize) {
+        self.changes.reserve_exact(events);
+    }
+
+    /// Makes the next event, and feeds it to the projections.
+    pub(super) fn emit(&mut self, key: KeyPath, change: TreeChange, details: Details) {
+        let mut position = self.next_position();
+        position.event = position.event.next();
+        self.emit_at(position, key, change, details);
+    }
+
+    fn emit_at(&mut self, position: Position, key: KeyPath, change: TreeChange, details: Details) {
+        let secret = if self.changes.is_empty() { self.secret.clone() } else { None };
+        let event = self.event_at(position, key, change);
+        let change = self.state.projections.feed(Step::new(event, details, secret.as_ref()));
+
+        let revisions = self.tree().counts_revisions().then_some(change.revisions());
+        self.record_at(position, Item::Event(change.event(), secret.as_ref(), revisions));
+        if let Some(listed) = details.listed {
+            self.record_at(position, Item::Listed(listed));
+        }
+
+        // Most commits have one change, and a vector would start with room for four. One with millions must not double.
+        let count = self.changes.len();
+        if count == self.changes.capacity() {
+            self.reserve(count.clamp(1, 1024).max(count / 16));
+        }
+        self.changes.push(change);
+    }
+
+    /// Moves the deadline of a key, whose lifetime starts again at `time`. That takes no event number.
+    pub(super) fn refresh(&mut self, key: KeyPath, time: LogTime, deadline: LogTime) -> Refresh {
+        let position = Position { time, ..self.next_position() };
+        let event = self.event_at(position, key, TreeChange::Refresh { deadline });
+        let change = self.state.projections.feed(Step::new(event, Details::default(), None));
+        self.record(Item::Refresh(change.event()));
+        Refresh::new(Arc::clone(change.event()), change.undo())
+    }
+
+    /// Takes a step that is no event.
+    pub(super) fn record(&mut self, item: Item<'_>) {
+        self.record_at(self.next_position(), item);
+    }
+
+    fn record_at(&mut self, position: Position, item: Item<'_>) {
+        let request = if self.needs_index { self.request.as_deref() } else { None };
+        let format = self.tree().format();
+        self.state.digester.add(format, position, item, request);
+        self.state.position = position;
+        self.needs_index = false;
+    }
+
+    /// Returns the position after a step that is no event.
+    fn next_position(&self) -> Position {
+        let Position { index, event, .. } = self.state.position;
+        let index = if self.needs_index { index.next() } else { index };
+        Position { index, event, time: self.time }
+    }
+
+    fn event_at(&self, position: Position, key: KeyPath, change: TreeChange) -> TreeEvent {
+        let Position { index, event: number, time } = position;
+        TreeEvent { number, index, time, key, change, by: self.by.clone() }
+    }
 }

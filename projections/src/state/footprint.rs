@@ -15,10 +15,11 @@ impl State {
 
     /// Returns the footprint in bytes, in constant time.
     pub fn footprint(&self) -> u64 {
-        let entries = (self.tree.len() + self.expiry.len()) as u64;
+        let entries = (self.tree().len() + self.expiry().len()) as u64;
         // Most keys of the system name a key with a lease, and an index has that name once more.
-        let bytes = self.quotas.total() + 2 * self.quotas.system() + self.tree.directory_bytes();
-        let leases = (self.tree.leases().len() + self.tree.leased_keys()) as u64;
+        let bytes =
+            self.quotas().total() + 2 * self.quotas().system() + self.tree().directory_bytes();
+        let leases = (self.tree().leases().len() + self.tree().leased_keys()) as u64;
         bytes + entries * Self::ENTRY_FOOTPRINT + leases * Self::LEASE_FOOTPRINT
     }
 }
@@ -37,7 +38,7 @@ mod tests {
     fn growth(state: &mut State, command: Command) -> i64 {
         let before = state.footprint();
         assert!(state.commit(&Batch::new(LogTime(1), vec![command]))[0].result.is_ok());
-        assert_eq!(state.quotas.system(), Quotas::restore(&state.tree).system());
+        assert_eq!(state.quotas().system(), Quotas::restore(state.tree()).system());
         state.footprint().cast_signed() - before.cast_signed()
     }
 

@@ -14,8 +14,8 @@ impl State {
     /// Returns about how many keys a batch changes, with those that expire before it; `max` or more if there
     /// are many. Large values in a deleted range count as several.
     pub fn changes_of(&self, batch: &Batch, max: usize) -> usize {
-        let due = self.expiry.due_keys(batch.time).take(max + 1);
-        let size = |key| 1 + lease_of_key(key).map_or(0, |id| self.tree.leases().key_count(id));
+        let due = self.expiry().due_keys(batch.time).take(max + 1);
+        let size = |key| 1 + lease_of_key(key).map_or(0, |id| self.tree().leases().key_count(id));
         batch.commands.iter().fold(due.map(size).sum(), |count, command| {
             count + max.checked_sub(count).map_or(0, |left| self.changes_by(command.inner(), left))
         })
@@ -23,11 +23,11 @@ impl State {
 
     /// Counts the changes of a command, until they exceed `max`.
     fn changes_by(&self, command: &Command, max: usize) -> usize {
-        let deletions = Deletions { tree: &self.tree, value_bytes: CHANGE_BYTES };
+        let deletions = Deletions { tree: self.tree(), value_bytes: CHANGE_BYTES };
         if let Command::Lease { id, change: LeaseChange::Revoke, .. } = command {
-            1 + self.tree.leases().key_count(*id)
+            1 + self.tree().leases().key_count(*id)
         } else if matches!(command, Command::ExtendLeases { .. } | Command::ShiftLeases(_)) {
-            1 + self.tree.leases().len()
+            1 + self.tree().leases().len()
         } else if let Command::Txn(txn) = command {
             let steps = txn.step_count() + if compares_range(txn) { max + 1 } else { 0 };
             steps + max.checked_sub(steps).map_or(0, |left| deletions.of(command, left))
@@ -63,16 +63,16 @@ impl State {
         id: LeaseId,
         (on_range, on_key): (impl Fn(KeyRange) -> Permission, impl Fn(KeyPath) -> Permission),
     ) -> Result<(), Denied> {
-        let span = self.access.is_enabled().then(|| self.tree.leases().span(id));
+        let span = self.access().is_enabled().then(|| self.tree().leases().span(id));
         let Some(span) = span.flatten() else { return Ok(()) };
         // Usually one permission covers all keys. Checking each would make n puts take n² checks.
-        if self.access.permit(by, &on_range(span.clone())).is_ok() {
+        if self.access().permit(by, &on_range(span.clone())).is_ok() {
             return Ok(());
         }
-        self.tree
+        self.tree()
             .leases()
             .unsorted_keys(id)
-            .try_for_each(|key| self.access.permit(by, &on_key(key)))
+            .try_for_each(|key| self.access().permit(by, &on_key(key)))
     }
 }
 

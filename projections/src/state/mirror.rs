@@ -11,21 +11,24 @@ use crate::decide::mirror::{decide_mirror, revisions_of};
 use crate::model::event::TreeChange;
 use crate::model::mirror::Mirror;
 use crate::model::refusal::Refusal;
+use crate::pipeline::Details;
 
 impl Fold<'_> {
     pub(super) fn mirror(&mut self, step: &MirrorStep) -> Result<(), Refusal> {
-        let plan = decide_mirror((&self.state.tree, &self.state.staged), step, self.time)?;
+        let plan = decide_mirror((self.tree(), &self.state.staged), step, self.time)?;
         if let Some(revision) = plan.revision {
-            self.state.tree.take_over_revision(revision, self.state.position.index.next());
+            self.state
+                .projections
+                .tree
+                .take_over_revision(revision, self.state.position.index.next());
         }
         let is_listed = matches!(step, MirrorStep::Listed { .. });
         let (mut released, mut emptied) = (BTreeSet::new(), Vec::<KeyPath>::new());
         for (key, put) in plan.changes() {
-            released.extend(self.state.tree.leases().of_key(key));
+            released.extend(self.tree().leases().of_key(key));
             if let Some(put) = put {
-                self.listed = revisions_of(put).filter(|_| is_listed);
-                self.put(put);
-            } else if let Some(deletion) = self.state.tree.deleting(key.clone()) {
+                self.put(put, is_listed);
+            } else if let Some(deletion) = self.tree().deleting(key.clone()) {
                 self.change(deletion, None);
                 emptied.extend(key.parent().filter(|it| emptied.last() != Some(it)));
             }
@@ -34,7 +37,7 @@ impl Fold<'_> {
             self.prune(directory);
         }
         for id in released {
-            let leases = self.state.tree.leases();
+            let leases = self.tree().leases();
             if leases.key_count(id) == 0 {
                 self.change_and_prune(leases.end(id), &BTreeMap::new());
             }
@@ -46,11 +49,14 @@ impl Fold<'_> {
         Ok(())
     }
 
-    fn put(&mut self, put: &MirroredChange) {
+    fn put(&mut self, put: &MirroredChange, is_listed: bool) {
         let MirroredChange::Put { key, value, lease, .. } = put else { return };
-        let (value, prev) = (value.clone(), self.state.tree.value(key).cloned());
-        self.change((key.clone(), TreeChange::Set { value, prev, deadline: None }), *lease);
-        let leases = self.state.tree.leases();
+        let prev = self.tree().value(key).cloned();
+        let set = TreeChange::Set { value: value.clone(), prev, deadline: None };
+        let listed = if is_listed { revisions_of(put) } else { None };
+        self.change_with(key.clone(), set, Details { lease: *lease, listed, ..Details::default() });
+
+        let leases = self.tree().leases();
         if let Some(id) = lease.filter(|id| leases.get(*id).is_none()) {
             self.change(leases.mirrored(id, None), None);
         }

@@ -1,16 +1,17 @@
-//! The state: all projections, and the only function that updates them.
+//! The state: all projections at one position of the log, with the digest that proves it.
 //!
 //! Running machines, restarts, watches on old events and the log tools all use [`State::commit`], so
 //! there is only one implementation.
 
+mod admit;
 pub(crate) mod deletions;
 mod digest;
+mod execute;
 mod fold;
 mod footprint;
 mod leases;
 mod mirror;
 pub(crate) mod partial;
-mod placeholders;
 pub(crate) mod snapshot;
 mod trail;
 
@@ -23,19 +24,17 @@ use crate::accounts::quotas::Quotas;
 use crate::cluster::machines::Machines;
 use crate::compat::LastBatch;
 use crate::keys::expiry::ExpiryIndex;
+use crate::keys::placeholders::ComparedPlaceholder;
 use crate::keys::staged::Staged;
 use crate::keys::tree::KeyTree;
 use crate::keys::watch_ring::WatchRing;
 use crate::model::cluster_value::ClusterValue;
 use crate::model::commit::Commit;
 use crate::model::position::{Bookmark, Position};
+use crate::pipeline::Projections;
 use crate::requests::Requests;
 use digest::Digester;
-use fold::Fold;
-use placeholders::Placeholders;
 use trail::Trail;
-
-pub use placeholders::ComparedPlaceholder;
 
 /// The error of a state that differs from the one of a batch's proposer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -83,17 +82,10 @@ impl fmt::Display for StateDigest {
 #[derive(Clone, Debug)]
 pub struct State {
     position: Position,
-    tree: KeyTree,
-    ring: WatchRing,
-    expiry: ExpiryIndex,
-    machines: Machines,
-    access: Access,
-    quotas: Quotas,
+    projections: Projections,
     staged: Staged,
-    pub(crate) requests: Requests,
     digester: Digester,
     trail: Trail,
-    placeholders: Placeholders,
     /// What a deprecated method has left to be taken.
     pub(crate) last_batch: LastBatch,
 }
@@ -108,17 +100,10 @@ impl State {
     pub fn new(ring_capacity: usize) -> Self {
         Self {
             position: Position::default(),
-            tree: KeyTree::default(),
-            ring: WatchRing::new(ring_capacity),
-            expiry: ExpiryIndex::default(),
-            machines: Machines::default(),
-            access: Access::default(),
-            quotas: Quotas::default(),
+            projections: Projections::new(ring_capacity),
             staged: Staged::default(),
-            requests: Requests::default(),
             digester: Digester::default(),
             trail: Trail::default(),
-            placeholders: Placeholders::default(),
             last_batch: LastBatch::default(),
         }
     }
@@ -145,38 +130,38 @@ impl State {
 
     /// Returns the current value of each key.
     pub fn tree(&self) -> &KeyTree {
-        &self.tree
+        &self.projections.tree
     }
 
     /// Returns the latest events.
     pub fn ring(&self) -> &WatchRing {
-        &self.ring
+        &self.projections.ring
     }
 
     /// Drops the oldest events of the watch ring, until the others have about `max_bytes`. The newest one stays.
     pub fn shorten_ring(&mut self, max_bytes: usize) {
-        self.ring.lent.clear();
-        self.ring.shorten(max_bytes);
+        self.projections.ring.lent.clear();
+        self.projections.ring.shorten(max_bytes);
     }
 
     /// Returns the deadlines of keys.
     pub fn expiry(&self) -> &ExpiryIndex {
-        &self.expiry
+        &self.projections.expiry
     }
 
     /// Returns the registered machines of the cluster.
     pub fn machines(&self) -> &Machines {
-        &self.machines
+        &self.projections.machines
     }
 
     /// Returns the users, roles and tokens.
     pub fn access(&self) -> &Access {
-        &self.access
+        &self.projections.access
     }
 
     /// Returns the quotas and the current sizes.
     pub fn quotas(&self) -> &Quotas {
-        &self.quotas
+        &self.projections.quotas
     }
 
     /// Returns the changes of large restores that wait for their last command.
@@ -186,17 +171,17 @@ impl State {
 
     /// Returns the request ids with the recorded results.
     pub fn requests(&self) -> &Requests {
-        &self.requests
+        &self.projections.requests
     }
 
     /// Returns the identity of the cluster; `None` before the first `sync`.
     pub fn cluster(&self) -> Option<ClusterId> {
-        ClusterValue::of(&self.tree).map(|value| value.cluster)
+        ClusterValue::of(&self.projections.tree).map(|value| value.cluster)
     }
 
     /// Returns the active log format.
     pub fn format(&self) -> LogFormat {
-        self.tree.format()
+        self.projections.tree.format()
     }
 
     /// Returns the hash over all commits so far.
@@ -238,10 +223,6 @@ impl State {
     /// As [`Self::commit_entry`], if the entry is known, and passes each commit to `sink`. A transaction
     /// that reads comes with the keys before it: its response can be of any size, so it is not made
     /// here.
-    ///
-    /// # Panics
-    ///
-    /// If the batch does not take its [number of indexes](Batch::indexes), which would be a bug.
     pub fn commit_each(
         &mut self,
         entry: Option<RaftIndex>,
@@ -252,33 +233,11 @@ impl State {
             if let Some(check) = entry.and(batch.check.as_ref()) {
                 self.trail.note_check(self.recorded(check).map(|found| found.position));
             }
-            self.commit_batch(batch, &mut sink);
+            self.fold(batch, &mut sink);
         }
         if let Some(entry) = entry {
             self.trail.note(entry, self.position, self.digest());
         }
-    }
-
-    fn commit_batch(&mut self, batch: &Batch, sink: &mut dyn FnMut(Commit, Option<KeyTree>)) {
-        let (time, before) = (batch.time.max(self.position.time), self.position.index);
-        self.staged.forget_abandoned(time);
-        while let Some(commit) = Fold::new(self, time).expiry() {
-            sink(commit, None);
-        }
-        if batch.is_skip() {
-            sink(Fold::new(self, time).skip(), None);
-        } else {
-            for command in &batch.commands {
-                self.placeholders.inspect(&self.tree, command, self.position.index);
-                let (commit, keys_before) = Fold::new(self, time).command(command);
-                sink(commit, keys_before);
-            }
-        }
-        if time > self.position.time {
-            sink(Fold::new(self, time).tick(), None);
-        }
-        // Clients wait for the commit with the index of their command.
-        assert_eq!(self.position.index.0 - before.0, batch.indexes(), "commits after {before}");
     }
 
     /// Records the current state for an entry without a batch, which a stream of batches does not
@@ -314,7 +273,7 @@ impl State {
     /// the history that a restored cluster has inherited.
     #[must_use]
     pub fn with_log_end(mut self, last: Index) -> Self {
-        self.placeholders.set_log_end(last);
+        self.projections.placeholders.set_log_end(last);
         self
     }
 
@@ -325,7 +284,7 @@ impl State {
     ///
     /// If one has: then any key may have a wrong value.
     pub fn check_placeholders(&self) -> Result<(), ComparedPlaceholder> {
-        self.placeholders.check()
+        self.projections.placeholders.check()
     }
 
     /// Returns the recorded position and digest that a check must be compared with, if there is

@@ -133,8 +133,8 @@ impl<S: ValueStore> PartialState<S> {
         }
         let mut state = state?.after_entry(entry);
         check("events of the ring", events, header.events)?;
-        state.quotas = Quotas::restore_with(&state.tree, Some(values.evicted_sizes()));
-        state.quotas.evicted = None;
+        state.projections.quotas = Quotas::restore_with(state.tree(), Some(values.evicted_sizes()));
+        state.projections.quotas.evicted = None;
         Ok(Ok(Self { state, values }))
     }
 
@@ -177,28 +177,29 @@ impl<S: ValueStore> PartialState<S> {
 
     /// Records which long values the commits of that batch have written or removed.
     pub(crate) fn note_values(&mut self, commits: &[Commit]) {
-        self.state.quotas.evicted = None;
+        self.state.projections.quotas.evicted = None;
         for change in commits.iter().flat_map(|commit| &commit.changes) {
             let key = &change.event().key;
             // A key can be a directory, too, whose deletion leaves its value.
             if self.values.evicted.get(key.as_bytes()).is_none() {
-                self.values.note(key, self.state.tree.value(key));
+                self.values.note(key, self.state.tree().value(key));
             }
         }
     }
 
     /// Shares the memory of a key's value with other keys, if it is equal there.
     pub fn share(&mut self, key: &KeyPath, other: &KeyTree) {
-        if let Some(value) = other.value(key).filter(|it| Some(*it) == self.state.tree.value(key)) {
-            self.state.tree.swap_value(key, value.clone());
+        if let Some(value) = other.value(key).filter(|it| Some(*it) == self.state.tree().value(key))
+        {
+            self.state.projections.tree.swap_value(key, value.clone());
         }
     }
 
     fn evict_all(&mut self) -> Result<(), S::Error> {
         while let Some(key) = self.values.resident.keys().next().cloned() {
-            let value = self.state.tree.value(&key).expect("a resident value is in the tree");
+            let value = self.state.tree().value(&key).expect("a resident value is in the tree");
             let empty = self.values.evict(&key, value)?;
-            self.state.tree.swap_value(&key, empty);
+            self.state.projections.tree.swap_value(&key, empty);
         }
         Ok(())
     }
@@ -213,7 +214,7 @@ impl<S: ValueStore> PartialState<S> {
             let value = values.store.load(place)?;
             values.evicted.remove(key.as_bytes());
             values.note(&key, Some(&value));
-            state.tree.swap_value(&key, value);
+            state.projections.tree.swap_value(&key, value);
         }
         let recounts = |command: &Command| {
             matches!(
@@ -222,7 +223,7 @@ impl<S: ValueStore> PartialState<S> {
             )
         };
         if batch.commands.iter().any(recounts) {
-            state.quotas.evicted = Some(values.evicted_sizes());
+            state.projections.quotas.evicted = Some(values.evicted_sizes());
         }
         Ok(())
     }
@@ -230,8 +231,8 @@ impl<S: ValueStore> PartialState<S> {
 
 /// Passes on all existing keys whose values a batch may read or replace.
 fn keys_read(state: &State, batch: &Batch, found: &mut dyn FnMut(&KeyPath)) {
-    let tree = &state.tree;
-    for key in state.expiry.due_keys(batch.time.max(state.position.time)) {
+    let tree = state.tree();
+    for key in state.expiry().due_keys(batch.time.max(state.position.time)) {
         found(key);
         let leased = lease_of_key(key).into_iter().flat_map(|id| tree.leases().unsorted_keys(id));
         leased.for_each(|key| found(&key));
@@ -247,7 +248,7 @@ fn keys_of_command(
     command: &Command,
     found: &mut dyn FnMut(&KeyPath),
 ) {
-    let tree = &state.tree;
+    let tree = state.tree();
     match (command, command.class().subject) {
         (Command::DeleteTree { key }, _) => {
             found(key);

@@ -16,6 +16,7 @@ use crate::accounts::quotas::Quotas;
 use crate::cluster::machines::Machines;
 use crate::compat::StoredRequest;
 use crate::keys::expiry::ExpiryIndex;
+use crate::keys::placeholders::Placeholders;
 use crate::keys::revisions::{RevisionCounter, has_revisions};
 use crate::keys::staged::{Staged, StagedPart};
 use crate::keys::tree::{File, KeyTree, TreeEntry};
@@ -26,10 +27,10 @@ use crate::model::position::Position;
 use crate::model::request::RequestRecord;
 use crate::model::revisions::KeyRevisions;
 use crate::model::system_keys::account_of;
+use crate::pipeline::Projections;
 use crate::requests::Requests;
 use crate::state::State;
 use crate::state::digest::Digester;
-use crate::state::placeholders::Placeholders;
 
 /// The metadata of a state, which its items must match.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -144,19 +145,19 @@ impl State {
         SnapshotHeader {
             position: self.position(),
             digest: self.digest(),
-            nodes: self.tree.len(),
-            events: self.ring.len(),
-            dropped: self.ring.dropped(),
-            requests: self.requests.len(),
-            forgotten: self.requests.forgotten(),
-            secrets: self.access.secrets().count(),
-            access: self.access.changed(),
+            nodes: self.tree().len(),
+            events: self.ring().len(),
+            dropped: self.ring().dropped(),
+            requests: self.requests().len(),
+            forgotten: self.requests().forgotten(),
+            secrets: self.access().secrets().count(),
+            access: self.access().changed(),
         }
     }
 
     /// Converts the state to items, in the order that [`Self::from_checkpoint`] requires.
     pub fn checkpoint_items(&self) -> impl Iterator<Item = CheckpointItem> {
-        self.items_with(self.tree.files().map(|(key, file)| (key.clone(), file.clone())))
+        self.items_with(self.tree().files().map(|(key, file)| (key.clone(), file.clone())))
     }
 
     /// Passes the [items](Self::checkpoint_items) to `sink`, and drops each key after its item. So a copy of
@@ -169,7 +170,7 @@ impl State {
         mut self,
         sink: impl FnMut(CheckpointItem) -> Result<(), E>,
     ) -> Result<(), E> {
-        let files = self.tree.take_files();
+        let files = self.projections.tree.take_files();
         self.items_with(files).try_for_each(sink)
     }
 
@@ -177,31 +178,31 @@ impl State {
         &self,
         files: impl Iterator<Item = (KeyPath, File)>,
     ) -> impl Iterator<Item = CheckpointItem> {
-        let counter = self.tree.revision_counter();
+        let counter = self.tree().revision_counter();
         let counter = (!counter.is_first()).then_some(CheckpointItem::Revision(counter));
-        let directories = self.tree.directories().map(|key| CheckpointItem::Directory { key });
+        let directories = self.tree().directories().map(|key| CheckpointItem::Directory { key });
         let files = files.filter_map(|(key, File { node, revisions })| {
             let TreeEntry::File { value, deadline } = node else { return None };
             Some(CheckpointItem::File { key, value, deadline, revisions })
         });
         let nodes = directories.chain(files);
-        let events = self.ring.events().map(|event| CheckpointItem::Event(Arc::clone(event)));
+        let events = self.ring().events().map(|event| CheckpointItem::Event(Arc::clone(event)));
         let requests =
-            self.requests.records().map(|it| CheckpointItem::Request(Arc::new(it.into())));
+            self.requests().records().map(|it| CheckpointItem::Request(Arc::new(it.into())));
         let secret = |(key, hash): (KeyPath, &SecretHash)| CheckpointItem::Secret {
             key,
             hash: hash.clone(),
         };
-        let secrets = self.access.secrets().map(secret);
+        let secrets = self.access().secrets().map(secret);
         let staged = self.staged.parts().cloned().map(CheckpointItem::Staged);
-        let access = secrets.chain(self.access.last_disabled.map(CheckpointItem::AuthDisabled));
+        let access = secrets.chain(self.access().last_disabled.map(CheckpointItem::AuthDisabled));
         counter.into_iter().chain(nodes).chain(events).chain(requests).chain(access).chain(staged)
     }
 
     /// Drops the state, and calls `step` after every few hundred keys that no copy shares. The caller can
     /// pause there, since freeing much memory at once delays the allocations of other threads.
     pub fn drop_in_steps(self, step: impl FnMut()) {
-        self.tree.drop_in_steps(step);
+        self.tree().drop_in_steps(step);
     }
 
     /// Restores a state. `ring_capacity` is the maximum number of events in the watch ring.
@@ -256,20 +257,11 @@ impl State {
         let access = Access::restore(position, header.access, account_values(&tree), secrets);
         let mut access = access.ok_or(RestoreError::Secrets)?;
         access.last_disabled = last_disabled;
-        Ok(Self {
-            position,
-            quotas: Quotas::restore(&tree),
-            digester: Digester::restore(header.digest),
-            tree,
-            ring,
-            expiry,
-            machines,
-            access,
-            requests,
-            staged,
-            placeholders,
-            ..Self::new(ring_capacity)
-        })
+        let quotas = Quotas::restore(&tree);
+        let projections =
+            Projections { tree, ring, expiry, machines, access, quotas, requests, placeholders };
+        let digester = Digester::restore(header.digest);
+        Ok(Self { position, projections, staged, digester, ..Self::new(ring_capacity) })
     }
 }
 

@@ -30,7 +30,7 @@ pub struct ComparedPlaceholder {
 
 /// The placeholders among the current values of a state.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Placeholders {
+pub(crate) struct Placeholders {
     /// Their number. It is 0 in a state that serves clients, whose commands thus need no inspection.
     count: usize,
     /// The last command that has compared one.
@@ -41,17 +41,17 @@ pub(super) struct Placeholders {
 
 impl Placeholders {
     /// Notes the last command of the log. No erasure takes half as many commands as a restore skips.
-    pub(super) fn set_log_end(&mut self, last: Index) {
+    pub(crate) fn set_log_end(&mut self, last: Index) {
         self.inherited_before = Index(last.0.saturating_sub(Command::SKIPPED / 2));
     }
 
     /// Counts a value that a key gets.
-    pub(super) fn add(&mut self, value: &Value) {
+    pub(crate) fn add(&mut self, value: &Value) {
         self.count += usize::from(value.is_erased());
     }
 
     /// Counts the values that a change writes and replaces.
-    pub(super) fn apply(&mut self, change: &TreeChange) {
+    pub(crate) fn apply(&mut self, change: &TreeChange) {
         if self.count > 0 && change.prev().is_some_and(Value::is_erased) {
             self.count -= 1;
         }
@@ -61,14 +61,14 @@ impl Placeholders {
     }
 
     /// Notes whether the command after `last` compares one of them.
-    pub(super) fn inspect(&mut self, tree: &KeyTree, command: &Command, last: Index) {
+    pub(crate) fn inspect(&mut self, tree: &KeyTree, command: &Command, last: Index) {
         if self.count > 0 && self.compares(tree, command.inner()) {
             self.compared = Some(ComparedPlaceholder { index: last.next() });
         }
     }
 
     /// Fails if a command has compared one.
-    pub(super) fn check(self) -> Result<(), ComparedPlaceholder> {
+    pub(crate) fn check(self) -> Result<(), ComparedPlaceholder> {
         self.compared.map_or(Ok(()), Err)
     }
 
