@@ -83,6 +83,7 @@ const FOLDERS_OF_THE_LOG: Order<'_> = &[
     &["stream"],
     &["reader"],
     &["live"],
+    &["checkpoint"],
     &["history"],
     &["wal"],
     &["copied_file"],

@@ -60,6 +60,7 @@
 //! | `stream` | [`EntryStream`]: an asynchronous stream of entries |
 //! | `reader` | [`LogReader`]: one sequence of entries from archive, segments and memory |
 //! | `live` | [`LogReader::open_live`]: a consistent view of a log that another process is writing |
+//! | `checkpoint` | the files with a state, from which a replay can begin |
 //! | `history` | [`History`]: the history of a log as one stream of batches, opened by path |
 //! | `wal` | [`Wal`]: the write-ahead log, with the threads that write, seal and delete |
 //! | `copied_file` | [`CopiedFile`] and [`CopyWriter`]: single sealed files, for backups |
@@ -97,6 +98,9 @@ mod stream;
 mod reader;
 
 mod live;
+
+#[doc(hidden)]
+pub mod checkpoint;
 
 mod history;
 

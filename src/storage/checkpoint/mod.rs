@@ -4,18 +4,15 @@
 //! A checkpoint is written after the events before it are in files. It has at most 8 MiB of the watch ring.
 
 mod file;
-mod items;
-mod name;
 mod pace;
-mod preamble;
 mod schedule;
 mod store;
 mod writer;
 
-pub use file::{Checkpoint, CheckpointError, Contents, FIRST_FORMAT, FORMAT};
-pub(crate) use file::{check_hash, read_position};
-pub(crate) use name::parse_name;
-pub use name::{CheckpointFile, leads_into};
+pub use etcd_log::checkpoint::{CheckpointError, CheckpointFile, FIRST_FORMAT, FORMAT, leads_into};
+pub(crate) use etcd_log::checkpoint::{check_hash, parse_name};
+pub(crate) use file::read_position;
+pub use file::{Checkpoint, Contents};
 pub use schedule::CheckpointDistance;
 pub(crate) use schedule::MAX_REPLAY;
 pub use store::CheckpointStore;

@@ -9,12 +9,12 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use etcd_log::checkpoint::{CheckpointError, CheckpointFile, check_hash, parse_name};
 use etcd_log::{EventNumber, Index, IoError, RaftIndex, Value, sync_dir, write_durably};
 use etcd_projections::{CheckpointItem, Position, Redaction, RestoreError, State, is_reserved};
 use tokio::sync::Notify;
 
-use super::file::{self, Checkpoint, CheckpointError, Contents};
-use super::name::{CheckpointFile, parse_name};
+use super::file::{self, Checkpoint, Contents};
 use super::pace::Pace;
 use crate::storage::disk_space::DiskSpace;
 use crate::storage::identity::RequiredFormat;
@@ -265,7 +265,7 @@ impl CheckpointStore {
         path: &Path,
         after: (RaftIndex, Index),
     ) -> Result<bool, CheckpointError> {
-        file::check_hash(path)?;
+        check_hash(path)?;
         let (raft_index, Position { index, event, .. }) = file::read_position(path)?;
         let is_expected = (raft_index, index) == after;
         if is_expected {

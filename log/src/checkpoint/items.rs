@@ -14,8 +14,11 @@ use std::io::{self, BufRead, Read as _};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread::{self, Scope};
 
-use etcd_log::{KeyPath, pack, unpack};
-use etcd_projections::{CheckpointItem, KeyRevisions};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::{Cause, FIRST_FORMAT};
+use crate::types::{pack, unpack};
 
 /// The number of threads that parse.
 const PARSERS: usize = 2;
@@ -36,8 +39,13 @@ pub(super) enum Encoding {
 }
 
 impl Encoding {
+    /// Returns the encoding in a format of checkpoints.
+    pub(super) fn of(format: u32) -> Self {
+        if format > FIRST_FORMAT { Self::Packed } else { Self::Lines }
+    }
+
     /// Appends an item.
-    pub(super) fn write(self, out: &mut Vec<u8>, item: &CheckpointItem) -> io::Result<()> {
+    pub(super) fn write(self, out: &mut Vec<u8>, item: &impl Serialize) -> io::Result<()> {
         if let Self::Lines = self {
             serde_json::to_writer(&mut *out, item)?;
             out.push(b'\n');
@@ -52,9 +60,6 @@ impl Encoding {
     }
 }
 
-/// The error of a parser.
-pub(super) type ParseError = Box<dyn std::error::Error + Send + Sync>;
-
 /// Why an item cannot be read.
 #[derive(Debug)]
 pub(super) enum ItemError {
@@ -65,7 +70,7 @@ pub(super) enum ItemError {
         /// The line's number among the items, from 1.
         line: usize,
         /// The parse error.
-        source: ParseError,
+        source: Cause,
     },
 }
 
@@ -73,20 +78,20 @@ pub(super) enum ItemError {
 type Part = Result<Vec<u8>, ItemError>;
 
 /// The items of a part.
-type ParsedPart = Result<Vec<CheckpointItem>, ItemError>;
+type ParsedPart<I> = Result<Vec<I>, ItemError>;
 
 /// Reads all items, and passes them to `build`.
 ///
 /// # Errors
 ///
 /// If an item cannot be read. `build` then gets only the items before it, and its result is lost.
-pub(super) fn read<T>(
+pub(super) fn read<I: DeserializeOwned + Send, T>(
     text: impl BufRead + Send,
     encoding: Encoding,
-    build: impl FnOnce(&mut dyn Iterator<Item = CheckpointItem>) -> T,
+    build: impl FnOnce(&mut dyn Iterator<Item = I>) -> T,
 ) -> Result<T, ItemError> {
     thread::scope(|scope| {
-        let parsers = (0..PARSERS).map(|_| start_parser(scope, encoding));
+        let parsers = (0..PARSERS).map(|_| start_parser::<I>(scope, encoding));
         let parsers = parsers.collect::<io::Result<Vec<_>>>().map_err(ItemError::Io)?;
         let (parts, parsed): (Vec<_>, Vec<_>) = parsers.into_iter().unzip();
         let divider =
@@ -170,10 +175,10 @@ fn fill(text: &mut impl BufRead, part: &mut Vec<u8>, length: usize) -> io::Resul
 }
 
 /// Starts a thread that parses the parts that it is sent.
-fn start_parser<'scope>(
+fn start_parser<'scope, I: DeserializeOwned + Send + 'scope>(
     scope: &'scope Scope<'scope, '_>,
     encoding: Encoding,
-) -> io::Result<(SyncSender<Part>, Receiver<ParsedPart>)> {
+) -> io::Result<(SyncSender<Part>, Receiver<ParsedPart<I>>)> {
     let (parts, waiting) = sync_channel::<Part>(WAITING);
     let (items, parsed) = sync_channel(WAITING);
     thread::Builder::new().spawn_scoped(scope, move || {
@@ -190,7 +195,7 @@ fn start_parser<'scope>(
     Ok((parts, parsed))
 }
 
-fn parse_packed(mut part: &[u8]) -> ParsedPart {
+fn parse_packed<I: DeserializeOwned>(mut part: &[u8]) -> ParsedPart<I> {
     let mut items = Vec::new();
     while let Some((length, rest)) = part.split_first_chunk() {
         let (item, rest) = rest.split_at(u32::from_le_bytes(*length) as usize);
@@ -201,132 +206,56 @@ fn parse_packed(mut part: &[u8]) -> ParsedPart {
     Ok(items)
 }
 
-fn parse_lines(part: &[u8]) -> ParsedPart {
+fn parse_lines<I: DeserializeOwned>(part: &[u8]) -> ParsedPart<I> {
     let part = part.strip_suffix(b"\n").unwrap_or(part);
-    let (mut items, mut start) = (Vec::new(), 0);
-    for end in memchr::memchr_iter(b'\n', part).chain([part.len()]) {
-        let failed = |error: serde_json::Error| ItemError::Line {
-            line: items.len() + 1,
-            source: error.into(),
-        };
-        items.push(parse_line(&part[start..end]).map_err(failed)?);
-        start = end + 1;
+    let mut items = Vec::new();
+    for text in part.split(|byte| *byte == b'\n') {
+        let line = items.len() + 1;
+        let item = serde_json::from_slice(text);
+        items.push(item.map_err(|error| ItemError::Line { line, source: error.into() })?);
     }
     Ok(items)
 }
 
-fn parse_line(line: &[u8]) -> serde_json::Result<CheckpointItem> {
-    let plain = str::from_utf8(line).ok().and_then(plain_file);
-    plain.map_or_else(|| serde_json::from_slice(line), Ok)
-}
-
-/// Parses the line of a key without escapes and without a deadline, as most are. serde takes longer
-/// for it. It defines the format, and reads all other lines.
-fn plain_file(line: &str) -> Option<CheckpointItem> {
-    if line.bytes().fold(u8::MAX, u8::min) < b' ' {
-        return None;
-    }
-    let (key, rest) = plain_text(line.strip_prefix(r#"{"file":{"key":""#)?)?;
-    let (value, rest) = plain_text(rest.strip_prefix(r#","value":""#)?)?;
-    let revisions = match rest.strip_suffix("}}")? {
-        "" => KeyRevisions::default(),
-        rest => serde_json::from_str(rest.strip_prefix(r#","revisions":"#)?).ok()?,
-    };
-    let key = KeyPath::exact(key).ok()?;
-    Some(CheckpointItem::File { key, value: value.into(), deadline: None, revisions })
-}
-
-/// Splits a text at the quote that ends a string without escapes.
-fn plain_text(text: &str) -> Option<(&str, &str)> {
-    let (plain, rest) = text.split_at(memchr::memchr2(b'"', b'\\', text.as_bytes())?);
-    Some((plain, rest.strip_prefix('"')?))
-}
-
 #[cfg(test)]
 mod tests {
-    use etcd_log::LogTime;
-    use proptest::prelude::*;
-
     use super::*;
-
-    proptest! {
-        #[test]
-        fn files_are_read_as_they_were_written(
-            key in r#"[a/."\\\n ä]{1,6}"#,
-            value in r#"[a}"\\\n ä]{0,6}"#,
-            deadline in any::<Option<u32>>(),
-            revisions in any::<Option<(u64, u64, u64)>>(),
-        ) {
-            let is_plain = deadline.is_none() && !format!("{key}{value}").contains(['"', '\\', '\n']);
-            let file = CheckpointItem::File {
-                key: KeyPath::exact(&key)?,
-                value: value.into(),
-                deadline: deadline.map(|deadline| LogTime(deadline.into())),
-                revisions: revisions.map(KeyRevisions::from).unwrap_or_default(),
-            };
-            let line = serde_json::to_string(&file)?;
-            prop_assert_eq!(plain_file(&line).is_some(), is_plain);
-            prop_assert_eq!(parse_line(line.as_bytes())?, file);
-        }
-    }
-
-    #[test]
-    fn control_character_without_an_escape_is_refused() {
-        let line = |value| format!(r#"{{"file":{{"key":"/a","value":"{value}"}}}}"#);
-        assert!(
-            parse_line(line("b").as_bytes()).is_ok() && parse_line(line("\t").as_bytes()).is_err()
-        );
-    }
+    use crate::types::Value;
 
     fn text(lines: usize) -> String {
-        let line = |line| format!("{{\"directory\":{{\"key\":\"/{line}\"}}}}\n");
-        (0..lines).map(line).collect()
+        (0..lines).map(|line| line.to_string() + "\n").collect()
     }
 
-    fn names(text: &[u8]) -> Result<Vec<KeyPath>, ItemError> {
-        read(text, Encoding::Lines, |items| {
-            let keys = items.map(|item| match item {
-                CheckpointItem::Directory { key } => key,
-                other => panic!("{other:?}"),
-            });
-            keys.collect()
-        })
+    fn numbers(text: &[u8]) -> Result<Vec<usize>, ItemError> {
+        read(text, Encoding::Lines, |items| items.collect())
     }
 
     #[test]
     fn items_keep_their_order() {
-        for lines in [0, 1, 2, 50_000] {
-            let names = names(text(lines).as_bytes()).unwrap();
-            let expected = (0..lines).map(|line| KeyPath::clean(&format!("/{line}")).unwrap());
-            assert!(names.into_iter().eq(expected), "{lines}");
+        for lines in [0, 1, 2, 200_000] {
+            assert!(numbers(text(lines).as_bytes()).unwrap().into_iter().eq(0..lines), "{lines}");
         }
     }
 
     #[test]
     fn packed_items_are_read_back_unless_they_are_cut_short() {
-        let file = |number: usize| CheckpointItem::File {
-            key: KeyPath::from_bytes(&number.to_be_bytes()).unwrap(),
-            value: etcd_log::Value::binary(vec![
-                0xff;
-                if number == 700 { 300_000 } else { number }
-            ]),
-            deadline: None,
-            revisions: KeyRevisions::default(),
-        };
-        let (items, mut bytes): (Vec<_>, _) = ((0..1500).map(file).collect(), Vec::new());
+        let value =
+            |number| Value::binary(vec![0xff; if number == 700 { 300_000 } else { number }]);
+        let items: Vec<_> = (0..1500).map(value).collect();
+        let mut bytes = Vec::new();
         for item in &items {
             Encoding::Packed.write(&mut bytes, item).unwrap();
         }
-        let all = |bytes| read(bytes, Encoding::Packed, |items| items.collect::<Vec<_>>());
+        let all = |bytes| read(bytes, Encoding::Packed, |items| items.collect::<Vec<Value>>());
         assert_eq!(all(&bytes[..]).unwrap(), items);
         assert!(matches!(all(&bytes[..bytes.len() - 1]), Err(ItemError::Io(_))));
     }
 
     #[test]
     fn error_has_the_number_of_the_line() {
-        for (before, after) in [(0, 0), (1, 3), (40_000, 40_000)] {
+        for (before, after) in [(0, 0), (1, 3), (100_000, 100_000)] {
             let text = format!("{}{{}}\n{}", text(before), text(after));
-            let Err(ItemError::Line { line, .. }) = names(text.as_bytes()) else {
+            let Err(ItemError::Line { line, .. }) = numbers(text.as_bytes()) else {
                 panic!("line {before} is malformed")
             };
             assert_eq!(line, before + 1);

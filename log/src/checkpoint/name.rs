@@ -8,7 +8,7 @@
 
 use std::path::{Path, PathBuf};
 
-use etcd_log::{EventNumber, Index, RaftIndex};
+use crate::types::{EventNumber, Index, RaftIndex};
 
 /// A checkpoint on disk, as described by its file name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -25,14 +25,14 @@ pub struct CheckpointFile {
 
 impl CheckpointFile {
     /// Returns the checkpoint of a position in a directory.
-    pub(super) fn at(dir: &Path, raft_index: RaftIndex, index: Index, event: EventNumber) -> Self {
+    pub fn at(dir: &Path, raft_index: RaftIndex, index: Index, event: EventNumber) -> Self {
         let name = format!("{:020}-{}-{}.checkpoint", raft_index.0, index.0, event.0);
         Self { raft_index, index, event, path: dir.join(name) }
     }
 }
 
 /// Returns the checkpoint that a path names, if it names one.
-pub(crate) fn parse_name(path: &Path) -> Option<CheckpointFile> {
+pub fn parse_name(path: &Path) -> Option<CheckpointFile> {
     let name = path.file_name()?.to_str()?.strip_suffix(".checkpoint")?;
     let mut numbers = name.split('-').map(str::parse);
     let mut next = || numbers.next()?.ok();

@@ -11,7 +11,7 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::os::unix::fs::FileExt as _;
 
-use etcd_log::EventNumber;
+use crate::types::EventNumber;
 
 /// The bytes before the number.
 const START: [u8; 8] = *b"\x5d\x2a\x4d\x18\x08\0\0\0";
