@@ -6,6 +6,9 @@
 //! an exported log         log.jsonl           checked line by line: see `recording`
 //! ```
 //!
+//! The stream begins with the oldest batch that is kept, which need not be the first of the history. `feed` in
+//! `etcd-projections` then takes the state before it from a checkpoint, or from the recording.
+//!
 //! From a directory, the stream returns only entries that are certain to be committed.
 //!
 //! How reading stays consistent while a machine uses the files:
@@ -22,18 +25,24 @@
 //! of a running machine (`etcd-follow` requests them).
 
 use std::fmt;
-use std::fs::{File, TryLockError};
+use std::fs::{self, File, TryLockError};
 use std::io::{self, BufReader};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use serde::de::DeserializeOwned;
 use tokio_stream::wrappers::ReceiverStream;
 
+use crate::checkpoint::{
+    CheckpointError, CheckpointFile, CheckpointReader, Meta, leads_into, parse_name,
+};
 use crate::error::LogError;
 use crate::files::IoError;
 use crate::reader::LogReader;
+use crate::recording::first_state::FirstState;
 use crate::recording::{End, RecordingError, RecordingReader};
-use crate::types::{Entry, Index, IndexedBatch};
+use crate::types::{Entry, Index, IndexedBatch, RaftIndex};
 
 /// The number of batches that a stream reads ahead. Most batches have a few KiB, up to 4 MiB under
 /// load; a line of a recording can have 32 MiB.
@@ -65,6 +74,9 @@ pub enum HistoryError {
     /// The segments or the sealed files cannot be read.
     #[error(transparent)]
     Log(#[from] LogError),
+    /// The checkpoint with the oldest kept state cannot be read.
+    #[error(transparent)]
+    Checkpoint(#[from] CheckpointError),
     /// The recorded log cannot be read.
     #[error("{}", path.display())]
     Recording {
@@ -97,12 +109,33 @@ enum Source {
 
 /// The batches of a directory.
 struct Entries {
-    log: LogReader,
-    settled: Box<dyn Iterator<Item = Result<Arc<Entry>, LogError>> + Send>,
+    directory: Arc<Directory>,
+    unread: Box<dyn Iterator<Item = Result<Arc<Entry>, LogError>> + Send>,
     /// The last command that was returned.
     last: Index,
+}
+
+/// An opened directory.
+#[derive(Debug)]
+struct Directory {
+    log: LogReader,
+    /// The entries that are certain to be committed.
+    settled: Range<RaftIndex>,
+    /// The folder of its checkpoints, which may not exist.
+    checkpoints: PathBuf,
     /// The lock that keeps a machine from starting in the directory.
     _lock: Option<File>,
+}
+
+/// Where a history is, for another pass over it.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct HistoryPlace(Place);
+
+#[derive(Debug)]
+enum Place {
+    Directory(Arc<Directory>),
+    File { path: PathBuf, needs_end: bool },
 }
 
 impl History {
@@ -137,13 +170,21 @@ impl History {
     /// read.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, HistoryError> {
         let path = path.as_ref();
-        let source = if path.is_dir() {
-            Source::Entries(open_directory(path)?)
-        } else {
-            let file = File::open(path).map_err(IoError::at("open", path)).map_err(LogError::from);
-            let reader = RecordingReader::new(BufReader::new(file?));
-            Source::Recorded { path: path.to_owned(), reader, needs_end: true }
-        };
+        if path.is_dir() {
+            return Ok(Self::of_directory(Arc::new(open_directory(path)?)));
+        }
+        Self::of_file(path, true)
+    }
+
+    fn of_directory(directory: Arc<Directory>) -> Self {
+        let (first, last) = (directory.settled.start, directory.log.state().oldest.1);
+        Self { batches: Batches::of_directory(directory, first, last) }
+    }
+
+    fn of_file(path: &Path, needs_end: bool) -> Result<Self, HistoryError> {
+        let file = File::open(path).map_err(IoError::at("open", path)).map_err(LogError::from)?;
+        let reader = RecordingReader::new(BufReader::new(file));
+        let source = Source::Recorded { path: path.to_owned(), reader, needs_end };
         Ok(Self { batches: Batches { source, is_over: false } })
     }
 
@@ -154,6 +195,16 @@ impl History {
             *needs_end = false;
         }
         self
+    }
+
+    /// Reads the state with which a recording begins, if it has one. The batches up to its index are already in it.
+    /// Returns `None` for a directory, and when it is called again.
+    ///
+    /// # Errors
+    ///
+    /// If the recording begins later than with command 1 and has no state, or that was edited.
+    pub fn first_state(&mut self) -> Result<Option<FirstState>, HistoryError> {
+        self.batches.first_state()
     }
 
     /// Streams the batches. A blocking thread of the runtime reads them.
@@ -171,6 +222,68 @@ impl History {
             }
         });
         ReceiverStream::new(receiver)
+    }
+}
+
+/// What a replay needs to begin later than with the first command. It is for `etcd-projections`, and may change.
+#[doc(hidden)]
+impl History {
+    pub fn place(&self) -> HistoryPlace {
+        HistoryPlace(match &self.batches.source {
+            Source::Entries(entries) => Place::Directory(Arc::clone(&entries.directory)),
+            Source::Recorded { path, needs_end, .. } => {
+                Place::File { path: path.clone(), needs_end: *needs_end }
+            }
+        })
+    }
+
+    /// Returns the oldest command of a directory that lacks its beginning.
+    pub fn trimmed_before(&self) -> Option<Index> {
+        let Source::Entries(entries) = &self.batches.source else { return None };
+        (entries.directory.settled.start > RaftIndex(0)).then_some(entries.last.next())
+    }
+
+    /// Lists the checkpoints of a directory from which its log can be replayed, the oldest first.
+    pub fn checkpoints(&self) -> Result<Vec<CheckpointFile>, HistoryError> {
+        let Source::Entries(entries) = &self.batches.source else { return Ok(Vec::new()) };
+        let Directory { settled, checkpoints, .. } = &*entries.directory;
+        let mut files = list_checkpoints(checkpoints).map_err(CheckpointError::from)?;
+        files.retain(|file| leads_into(file, settled.start) && file.raft_index < settled.end);
+        files.sort_by_key(|file| file.raft_index);
+        Ok(files)
+    }
+
+    /// Verifies one of them, and reads its first line.
+    pub fn open_checkpoint<S: DeserializeOwned>(
+        file: &CheckpointFile,
+    ) -> Result<(Meta<S>, CheckpointReader), CheckpointError> {
+        let opened = File::open(&file.path).map_err(IoError::at("open", &file.path))?;
+        CheckpointReader::open(opened, &file.path)
+    }
+
+    /// Returns the batches after one of them.
+    pub fn after(self, file: &CheckpointFile) -> Batches {
+        let Source::Entries(entries) = self.batches.source else { return self.batches };
+        Batches::of_directory(entries.directory, file.raft_index.next(), file.index)
+    }
+}
+
+impl HistoryPlace {
+    /// Returns whether it is a file, and not a directory.
+    pub fn is_recording(&self) -> bool {
+        matches!(self.0, Place::File { .. })
+    }
+
+    /// Opens the history again.
+    pub fn open(&self) -> Result<History, HistoryError> {
+        match &self.0 {
+            Place::Directory(directory) => Ok(History::of_directory(Arc::clone(directory))),
+            Place::File { path, needs_end } if path.is_file() => History::of_file(path, *needs_end),
+            Place::File { path, .. } => {
+                let error = io::Error::other("it is not a regular file; save it to one");
+                Err(LogError::from(IoError::at("read again", path)(error)).into())
+            }
+        }
     }
 }
 
@@ -193,7 +306,22 @@ impl Batches {
         }
     }
 
+    /// Begins with an entry, which follows the command `last`.
+    fn of_directory(directory: Arc<Directory>, first: RaftIndex, last: Index) -> Self {
+        let unread = Box::new(directory.log.iter(first..directory.settled.end));
+        Self { source: Source::Entries(Entries { directory, unread, last }), is_over: false }
+    }
+
+    /// Reads the first state of a recording, unless that is done.
+    fn first_state(&mut self) -> Result<Option<FirstState>, HistoryError> {
+        let Source::Recorded { path, reader, .. } = &mut self.source else { return Ok(None) };
+        reader
+            .first_state()
+            .map_err(|source| HistoryError::Recording { path: path.clone(), source })
+    }
+
     fn read(&mut self) -> Result<Option<IndexedBatch>, HistoryError> {
+        self.first_state()?;
         match &mut self.source {
             Source::Entries(entries) => entries.read(),
             Source::Recorded { path, reader, needs_end } => {
@@ -222,18 +350,19 @@ impl Iterator for Batches {
     }
 }
 
-impl Entries {
-    /// Opens the files. Also returns whether there are segments of a machine.
-    fn open(wal: &Path, archive: &Path, lock: Option<File>) -> Result<(Self, bool), LogError> {
-        let (log, recovered, settled) = LogReader::open_settled(wal, archive)?;
-        let last = log.state().oldest.1;
-        let settled = Box::new(log.iter(settled));
-        Ok((Self { log, settled, last, _lock: lock }, recovered.node.is_some()))
+impl Directory {
+    /// Opens the files of a directory. Also returns whether there are segments of a machine.
+    fn open(path: &Path, archive: &Path, lock: Option<File>) -> Result<(Self, bool), LogError> {
+        let (log, recovered, settled) = LogReader::open_settled(&path.join("wal"), archive)?;
+        let directory = Self { log, settled, checkpoints: path.join("checkpoints"), _lock: lock };
+        Ok((directory, recovered.node.is_some()))
     }
+}
 
+impl Entries {
     /// Returns the next batch.
     fn read(&mut self) -> Result<Option<IndexedBatch>, HistoryError> {
-        for entry in self.settled.by_ref() {
+        for entry in self.unread.by_ref() {
             let entry = entry.map_err(dropped)?;
             if let Some(batch) = entry.batch() {
                 let index = self.last.next();
@@ -247,29 +376,41 @@ impl Entries {
 }
 
 /// Opens a machine's data directory or an archive directory.
-fn open_directory(path: &Path) -> Result<Entries, HistoryError> {
+fn open_directory(path: &Path) -> Result<Directory, HistoryError> {
     let (wal, archive) = (path.join("wal"), path.join("archive"));
     if wal.exists() || archive.exists() {
-        let (entries, has_segments) = Entries::open(&wal, &archive, lock(path)?)?;
+        let (directory, has_segments) = Directory::open(path, &archive, lock(path)?)?;
         if !has_segments && path.join("node.json").exists() {
             // This is not a copy of an archive, but a machine that lost its segments.
             return Err(LogError::Missing(wal).into());
         }
-        return if has_segments { Ok(entries) } else { something(entries, path) };
+        return if has_segments { Ok(directory) } else { something(directory, path) };
     }
     for _ in 1..LOOKS {
-        match Entries::open(&wal, path, None) {
+        match Directory::open(path, path, None) {
             Err(error) if is_gone(&error).is_some() => {}
             opened => return something(opened?.0, path),
         }
     }
-    something(Entries::open(&wal, path, None).map_err(dropped)?.0, path)
+    something(Directory::open(path, path, None).map_err(dropped)?.0, path)
 }
 
 /// Fails if the directory contains no entries.
-fn something(entries: Entries, path: &Path) -> Result<Entries, HistoryError> {
-    let is_empty = entries.log.archived().0 == 0;
-    if is_empty { Err(HistoryError::Nothing(path.to_owned())) } else { Ok(entries) }
+fn something(directory: Directory, path: &Path) -> Result<Directory, HistoryError> {
+    let is_empty = directory.log.archived().0 == 0;
+    if is_empty { Err(HistoryError::Nothing(path.to_owned())) } else { Ok(directory) }
+}
+
+fn list_checkpoints(folder: &Path) -> Result<Vec<CheckpointFile>, IoError> {
+    let listed = match fs::read_dir(folder) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        listed => listed.map_err(IoError::at("list", folder))?,
+    };
+    let mut files = Vec::new();
+    for entry in listed {
+        files.extend(parse_name(&entry.map_err(IoError::at("list", folder))?.path()));
+    }
+    Ok(files)
 }
 
 /// Takes the shared lock of a data directory, which keeps a machine from starting there. Fails if
@@ -311,8 +452,8 @@ fn dropped(error: LogError) -> HistoryError {
 impl fmt::Debug for Source {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Entries(Entries { log, last, .. }) => {
-                f.debug_struct("Entries").field("log", log).field("last", last).finish()
+            Self::Entries(Entries { directory, last, .. }) => {
+                f.debug_struct("Entries").field("log", &directory.log).field("last", last).finish()
             }
             Self::Recorded { path, .. } => f.debug_tuple("Recorded").field(path).finish(),
         }

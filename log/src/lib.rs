@@ -122,6 +122,8 @@ pub use copied_file::{CopiedFile, CopyWriter};
 pub use copier::Copier;
 pub use error::{Damage, Gap, LogError};
 pub use files::{DurableFile, IoError, create_dir_durably, sync_dir, write_durably};
+#[doc(hidden)]
+pub use history::HistoryPlace;
 pub use history::{Batches, History, HistoryError};
 pub use memory::MemoryLog;
 pub use notice::{Notice, OnCommit, OnFatal, OnNotice};

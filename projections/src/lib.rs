@@ -2,15 +2,13 @@
 //! clients see.
 //!
 //! ```text
-//! batch ─▶ State::commit ─▶ 1. the clock advances: due keys expire ─▶ a commit for each
-//!                           2. each command is decided             ─▶ a commit: success, or refusal
-//!                                              │ their changes, in order
-//!          ┌──────────┬─────────────┬──────────┴─┬──────────┬────────┐
-//!      key tree   watch ring   expiry index   machines   access   digest
+//! batch ─▶ fold ─┬─▶ events ─▶ pipeline: key tree ─▶ watch ring ─▶ expiry index ─▶ the smaller folds
+//!                └─▶ a commit for each command and each expiry ─▶ read models
 //! ```
 //!
-//! A [`Commit`] says what one command or expiry did. A *projection* is computed from commits, one at a
-//! time. To write one of your own, see [`ReadModel`].
+//! A *projection* is computed from the log, one step at a time. Those of the store are in `pipeline.rs`, and
+//! `state/fold.rs` feeds them. A [`Commit`] says what one command or expiry did. To fold commits into a projection of your
+//! own, implement [`ReadModel`].
 //!
 //! Setting a key, which then expires with the log clock:
 //!
@@ -104,7 +102,11 @@ pub use model::system_keys::{
 };
 pub use model::text_event::{Change, Event};
 pub use model::unknown::unknown_variant;
-pub use read_model::{BookmarkSearch, FLUSH_COMMITS, FeedError, ModelError, ReadModel, feed};
+#[doc(hidden)]
+pub use read_model::Delivery;
+pub use read_model::{
+    BookmarkSearch, FLUSH_COMMITS, FeedError, FeedStart, ModelError, ReadModel, feed, feed_past,
+};
 pub use redaction::{Redaction, Survey};
 pub use replay::ReplayError;
 pub use requests::Requests;

@@ -2,6 +2,7 @@
 //!
 //! To fold a log into a read model of your own, see [`ReadModel`](crate::ReadModel).
 
+use etcd_log::recording::IF_EDITED;
 use etcd_log::{Batch, Digest, End, Entry, Index, IndexedBatch, LogTime, RaftIndex};
 
 #[doc(hidden)]
@@ -19,7 +20,7 @@ use crate::state::{Diverged, State};
 #[non_exhaustive]
 pub enum ReplayError {
     /// A batch does not follow the one before it, or the log does not begin with the first command.
-    #[error("a batch begins with command {found}, expected {expected}")]
+    #[error("a batch begins with command {found}, expected {expected}{}", remedy_for_gap(*expected))]
     Gap {
         /// The index of its first command.
         found: Index,
@@ -36,7 +37,7 @@ pub enum ReplayError {
     },
     /// The digest of the computed state differs from the end marker.
     #[error(
-        "the state after the last command, {index}, has digest {found}, the file says {expected}"
+        "the state after the last command, {index}, has digest {found}, the file says {expected}; {IF_EDITED}"
     )]
     OtherEnd {
         /// The last command.
@@ -47,7 +48,7 @@ pub enum ReplayError {
         expected: Digest,
     },
     /// The time of the computed state differs from the end marker.
-    #[error("the log ends at {found}, the file says {expected}")]
+    #[error("the log ends at {found}, the file says {expected}; {IF_EDITED}")]
     OtherTime {
         /// The computed logged time.
         found: LogTime,
@@ -63,6 +64,14 @@ pub enum ReplayError {
     /// The log mixes redacted commands with later original ones.
     #[error(transparent)]
     Placeholder(#[from] ComparedPlaceholder),
+}
+
+fn remedy_for_gap(expected: Index) -> &'static str {
+    if expected == Index(1) {
+        "; the beginning of the log is deleted, so a read model needs a start with a first state, such as FeedStart::Oldest"
+    } else {
+        ""
+    }
 }
 
 impl State {

@@ -111,11 +111,11 @@
 //!   equal histories. `etcd-projections` computes it and compares it with each `check` and with
 //!   the end marker.
 //! * **The end marker names the last command** and its digest. The digest is absent if the
-//!   beginning of the log no longer existed. A recording without an end marker was truncated, or
+//!   recording cannot be replayed, or lacks its secrets. A recording without an end marker was truncated, or
 //!   written by a version that wrote none; the reader decides whether to accept it.
 //! * **A partial log is marked.** If it does not begin with command 1, its first line is
-//!   `{"part":{"from":41}}`. People can read it, but it cannot be replayed, so this module rejects
-//!   it.
+//!   `{"part":{"from":41}}`. It can be replayed only if a [first state](first_state) follows. A reader
+//!   that does not ask for that state rejects it.
 //!
 //! # Errors
 //!
@@ -125,6 +125,7 @@
 //!
 //! [`Recording`] reads all batches into memory, [`RecordingReader`] one at a time.
 
+pub mod first_state;
 mod reader;
 mod text;
 
@@ -136,6 +137,15 @@ use serde::{Deserialize, Serialize};
 use crate::types::{Batch, Check, Command, Digest, Index, LaterWord, LogFormat, LogTime};
 
 pub use self::reader::RecordingReader;
+
+/// How to go on with a recording that contradicts itself.
+#[doc(hidden)]
+pub const IF_EDITED: &str =
+    "if the file was edited, repair it with: etcd log export --edited FILE > NEW";
+
+/// How to go on with an edited first state.
+const STATE_IS_FIXED: &str =
+    "keep the state as it was exported, and change keys with commands after it";
 
 /// The maximum length of a line, in bytes. JSON escaping can make the largest command six times as long.
 const LINE_BYTES: usize = 6 * Command::MAX_BYTES;
@@ -248,6 +258,26 @@ pub enum RecordingError {
         /// The first command of the partial log.
         from: Index,
     },
+    /// A line within the first state does not belong there.
+    #[error("line {line}: not a part of a first state; {STATE_IS_FIXED}")]
+    UnreadableState {
+        /// The line number, from 1.
+        line: usize,
+        /// The error in the JSON.
+        source: serde_json::Error,
+    },
+    /// The first state does not match its hash.
+    #[error("line {line}: the first state was edited; {STATE_IS_FIXED}")]
+    EditedState {
+        /// The number of the line with the hash, from 1.
+        line: usize,
+    },
+    /// The file ends before the first state does.
+    #[error("line {line}: truncated within the first state")]
+    TruncatedState {
+        /// The number of the missing line, from 1.
+        line: usize,
+    },
     /// The line is longer than any batch that a machine writes.
     #[error("line {line}: {length} bytes exceed the limit of a batch")]
     TooLong {
@@ -257,7 +287,7 @@ pub enum RecordingError {
         length: usize,
     },
     /// The batch does not follow the one before it.
-    #[error("line {line}: batch begins with command {found}, expected {expected}")]
+    #[error("line {line}: batch begins with command {found}, expected {expected}; {IF_EDITED}")]
     Gap {
         /// The line number, from 1.
         line: usize,
@@ -267,7 +297,9 @@ pub enum RecordingError {
         expected: Index,
     },
     /// The end marker does not name the last command.
-    #[error("line {line}: end marker after command {found}, but the last command is {last}")]
+    #[error(
+        "line {line}: end marker after command {found}, but the last command is {last}; {IF_EDITED}"
+    )]
     OtherEnd {
         /// The line number, from 1.
         line: usize,
@@ -277,7 +309,7 @@ pub enum RecordingError {
         last: Index,
     },
     /// There is text after the end marker.
-    #[error("line {line}: text after the end marker")]
+    #[error("line {line}: text after the end marker; {IF_EDITED}")]
     BehindEnd {
         /// The line number, from 1.
         line: usize,
@@ -365,8 +397,21 @@ mod tests {
         assert_eq!(serde_json::to_string(&RecordedEnd { end }).unwrap(), END);
         assert_eq!(read(&[FIRST, TICK]).unwrap().end, None);
         let wrong = read(&[END]).unwrap_err();
-        assert_eq!(wrong, "line 1: end marker after command #2, but the last command is #0");
-        assert_eq!(read(&[FIRST, END, TICK]).unwrap_err(), "line 3: text after the end marker");
+        let expected = "line 1: end marker after command #2, but the last command is #0";
+        assert_eq!(wrong, format!("{expected}; {IF_EDITED}"));
+        let behind = read(&[FIRST, END, TICK]).unwrap_err();
+        assert_eq!(behind, format!("line 3: text after the end marker; {IF_EDITED}"));
+    }
+
+    #[test]
+    fn edited_recording_is_numbered_again_and_loses_its_checks() {
+        let check = r#"],"check":{"index":0,"event":0,"time":"1970-01-01T00:00:00Z","digest":"1"}"#;
+        let text = [TICK, FIRST, END, &FIRST.replace(']', check)].join("\n");
+        let mut reader = RecordingReader::new(text.as_bytes()).edited();
+        let batches: Vec<_> = reader.by_ref().map(Result::unwrap).collect();
+        assert!(batches.iter().map(|read| read.index.0).eq([1, 1, 3]));
+        assert!(batches.iter().all(|read| read.batch.check.is_none()));
+        assert_eq!(reader.end(), None);
     }
 
     /// Editors and shells on Windows write byte-order marks and UTF-16.

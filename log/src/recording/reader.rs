@@ -4,11 +4,13 @@
 //! verified here, because that requires the state (`etcd-projections`).
 
 use std::io::{self, BufRead};
+use std::ops::Range;
 use std::sync::Arc;
 
 use serde::Deserialize;
-use serde::de::IgnoredAny;
+use serde::de::{DeserializeOwned, IgnoredAny};
 
+use super::first_state::{EndLine, FirstState, HeaderLine, LineHash};
 use super::text::Text;
 use super::{
     End, LINE_BYTES, Part, RecordedBatch, RecordedEnd, RecordedPart, RecordingError,
@@ -28,7 +30,21 @@ pub struct RecordingReader<R> {
     line: usize,
     last: Index,
     end: Option<End>,
-    is_over: bool,
+    progress: Progress,
+    is_edited: bool,
+    /// The commands that the first state already contains.
+    in_state: Range<Index>,
+}
+
+/// Where a reader is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Progress {
+    /// It needs the next line.
+    AfterLine,
+    /// It has looked at a line for a first state, and has found none.
+    BeforeLine,
+    /// It has reached the end, or an error.
+    Over,
 }
 
 /// The content of a line.
@@ -42,8 +58,35 @@ impl<R: BufRead> RecordingReader<R> {
     /// Creates a reader. `lines` must be at the beginning of the recording, which may be compressed
     /// with gzip.
     pub fn new(lines: R) -> Self {
-        let lines = Text::new(lines);
-        Self { lines, text: Vec::new(), line: 0, last: Index(0), end: None, is_over: false }
+        Self {
+            lines: Text::new(lines),
+            text: Vec::new(),
+            line: 0,
+            last: Index(0),
+            end: None,
+            progress: Progress::AfterLine,
+            is_edited: false,
+            in_state: Index(0)..Index(0),
+        }
+    }
+
+    /// Accepts a recording whose batches were edited: numbers them again, and ignores its checks, its end marker, and the
+    /// commands before its first state.
+    pub fn edited(self) -> Self {
+        Self { is_edited: true, ..self }
+    }
+
+    /// Reads the state with which the recording begins; `None` if it begins with command 1. Call this before the first
+    /// batch. Without it, a recording that begins later is refused.
+    ///
+    /// # Errors
+    ///
+    /// If the recording begins later and has no state, or the state was edited.
+    pub fn first_state(&mut self) -> Result<Option<FirstState>, RecordingError> {
+        if self.line > 0 {
+            return Ok(None);
+        }
+        self.read_start().inspect_err(|_| self.progress = Progress::Over)
     }
 
     /// Returns the index of the last command read; zero before the first.
@@ -56,15 +99,77 @@ impl<R: BufRead> RecordingReader<R> {
         self.end
     }
 
+    fn read_start(&mut self) -> Result<Option<FirstState>, RecordingError> {
+        if !self.next_line()? {
+            return Ok(None);
+        }
+        let Ok(RecordedPart { part: Part { from } }) = serde_json::from_slice(&self.text) else {
+            self.progress = Progress::BeforeLine;
+            return Ok(None);
+        };
+        let line = self.line;
+        if !self.next_line()? || !is_state_header(&self.text) {
+            return Err(RecordingError::Part { line, from });
+        }
+
+        let state = self.read_state()?;
+        let expected = Index(state.header.index.0.saturating_add(1));
+        if from == Index(0) || from > expected {
+            return Err(RecordingError::Gap { line, found: from, expected });
+        }
+        self.in_state = from..expected;
+        self.last = if self.is_edited { state.header.index } else { Index(from.0 - 1) };
+        Ok(Some(state))
+    }
+
+    /// Reads a state, whose header is the current line.
+    fn read_state(&mut self) -> Result<FirstState, RecordingError> {
+        let HeaderLine { state: header } = self.state_line()?;
+        let mut items = Vec::new();
+        let mut found = LineHash::default();
+        loop {
+            found.add(&self.text);
+            if !self.next_line()? {
+                return Err(RecordingError::TruncatedState { line: self.line });
+            }
+            match serde_json::from_slice(&self.text) {
+                Ok(EndLine::StateEnd { hash }) if hash == found.digest() => {
+                    return Ok(FirstState { header, items });
+                }
+                Ok(_) => return Err(RecordingError::EditedState { line: self.line }),
+                Err(_) => items.push(self.state_line()?),
+            }
+        }
+    }
+
+    fn state_line<T: DeserializeOwned>(&self) -> Result<T, RecordingError> {
+        serde_json::from_slice(&self.text)
+            .map_err(|source| RecordingError::UnreadableState { line: self.line, source })
+    }
+
     /// Reads lines up to the next batch; returns `None` at the end of the file.
     fn read(&mut self) -> Result<Option<IndexedBatch>, RecordingError> {
+        while self.next_line()? {
+            if let Some(batch) = self.take()? {
+                return Ok(Some(batch));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Moves to the next line that is not empty. Returns `false` at the end of the file.
+    fn next_line(&mut self) -> io::Result<bool> {
+        if self.progress == Progress::BeforeLine {
+            self.progress = Progress::AfterLine;
+            return Ok(true);
+        }
         loop {
             self.text.clear();
             self.line += 1;
             // The line break, and one more byte to detect a line that is too long.
             let max = UNPACKED_LINE_BYTES + 2;
             if self.lines.read_line(&mut self.text, max)? == 0 {
-                return Ok(None);
+                return Ok(false);
             }
             if self.line == 1 {
                 self.check_encoding()?;
@@ -73,8 +178,8 @@ impl<R: BufRead> RecordingReader<R> {
                 let rest = (max_length(&self.text) + 2).saturating_sub(self.text.len());
                 self.lines.read_line(&mut self.text, rest)?;
             }
-            if let Some(batch) = self.take()? {
-                return Ok(Some(batch));
+            if !self.text.trim_ascii().is_empty() {
+                return Ok(true);
             }
         }
     }
@@ -94,13 +199,10 @@ impl<R: BufRead> RecordingReader<R> {
         }
     }
 
-    /// Processes the current line. Returns `None` for an empty line and for the end marker.
+    /// Processes the current line. Returns `None` if it has no batch to return.
     fn take(&mut self) -> Result<Option<IndexedBatch>, RecordingError> {
         let (line, last) = (self.line, self.last);
         let text = self.text.strip_suffix(b"\n").unwrap_or(&self.text);
-        if text.trim_ascii().is_empty() {
-            return Ok(None);
-        }
         if self.end.is_some() {
             return Err(RecordingError::BehindEnd { line });
         }
@@ -112,12 +214,19 @@ impl<R: BufRead> RecordingReader<R> {
             None => RecordingError::Unreadable { line, last, source },
         });
         match read? {
-            Line::Batch(batch) if batch.index != last.next() => {
+            Line::Batch(batch) if batch.index != last.next() && !self.is_edited => {
                 let (found, expected) = (batch.index, last.next());
                 Err(RecordingError::Gap { line, found, expected })
             }
-            Line::Batch(batch) => {
-                let (index, batch) = (batch.index, Arc::new(batch.into_batch()));
+            Line::Batch(batch) if self.is_edited && self.in_state.contains(&batch.index) => {
+                Ok(None)
+            }
+            Line::Batch(mut batch) => {
+                if self.is_edited {
+                    self.in_state = Index(0)..Index(0);
+                    batch.check = None;
+                }
+                let (index, batch) = (last.next(), Arc::new(batch.into_batch()));
                 if text.len() > UNPACKED_LINE_BYTES && !fits_packed(&batch) {
                     return Err(RecordingError::TooLong { line, length: text.len() });
                 }
@@ -125,6 +234,7 @@ impl<R: BufRead> RecordingReader<R> {
                 Ok(Some(IndexedBatch { index, entry: None, batch }))
             }
             Line::Part(Part { from }) => Err(RecordingError::Part { line, from }),
+            Line::End(_) if self.is_edited => Ok(None),
             Line::End(end) if end.index != last => {
                 Err(RecordingError::OtherEnd { line, found: end.index, last })
             }
@@ -140,13 +250,23 @@ impl<R: BufRead> Iterator for RecordingReader<R> {
     type Item = Result<IndexedBatch, RecordingError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        if self.is_over {
+        if self.progress == Progress::Over {
             return None;
         }
         let read = self.read().transpose();
-        self.is_over = !matches!(read, Some(Ok(_)));
+        if !matches!(read, Some(Ok(_))) {
+            self.progress = Progress::Over;
+        }
         read
     }
+}
+
+fn is_state_header(text: &[u8]) -> bool {
+    #[derive(Deserialize)]
+    struct Outline {
+        state: Option<IgnoredAny>,
+    }
+    matches!(serde_json::from_slice(text), Ok(Outline { state: Some(_) }))
 }
 
 /// Returns how long a line with this beginning may be. A file that is no recording is refused early.

@@ -119,13 +119,17 @@ pub(crate) fn encode(machine: &Machine) -> String {
 ///
 /// If the value was not written by [`encode`]. Clients cannot write these keys.
 fn decode(name: &str, value: &str) -> Machine {
+    parse(name, value).unwrap_or_else(|| panic!("{value} is not a machine"))
+}
+
+/// Returns `None` for a text that [`encode`] has not written.
+pub(crate) fn parse(name: &str, value: &str) -> Option<Machine> {
     let fields: BTreeMap<_, _> =
         value.split('&').filter_map(|field| field.split_once('=')).collect();
-    let field = |field: &str| *fields.get(field).unwrap_or_else(|| panic!("no {field} in {value}"));
-    Machine {
+    Some(Machine {
         name: Arc::from(name),
-        node: field("node").parse().expect("the value contains a node id"),
-        peer_url: Arc::from(field("raft")),
-        client_url: Arc::from(field("etcd")),
-    }
+        node: fields.get("node")?.parse().ok()?,
+        peer_url: Arc::from(*fields.get("raft")?),
+        client_url: Arc::from(*fields.get("etcd")?),
+    })
 }

@@ -51,11 +51,16 @@ impl MemberSettings {
 
     /// Decodes the value of a key. Clients cannot write these keys.
     pub(crate) fn decode(value: &str) -> Self {
+        Self::parse(value).expect("the value has a role")
+    }
+
+    /// Returns `None` for a text that [`Self::encode`] has not written.
+    pub(crate) fn parse(value: &str) -> Option<Self> {
         let all =
             |field: &'static str| value.split('&').filter_map(move |it| it.strip_prefix(field));
         let [peer_urls, peers, clients] = URL_FIELDS.map(|it| all(it).map(Arc::from).collect());
-        let role = all("role=").find_map(MemberRole::parse).expect("the value has a role");
-        Self { role, peer_urls, advertised: AdvertisedUrls { peers, clients } }
+        let role = all("role=").find_map(MemberRole::parse)?;
+        Some(Self { role, peer_urls, advertised: AdvertisedUrls { peers, clients } })
     }
 
     /// Returns all URLs, each with its field.

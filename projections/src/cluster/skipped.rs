@@ -38,7 +38,7 @@ impl Skipped {
         self.times * (Command::SKIPPED - 1)
     }
 
-    fn parse(value: &str) -> Option<Self> {
+    pub(crate) fn parse(value: &str) -> Option<Self> {
         let mut numbers = value.split(' ').map(|field| field.split_once('=')?.1.parse().ok());
         let mut next = || numbers.next().flatten();
         Some(Self { times: next()?, index: Index(next()?), event: EventNumber(next()?) })

@@ -45,6 +45,11 @@ impl Placeholders {
         self.inherited_before = Index(last.0.saturating_sub(Command::SKIPPED / 2));
     }
 
+    /// Takes over the last command of the log from another replay of it.
+    pub(crate) fn share_log_end(&mut self, other: Self) {
+        self.inherited_before = other.inherited_before;
+    }
+
     /// Counts a value that a key gets.
     pub(crate) fn add(&mut self, value: &Value) {
         self.count += usize::from(value.is_erased());

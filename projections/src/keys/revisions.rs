@@ -51,6 +51,11 @@ impl Default for RevisionCounter {
 }
 
 impl RevisionCounter {
+    /// Returns the counter after a commit. Which command has made the revision matters only within that command.
+    pub(crate) fn between_commits(current: Revision, restored: Option<Revision>) -> Self {
+        Self { current, restored: restored.unwrap_or(Revision(0)), ..Self::default() }
+    }
+
     /// Returns the current revision.
     pub(crate) fn current(&self) -> Revision {
         self.current

@@ -10,6 +10,7 @@ use super::key_change::{KeyChange, Refresh};
 use super::position::{Bookmark, Position};
 use super::refusal::Refusal;
 use super::request::Requested;
+use super::system_keys::is_of_gap;
 
 /// One step of the state: a command, the expiry of a key or a lease, or a tick of the clock. It is the
 /// same on every machine and in every replay.
@@ -113,6 +114,18 @@ impl Commit {
         self.changes.iter().filter(|change| !change.is_internal())
     }
 
+    /// Returns whether it changes or refreshes a key that begins with these bytes. The beginning and the end of a mirror's gap
+    /// concern all keys.
+    pub fn concerns(&self, prefix: &[u8]) -> bool {
+        self.events().any(|event| concerns(event, prefix))
+    }
+
+    /// Returns a copy with only the changes that concern a prefix.
+    pub(crate) fn limited_to(&self, prefix: &[u8]) -> Self {
+        let changes = self.changes.iter().filter(|change| concerns(change.event(), prefix));
+        self.with_changes(changes.cloned().collect())
+    }
+
     /// Returns the refresh, if the commit is one.
     pub fn refresh(&self) -> Option<&Refresh> {
         if let Ok(Success::Refreshed(refresh)) = &self.result { Some(refresh) } else { None }
@@ -138,4 +151,8 @@ impl Commit {
             + events.sum::<usize>()
             + self.result.as_ref().err().map_or(0, Refusal::size)
     }
+}
+
+fn concerns(event: &TreeEvent, prefix: &[u8]) -> bool {
+    event.key.as_bytes().starts_with(prefix) || is_of_gap(&event.key)
 }

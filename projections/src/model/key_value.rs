@@ -6,11 +6,13 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 
 use etcd_log::{KeyPath, LeaseId, LogTime, Value};
+use serde::{Deserialize, Serialize};
 
 use super::revisions::KeyRevisions;
 
 /// A key. It sorts by its bytes, and displays as the v1 API shows it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
 pub struct Key(pub(crate) KeyPath);
 
 impl Key {
@@ -63,7 +65,7 @@ impl fmt::Display for Key {
 }
 
 /// All that is known of a key at one position.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct KeyState {
     /// The key.
@@ -71,8 +73,10 @@ pub struct KeyState {
     /// Its value.
     pub value: Value,
     /// The time at which it expires by itself, as logged time. It also ends with its lease.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deadline: Option<LogTime>,
     /// Its lease.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<LeaseId>,
     /// Its revisions.
     pub revisions: KeyRevisions,

@@ -214,6 +214,13 @@ pub(crate) fn mirror_key() -> KeyPath {
     KeyPath::clean(MIRROR_KEY).expect("the system's keys are short")
 }
 
+/// Returns whether a key records a gap of a mirror.
+pub(crate) fn is_of_gap(key: &KeyPath) -> bool {
+    key.as_bytes()
+        .strip_prefix(MIRROR_KEY.as_bytes())
+        .is_some_and(|rest| rest.starts_with(b"/gaps/"))
+}
+
 /// Returns the directory with the erasures.
 pub(crate) fn erasures_key() -> KeyPath {
     system_key().child("erasures")

@@ -20,7 +20,8 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 
 use crate::model::erasure::{Erasure, Erasures};
 use crate::model::request::{RecordedResult, RequestRecord};
-use crate::state::snapshot::{CheckpointItem, SnapshotHeader};
+use crate::state::State;
+use crate::state::snapshot::{CheckpointItem, RestoreError, SnapshotHeader};
 
 pub use survey::Survey;
 
@@ -111,6 +112,17 @@ impl Redaction {
             *digest = Digest::ERASED;
         }
         (redacted != *batch).then_some(redacted)
+    }
+
+    /// Returns what replaces the state at the start of the span. Its ring is empty, and has room for one event.
+    ///
+    /// # Errors
+    ///
+    /// If the state contradicts itself.
+    pub fn state(&self, state: &State) -> Result<State, RestoreError> {
+        let header = self.header(&state.snapshot_header());
+        let items = state.checkpoint_items().filter_map(|item| self.item(item));
+        Ok(State::from_checkpoint(&header, items, 1)?.with_log_end_of(state))
     }
 
     /// Returns the header of the checkpoint at the start of the span.

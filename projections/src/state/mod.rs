@@ -7,6 +7,7 @@ mod admit;
 pub(crate) mod deletions;
 mod digest;
 mod execute;
+mod first_state;
 mod fold;
 mod footprint;
 mod leases;
@@ -14,9 +15,11 @@ mod mirror;
 pub(crate) mod partial;
 pub(crate) mod snapshot;
 mod trail;
+mod validate;
 
 use std::fmt;
 
+use etcd_log::recording::IF_EDITED;
 use etcd_log::{Batch, Check, ClusterId, Digest, Index, LogFormat, RaftIndex};
 
 use crate::accounts::access::Access;
@@ -39,8 +42,8 @@ use trail::Trail;
 /// The error of a state that differs from the one of a batch's proposer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{at} the state has digest {}, the proposer's had {}; at {}, expected {}",
-    states.0.digest, states.1.digest, states.0, states.1
+    "{at} the state has digest {}, the proposer's had {}; at {}, expected {}{}",
+    states.0.digest, states.1.digest, states.0, states.1, at.remedy()
 )]
 pub struct Diverged {
     at: CheckedAt,
@@ -53,6 +56,16 @@ pub struct Diverged {
 enum CheckedAt {
     Entry(RaftIndex),
     Command(Index),
+}
+
+impl CheckedAt {
+    /// The checks of a recording name no entry.
+    fn remedy(self) -> String {
+        match self {
+            Self::Entry(_) => String::new(),
+            Self::Command(_) => format!("; {IF_EDITED}"),
+        }
+    }
 }
 
 impl fmt::Display for CheckedAt {
@@ -274,6 +287,12 @@ impl State {
     #[must_use]
     pub fn with_log_end(mut self, last: Index) -> Self {
         self.projections.placeholders.set_log_end(last);
+        self
+    }
+
+    /// Takes over what [`Self::with_log_end`] has told another state of the same log.
+    pub(crate) fn with_log_end_of(mut self, other: &Self) -> Self {
+        self.projections.placeholders.share_log_end(other.projections.placeholders);
         self
     }
 

@@ -137,6 +137,12 @@ pub enum RestoreError {
     /// The hashes do not match the users and tokens.
     #[error("passwords and tokens do not match the users")]
     Secrets,
+    /// A key of a first state is out of order, or is one of the system and not as the system writes it.
+    #[error("the key {} is out of order, or not as the system writes it", .0.escaped())]
+    Key(KeyPath),
+    /// An index, an event number or a revision of a first state is too large.
+    #[error("an index, an event number or a revision is too large")]
+    Number,
 }
 
 impl State {
@@ -202,7 +208,7 @@ impl State {
     /// Drops the state, and calls `step` after every few hundred keys that no copy shares. The caller can
     /// pause there, since freeing much memory at once delays the allocations of other threads.
     pub fn drop_in_steps(self, step: impl FnMut()) {
-        self.tree().drop_in_steps(step);
+        self.projections.tree.drop_in_steps(step);
     }
 
     /// Restores a state. `ring_capacity` is the maximum number of events in the watch ring.

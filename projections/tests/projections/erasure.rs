@@ -124,7 +124,7 @@ fn key(path: &str) -> KeyPath {
 }
 
 /// Random logs without a user on commands of machines, which no file can hold.
-fn storable_log() -> impl Strategy<Value = Vec<Batch>> {
+pub(crate) fn storable_log() -> impl Strategy<Value = Vec<Batch>> {
     random_log::log().prop_map(|mut log| {
         for command in log.iter_mut().flat_map(|batch| &mut batch.commands) {
             if serde_json::from_str::<Command>(&json(command)).is_err() {
@@ -135,12 +135,12 @@ fn storable_log() -> impl Strategy<Value = Vec<Batch>> {
     })
 }
 
-fn range() -> impl Strategy<Value = KeyRange> {
+pub(crate) fn range() -> impl Strategy<Value = KeyRange> {
     select(vec![KeyRange::all(), KeyRange::of(&key("/b")), KeyRange::with_prefix(&key("/a"))])
 }
 
 /// Gives each write a value of its own. Returns them with their batches and keys.
-fn mark(log: &mut [Batch]) -> Vec<(usize, KeyPath, Value)> {
+pub(crate) fn mark(log: &mut [Batch]) -> Vec<(usize, KeyPath, Value)> {
     let mut marked = Vec::new();
     for (at, batch) in log.iter_mut().enumerate() {
         for command in &mut batch.commands {

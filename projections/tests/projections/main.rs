@@ -3,6 +3,8 @@
 mod bytes;
 mod commits;
 mod erasure;
+mod feeds;
+mod forged_states;
 mod laws;
 mod many_leases;
 mod members;
