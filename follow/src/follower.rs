@@ -46,7 +46,7 @@ pub struct Follower {
     start: Start,
     cluster: Option<ClusterId>,
     silence: Duration,
-    on_fault: OnFault,
+    on_fault: Option<OnFault>,
 }
 
 /// The stream of events: each event once, in order. It waits for new events and ends after an
@@ -105,9 +105,9 @@ impl Follower {
     }
 
     /// Sets a callback for faults that do not end the stream, for logging. It gets the URL of the
-    /// machine and the fault.
+    /// machine and the fault. Without one, an outage of more than a second is reported once on the standard error.
     pub fn on_fault(self, report: impl Fn(&str, &Fault) + Send + Sync + 'static) -> Self {
-        Self { on_fault: Arc::new(report), ..self }
+        Self { on_fault: Some(Arc::new(report)), ..self }
     }
 
     /// Returns the stream of events. It connects when it is first polled.
@@ -156,7 +156,7 @@ impl From<Client> for Follower {
             start: Start::default(),
             cluster: None,
             silence: SILENCE,
-            on_fault: Arc::new(|_, _| {}),
+            on_fault: None,
         }
     }
 }

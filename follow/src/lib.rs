@@ -62,6 +62,7 @@
 //! | `resuming` | a stream that continues on another machine |
 //! | `following` | the route of events: open, validate, advance |
 //! | `follower` | the configuration, and the stream of events |
+//! | `commits` | the route of commits, fed into a read model |
 //!
 //! # Limits
 //!

@@ -12,6 +12,8 @@
 //! A single machine cannot end the stream while another one is unavailable. That one may return
 //! soon, and have the missing items. So the client keeps trying for a while.
 
+use std::error::Error as _;
+use std::io::{self, Write as _};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -36,6 +38,9 @@ const MAX_SHORT_BYTES: usize = 64 << 10;
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const MAX_PAUSE: Duration = Duration::from_secs(5);
 
+/// The rounds without an item, about a second, after which a follower without a callback reports a fault.
+const SILENT_ROUNDS: u32 = 4;
+
 /// The callback for faults. It gets the URL of the machine and the fault.
 pub(crate) type OnFault = Arc<dyn Fn(&str, &Fault) + Send + Sync>;
 
@@ -46,6 +51,16 @@ pub(crate) trait Route: Send + 'static {
 
     /// Opens the stream after the position, with [`Source::open`].
     fn open(&mut self, source: &mut Source) -> impl Future<Output = Result<Lines, Fault>> + Send;
+
+    /// Returns an item that needs no further line.
+    fn pending(&mut self) -> Option<Self::Item> {
+        None
+    }
+
+    /// Returns whether the items so far last if the connection fails. Otherwise they do not end a series of failures.
+    fn keeps_progress(&self) -> bool {
+        true
+    }
 
     /// Validates a complete line, and advances the position.
     fn read(&mut self, line: &[u8]) -> Result<Step<Self::Item>, Fault>;
@@ -89,7 +104,7 @@ pub(crate) struct Source {
     /// Its id, once that is known.
     cluster: Option<ClusterId>,
     silence: Duration,
-    on_fault: OnFault,
+    on_fault: Option<OnFault>,
     /// The open stream.
     lines: Option<Lines>,
     failures: Failures,
@@ -115,7 +130,7 @@ impl Source {
         client: Client,
         cluster: Option<ClusterId>,
         silence: Duration,
-        on_fault: OnFault,
+        on_fault: Option<OnFault>,
     ) -> Result<Self, FollowError> {
         let client = client.validated().map_err(FollowError::Address)?;
         Ok(Self { client, cluster, silence, on_fault, lines: None, failures: Failures::default() })
@@ -123,7 +138,13 @@ impl Source {
 
     /// Opens a stream at the current machine.
     pub(crate) async fn open(&mut self, request: Request) -> Result<Lines, Fault> {
-        Ok(self.send(request.streamed()).await?.into_lines().timeout(self.silence))
+        let response = self.send(request.streamed()).await?;
+        Ok(self.lines_of(response))
+    }
+
+    /// Returns the stream in a response.
+    pub(crate) fn lines_of(&self, response: Response) -> Lines {
+        response.into_lines().timeout(self.silence)
     }
 
     /// Sends a request to the current machine. An error status is a fault, as is another cluster.
@@ -165,8 +186,9 @@ impl Source {
         fault: Fault,
         last_event: EventNumber,
     ) -> Result<(), FollowError> {
-        let (url, failures) = (self.client.url().to_owned(), &mut self.failures);
-        (self.on_fault)(&url, &fault);
+        let url = self.client.url().to_owned();
+        self.report(&url, &fault);
+        let failures = &mut self.failures;
         self.lines = None;
         self.client.switch_machine();
         if fault.permanent_after().is_some() {
@@ -191,6 +213,18 @@ impl Source {
         Ok(())
     }
 
+    /// Passes a fault to the callback. Without one, a lasting outage gets a line on the standard error, since a wrong address
+    /// would otherwise look like a quiet cluster.
+    fn report(&self, url: &str, fault: &Fault) {
+        if let Some(on_fault) = &self.on_fault {
+            on_fault(url, fault);
+        } else if self.failures.rounds == SILENT_ROUNDS && self.failures.attempts == 0 {
+            let cause = fault.source().map(|cause| format!(": {cause}")).unwrap_or_default();
+            // Nobody could be told that this has failed too.
+            let _written = writeln!(io::stderr(), "etcd-follow: {url}: {fault}{cause}; retrying");
+        }
+    }
+
     /// Waits for the next item from the current machine.
     async fn next<R: Route>(&mut self, route: &mut R) -> Result<R::Item, Fault> {
         loop {
@@ -201,9 +235,14 @@ impl Source {
                 self.learn_machines().await;
                 continue;
             };
+            if let Some(item) = route.pending() {
+                return Ok(item);
+            }
             match route.read(&lines.next_of_stream().await?)? {
                 Step::Item(item) => {
-                    self.failures = Failures::default();
+                    if route.keeps_progress() {
+                        self.failures = Failures::default();
+                    }
                     return Ok(item);
                 }
                 Step::Heartbeat => self.check_health().await?,
