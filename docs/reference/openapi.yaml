@@ -23,7 +23,7 @@ info:
     **Responses.** Later versions may add fields. Flags that are false are mostly left out. An error is one line of
     text, with a code for programs in `X-Etcd-Error`. After any error but 504, nothing was changed.
 
-    **HEAD** works wherever `GET` does, except for `/v1/commits` and `/v1/state`. It never waits for an event.
+    **HEAD** works wherever `GET` does, except for `/v1/commits`, `/v1/feed` and `/v1/state`. It never waits for an event.
 
     **Conditional headers.** There are no entity tags. So every read but a watch responds to `If-None-Match: *`
     with 304, and to an `If-Match` other than `*` with 412.
@@ -292,10 +292,9 @@ paths:
       summary: Stream the result of every command, expiry and clock tick
       description: Only for `root`. The stream does not end by itself.
       parameters:
-        - name: after
-          in: query
-          description: Resume after this commit, as `INDEX-EVENT-TIME-DIGEST`. The time is in nanoseconds since 1970.
-          schema: {type: string}
+        - $ref: '#/components/parameters/bookmark'
+        - $ref: '#/components/parameters/feedStart'
+        - {name: prefix, in: query, schema: {type: string}, description: Limits the first state to the keys that begin with this.}
         - $ref: '#/components/parameters/timeout'
       responses:
         '200':
@@ -303,6 +302,31 @@ paths:
           headers: *read
           content:
             application/x-ndjson: {schema: {$ref: '#/components/schemas/CommitLine'}}
+        '410': {$ref: '#/components/responses/Gone'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /v1/feed:
+    get:
+      operationId: streamFeed
+      tags: [watches]
+      summary: Stream a first state, and then each change with a bookmark
+      description: Only for `root`. The stream does not end by itself.
+      parameters:
+        - $ref: '#/components/parameters/bookmark'
+        - $ref: '#/components/parameters/feedStart'
+        - {name: prefix, in: query, schema: {type: string}, description: Only the keys that begin with this.}
+        - $ref: '#/components/parameters/timeout'
+      responses:
+        '200':
+          description: JSON lines.
+          headers: *read
+          content:
+            application/x-ndjson:
+              schema:
+                anyOf:
+                  - $ref: '#/components/schemas/FeedLine'
+                  - $ref: '#/components/schemas/Entry'
+                  - $ref: '#/components/schemas/Event'
         '410': {$ref: '#/components/responses/Gone'}
         default: {$ref: '#/components/responses/Error'}
 
@@ -358,7 +382,15 @@ paths:
       responses:
         '200':
           description: JSON lines. Only a mirror has gaps.
-          headers: *read
+          headers:
+            X-Etcd-Index: {$ref: '#/components/headers/X-Etcd-Index'}
+            X-Etcd-Time: {$ref: '#/components/headers/X-Etcd-Time'}
+            X-Etcd-Cluster-Id: {$ref: '#/components/headers/X-Etcd-Cluster-Id'}
+            X-Raft-Index: {$ref: '#/components/headers/X-Raft-Index'}
+            X-Raft-Term: {$ref: '#/components/headers/X-Raft-Term'}
+            X-Etcd-Prefix: {$ref: '#/components/headers/X-Etcd-Prefix'}
+            X-Etcd-Ignored: {$ref: '#/components/headers/X-Etcd-Ignored'}
+            X-Etcd-Oldest: {schema: {type: integer}, description: 'Without `from`, the oldest command, if earlier ones are deleted.'}
           content:
             application/x-ndjson:
               schema:
@@ -1148,6 +1180,16 @@ components:
     certificate: {type: mutualTLS, description: The common name of the certificate is the user.}
 
   parameters:
+    bookmark:
+      name: after
+      in: query
+      description: Resume after this bookmark, which is `INDEX-EVENT-TIME-DIGEST` of a commit. The time is in nanoseconds since 1970.
+      schema: {type: string}
+    feedStart:
+      name: start
+      in: query
+      description: Without a bookmark, begin with the keys of the state at `oldest`, `now`, or a point in time. The default is `beginning`, without a state.
+      schema: {type: string}
     key:
       name: key
       in: path
@@ -1564,6 +1606,22 @@ components:
         heartbeat: {type: object, description: Nothing has happened for 15 s.}
         gone: {type: string, description: The end. The history lacks the commit of `after`.}
         error: {type: string, description: The end. Continue on another machine.}
+        reset: {type: object, description: The keys of the state at this position follow.}
+        key: {type: object, description: A key of that state.}
+        bookmark: {type: string, description: That state is complete.}
+    FeedLine:
+      type: object
+      description: A line of a feed that is not about a key.
+      required: [action]
+      properties:
+        action: {type: string, enum: [RESET, COMMIT, BOOKMARK, CAUGHT_UP, HEARTBEAT, GONE, ERROR]}
+        index: {$ref: '#/components/schemas/Count'}
+        time: {$ref: '#/components/schemas/Time'}
+        revision: {$ref: '#/components/schemas/Count'}
+        refused: {type: string, description: Why the command did nothing.}
+        gap: {type: string, enum: [open, closed], description: A gap of a mirror begins or ends here.}
+        bookmark: {type: string, description: Store it with all lines so far.}
+        error: {type: string, description: Why the feed ends.}
 
     Difference:
       type: object

@@ -27,7 +27,7 @@ use crate::util::printable::Printable;
 use crate::util::rate_limit::RateLimit;
 
 /// The routes that are counted separately; the last one stands for all others.
-pub(super) const ROUTES: [&str; 41] = [
+pub(super) const ROUTES: [&str; 42] = [
     "/v1/keys",
     "/v1/testAndSet",
     "/v1/list",
@@ -35,6 +35,7 @@ pub(super) const ROUTES: [&str; 41] = [
     "/v1/history",
     "/v1/diff",
     "/v1/commits",
+    "/v1/feed",
     "/v1/state",
     "/v1/restore",
     "/v1/undo",

@@ -26,7 +26,7 @@ use super::reads::Freshness;
 use crate::memory::Memory;
 use crate::past::{
     Diff, HistoryQuery, PastError, PastEvents, PastState, PointInTime, Preview, RevertQuery,
-    RevertTarget, Reverted, Start, StateError, TimelinePart, TreeView, Watch,
+    RevertTarget, Reverted, Start, StateError, StatePoint, TimelinePart, TreeView, Watch,
 };
 use crate::replica::error::{ReadError, Unavailable, WriteError};
 use crate::replica::permit::Permit;
@@ -36,6 +36,7 @@ use crate::security::Principal;
 use crate::state::filter::Filter;
 use crate::state::published::{Published, StateGuard};
 use crate::state::recent_commits::Receipt;
+use crate::util::point_in_time::StartPoint;
 use crate::util::scope::Scope;
 
 /// A client of the machine. Clones are separate handles for the same principal.
@@ -275,6 +276,23 @@ impl Client {
         // The replay may have taken long.
         self.permit(Permission::Everything).map_err(PastError::from)?;
         Ok(state)
+    }
+
+    /// Finds the first state of a feed, if the client is `root`; `None` if the start has none.
+    pub(crate) async fn first_state(
+        &self,
+        start: StartPoint,
+        timeout: Duration,
+    ) -> Result<Option<StatePoint>, PastError> {
+        let at = match start {
+            StartPoint::Beginning => return Ok(None),
+            StartPoint::Oldest => return Ok(Some(StatePoint::Oldest)),
+            StartPoint::At(point) => Some(point),
+            StartPoint::Now => None,
+        };
+        let (_, now, _) =
+            self.permit_at(Permission::Everything, &[at], Freshness::Linearizable, timeout).await?;
+        Ok(Some(StatePoint::At(self.node.inner.past.position_of_state(at, now).await?)))
     }
 
     /// Waits until a view that has met damaged events can be read again.

@@ -66,7 +66,9 @@ pub use crate::peers::{
 pub use crate::replica::data_limit::{Limits, TooLowForVote};
 pub use crate::replica::{ReadError, ReadPermit, Shutdown, Unavailable, View, WriteError};
 
-pub(crate) use crate::past::{Measure, StateError, Top, TopQuery, check_complete};
+pub(crate) use crate::past::{
+    Measure, PastState, StateError, StatePoint, Top, TopQuery, check_complete,
+};
 pub use crate::state::cursor::Cursor;
 pub(crate) use accounts::Accounts;
 pub(crate) use damage::DropError;

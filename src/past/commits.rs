@@ -12,8 +12,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_log::{Index, RaftIndex};
-use etcd_projections::{Bookmark, BookmarkSearch, Commit, Denied};
+use etcd_log::{Digest, Index, LogId, RaftIndex};
+use etcd_projections::{Bookmark, BookmarkSearch, Commit, Denied, Position};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
 use super::handle::Past;
@@ -65,6 +65,8 @@ pub struct CommitStream {
     permit: Permit,
     /// The last commit that was returned.
     after: Bookmark,
+    /// The newest position when the stream began, and the last entry applied then.
+    newest: (Position, Option<LogId>),
     ticket: Ticket,
     /// The last erasure before the stream began.
     erasure: Index,
@@ -80,12 +82,23 @@ impl Past {
         after: Bookmark,
         permit: Permit,
     ) -> Result<CommitStream, CommitsError> {
-        let (ticket, now) = (self.published.take_ticket(), self.published.now().state.bookmark());
-        if after.position >= now.position && after != now {
+        let ticket = self.published.take_ticket();
+        let (now, applied) = {
+            let published = self.published.now();
+            (published.state.bookmark(), published.applied)
+        };
+        if after.position >= now.position && !after.agrees_with(now) {
             return Err(CommitsError::UnknownBookmark(after));
         }
-        let erasure = self.published.erasures().last();
-        Ok(CommitStream { past: self.clone(), permit, after, ticket, erasure, replay: None })
+        Ok(CommitStream {
+            past: self.clone(),
+            permit,
+            after,
+            newest: (now.position, applied),
+            ticket,
+            erasure: self.published.erasures().last(),
+            replay: None,
+        })
     }
 
     /// Waits for a turn to replay, and for the memory of a second state.
@@ -166,6 +179,35 @@ impl Past {
 }
 
 impl CommitStream {
+    /// Returns the newest position when the stream began, and the last entry applied then.
+    pub(crate) fn newest(&self) -> (Position, Option<LogId>) {
+        self.newest
+    }
+
+    /// Returns the bookmark of the last commit that was returned.
+    pub(crate) fn bookmark(&self) -> Bookmark {
+        self.after
+    }
+
+    /// Returns whether the stream has returned all that the cluster had when it began.
+    pub(crate) fn is_caught_up(&self) -> bool {
+        let (newest, _) = self.newest;
+        self.after.position >= newest
+    }
+
+    /// Returns the machine's past, and the permission with which the stream reads it.
+    pub(super) fn source(&self) -> (Past, Permit) {
+        (self.past.clone(), self.permit.clone())
+    }
+
+    /// Continues after a state of this cluster. Returns the bookmark that the client gets for it.
+    pub(super) fn skip_to(&mut self, state: Bookmark) -> Bookmark {
+        // Until the files are cleaned, the digest could confirm a guess at an erased value.
+        let is_erased = self.past.published.erasures().last() > state.position.index;
+        self.after = if is_erased { Bookmark { digest: Digest::ERASED, ..state } } else { state };
+        self.after
+    }
+
     /// Waits for the next commits; at least one. Cancelling this call loses none.
     ///
     /// # Errors

@@ -66,6 +66,8 @@ pub struct PastEvents {
     pub(crate) hold: Hold,
     /// The gaps of a mirror that overlap the span of the query, the oldest first.
     pub(crate) gaps: Vec<Gap>,
+    /// The oldest kept command, if the query is from the beginning, and that is deleted.
+    pub(crate) oldest: Option<Index>,
 }
 
 impl Past {
@@ -147,6 +149,7 @@ impl Past {
             return Err(PastError::Backwards { from, to });
         }
         let Span { begin, end, gaps } = reached.span(begin, end, query.to);
+        let oldest = (query.from.is_none() && begin.index > Index(0)).then(|| begin.index.next());
         let interest = Interest::Below(query.key.clone());
         let (reader, end) = if query.reverse {
             (events.before(end, interest), begin)
@@ -154,7 +157,12 @@ impl Past {
             (events.after(begin, interest), end)
         };
         hold.release(Hold::BASE_BYTES - CHUNK_BYTES);
-        Ok(PastEvents { hold, gaps, ..PastEvents::new(reader, query, end, (newest, applied)) })
+        Ok(PastEvents {
+            hold,
+            gaps,
+            oldest,
+            ..PastEvents::new(reader, query, end, (newest, applied))
+        })
     }
 }
 
@@ -178,6 +186,7 @@ impl PastEvents {
             permit: None,
             hold: Hold::default(),
             gaps: Vec::new(),
+            oldest: None,
         }
     }
 

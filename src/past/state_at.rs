@@ -1,4 +1,4 @@
-//! The whole state at a point in time, from which `etcd snapshot` writes its file.
+//! The whole state at a point in time, for `etcd snapshot`, and as the first state of a feed.
 //!
 //! ```text
 //! checkpoint before it ─▶ replay ─▶ keys, revisions, leases, accounts ─┬─▶ the items of a checkpoint
@@ -10,16 +10,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_log::{Entry, KeyPath, LeaseId, LogTime, Payload, Revision, Ttl};
+use etcd_log::{
+    Batch, Entry, Index, KeyPath, KeyRange, LeaseId, LogTime, Payload, Revision, Ttl, Value,
+};
 use etcd_projections::{
-    Bookmark, CheckpointItem, KeyTree, Position, SnapshotHeader, State, is_reserved,
+    Bookmark, CheckpointItem, KeyState, KeyTree, Position, SnapshotHeader, State, is_reserved,
 };
 use itertools::Itertools as _;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 use tokio_stream::StreamExt as _;
 
-use super::commits::CommitsError;
+use super::commits::{CommitStream, CommitsError};
 use super::deadline::Deadline;
 use super::error::PastError;
 use super::handle::Past;
@@ -102,6 +104,22 @@ pub(crate) enum StateError {
     MissingKey,
 }
 
+impl StateError {
+    /// Returns whether every machine would fail, however often it is asked.
+    pub(crate) fn is_permanent(&self) -> bool {
+        matches!(self, Self::InsideBatch(_))
+    }
+}
+
+/// Which state is wanted.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum StatePoint {
+    /// The oldest that is kept when its replay begins.
+    Oldest,
+    /// The one at a position.
+    At(Position),
+}
+
 /// A state of the past.
 pub(crate) struct PastState {
     pub(crate) header: StateHeader,
@@ -117,32 +135,65 @@ impl Past {
         at: Option<PointInTime>,
         now: LogTime,
     ) -> Result<PastState, StateError> {
-        let find = move |past: &Self, reader: Reader, view: View| -> Result<_, PastError> {
+        let then = self.position_of_state(at, now).await?;
+        let mut state = self.state_of(StatePoint::At(then)).await?;
+        state.header.time = at.map_or(now, |at| at.time(now).unwrap_or(then.time));
+        Ok(state)
+    }
+
+    /// Returns the position of that state.
+    pub(crate) async fn position_of_state(
+        &self,
+        at: Option<PointInTime>,
+        now: LogTime,
+    ) -> Result<Position, PastError> {
+        let find = move |past: &Self, reader: Reader, view: View| {
             let Some(at) = at else {
                 check_complete(&view.tree)?;
                 return Ok(view.position);
             };
             past.position_at(&reader.events, at, &Reached::of(&view, now))
         };
-        let then = self.look(Deadline::after(TIMEOUT), find).await?;
+        self.look(Deadline::after(TIMEOUT), find).await
+    }
+
+    async fn state_of(&self, point: StatePoint) -> Result<PastState, StateError> {
         let ((turn, memory), past) = (self.admit_replay().await, self.clone());
         let (sender, replayed) = oneshot::channel();
         spawn_busy(async move {
-            let state = past.replay_to(then, || sender.is_closed()).await;
+            let state = match point {
+                StatePoint::Oldest => past.oldest_state().await,
+                StatePoint::At(then) => past.replay_to(then, || sender.is_closed()).await,
+            };
             drop(turn);
             drop(sender.send((state, memory)));
         });
         let (replayed, memory) = replayed.await.map_err(|_| CommitsError::Shutdown)?;
         let replayed = replayed?;
+
         let state = SnapshotHeader { events: 0, requests: 0, ..replayed.state().snapshot_header() };
-        if state.position.event != then.event {
-            return Err(StateError::InsideBatch(then));
-        }
+        let then = match point {
+            StatePoint::Oldest => state.position,
+            StatePoint::At(then) if then.event == state.position.event => then,
+            StatePoint::At(then) => return Err(StateError::InsideBatch(then)),
+        };
         let values = self.values_at(then).await?;
-        let time = at.map_or(now, |at| at.time(now).unwrap_or(then.time));
         let hindsight = Hindsight::of(&self.published.now().state, replayed.state().tree());
-        let header = StateHeader { state, time, hindsight };
+        let header = StateHeader { state, time: then.time, hindsight };
         Ok(PastState { header, replayed, values, _memory: memory })
+    }
+
+    /// Returns the state with which the kept history begins.
+    async fn oldest_state(&self) -> Result<SecondState, CommitsError> {
+        if self.upkeep.is_fetching() {
+            return Err(CommitsError::Fetching);
+        }
+        let (index, event) = self.upkeep.before_oldest();
+        if index == Index(0) {
+            return Ok(self.upkeep.start_of_log().state);
+        }
+        let position = Position { index, event, time: LogTime::MAX };
+        Ok(self.checkpoint_before(Bookmark { position, ..Bookmark::default() }).await?.state)
     }
 
     /// Returns all values at a position, once its events are stored. This does not wait for memory, since the replayed
@@ -161,7 +212,7 @@ impl Past {
         }
     }
 
-    /// Replays the log up to the command and the event of a position.
+    /// Replays the log up to the command and the event of a position, and through the ticks up to its time.
     async fn replay_to(
         &self,
         then: Position,
@@ -171,23 +222,54 @@ impl Past {
         let bookmark = Bookmark { position: then, ..Bookmark::default() };
         let ReplayStart { applied, mut state } = self.checkpoint_before(bookmark).await?;
         let mut entries = self.log.read(next_entry(applied)..end);
-        loop {
-            let Position { index, event, .. } = state.state().position();
-            if (index, event) >= (then.index, then.event) {
-                return Ok(state);
-            }
+        while state.state().position() < then {
             if is_cancelled() {
                 return Err(CommitsError::Shutdown);
             }
-            // The entries end early if a received checkpoint has replaced the log.
-            let entry = entries.next().await.ok_or(CommitsError::Fetching)?;
-            let entry = entry.map_err(ReplayError::from)?;
+            let Position { index, event, .. } = state.state().position();
+            let lacks_only_ticks = (index, event) == (then.index, then.event);
+            let entry = match entries.next().await {
+                Some(entry) => entry.map_err(ReplayError::from)?,
+                None if lacks_only_ticks => break,
+                // The entries end early if a received checkpoint has replaced the log.
+                None => return Err(CommitsError::Fetching),
+            };
+            let is_later =
+                |batch: &Arc<Batch>| batch.time > then.time || !batch.commands.is_empty();
+            if lacks_only_ticks && entry.batch().is_some_and(is_later) {
+                break;
+            }
+
             let left = usize::try_from(then.index.0 - index.0).unwrap_or(usize::MAX);
-            let part = entry.batch().filter(|batch| batch.commands.len() > left).map(|batch| {
-                Entry { id: entry.id, payload: Payload::Batch(Arc::new(batch.part(0, left))) }
-            });
-            state.apply(part.as_ref().unwrap_or(&*entry))?;
+            if let Some(batch) = entry.batch().filter(|batch| batch.commands.len() > left) {
+                let payload = Payload::Batch(Arc::new(batch.first(left)));
+                state.apply(&Entry { id: entry.id, payload })?;
+                break;
+            }
+            state.apply(&entry)?;
         }
+        Ok(state)
+    }
+}
+
+impl CommitStream {
+    /// Computes a first state. Pass it to [`Self::continue_after`].
+    pub(crate) fn first_state(
+        &self,
+        point: StatePoint,
+    ) -> impl Future<Output = Result<PastState, StateError>> + Send + use<> {
+        let (past, mut permit) = self.source();
+        async move {
+            let state = past.state_of(point).await?;
+            // The replay may have taken long.
+            permit.check(&past.published).map_err(PastError::from)?;
+            Ok(state)
+        }
+    }
+
+    /// Continues with the commits after a first state. Returns its bookmark.
+    pub(crate) fn continue_after(&mut self, state: &PastState) -> Bookmark {
+        self.skip_to(state.replayed.state().bookmark())
     }
 }
 
@@ -199,13 +281,7 @@ impl PastState {
 
     /// Returns the items that the header counts, with placeholders for erased values. Blocks on disk reads.
     pub(crate) fn items(&self) -> impl Iterator<Item = Result<CheckpointItem, StateError>> {
-        // Both have the keys in byte order.
-        let mut files = self.values.files(Traversal::default()).flatten_ok();
-        let mut value_of = move |key: &KeyPath| -> Result<_, StateError> {
-            let found = files.find(|file| !matches!(file, Ok((other, _)) if other != key));
-            let value = found.transpose()?.and_then(|(_, entry)| entry.value().cloned());
-            value.ok_or(StateError::MissingKey)
-        };
+        let mut value_of = self.values_from(b"");
         self.replayed.state().checkpoint_items().filter_map(move |item| match item {
             CheckpointItem::File { key, deadline, revisions, .. } if !is_reserved(&key) => {
                 let value = value_of(&key);
@@ -217,5 +293,33 @@ impl PastState {
             | CheckpointItem::Revision(_) => Some(Ok(item)),
             _ => None,
         })
+    }
+
+    /// Returns the keys of clients that begin with a prefix, likewise.
+    pub(crate) fn keys<'s>(
+        &'s self,
+        prefix: &'s [u8],
+    ) -> impl Iterator<Item = Result<KeyState, StateError>> {
+        let mut value_of = self.values_from(prefix);
+        let from_prefix = KeyRange::new(prefix, None).unwrap_or_else(|_| KeyRange::all());
+        let keys = self.replayed.state().tree().keys_in(&from_prefix);
+        keys.take_while(|found| found.key.as_bytes().starts_with(prefix)).map(move |found| {
+            let mut key = KeyState::from(&found);
+            key.value = value_of(found.key)?;
+            Ok(key)
+        })
+    }
+
+    /// Returns a function for the values of keys, which must be asked for in byte order.
+    fn values_from<'s>(
+        &'s self,
+        start: &[u8],
+    ) -> impl FnMut(&KeyPath) -> Result<Value, StateError> + use<'s> {
+        let mut files = self.values.files(Traversal { start, ..Traversal::default() }).flatten_ok();
+        move |key| {
+            let found = files.find(|file| !matches!(file, Ok((other, _)) if other != key));
+            let value = found.transpose()?.and_then(|(_, entry)| entry.value().cloned());
+            value.ok_or(StateError::MissingKey)
+        }
     }
 }

@@ -104,6 +104,43 @@ impl fmt::Display for PointInTime {
     }
 }
 
+/// Where a feed begins. With all but the first, it begins with a state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StartPoint {
+    /// At the first commit of the history.
+    Beginning,
+    /// At the oldest state that is kept.
+    Oldest,
+    /// At the state at a point in time.
+    At(PointInTime),
+    /// At the newest state.
+    Now,
+}
+
+impl FromStr for StartPoint {
+    type Err = InvalidPointInTime;
+
+    fn from_str(text: &str) -> Result<Self, InvalidPointInTime> {
+        match text.to_ascii_lowercase().as_str() {
+            "beginning" => Ok(Self::Beginning),
+            "oldest" => Ok(Self::Oldest),
+            "now" => Ok(Self::Now),
+            _ => text.parse().map(Self::At),
+        }
+    }
+}
+
+impl fmt::Display for StartPoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Beginning => f.write_str("beginning"),
+            Self::Oldest => f.write_str("oldest"),
+            Self::At(point) => point.fmt(f),
+            Self::Now => f.write_str("now"),
+        }
+    }
+}
+
 impl PointInTime {
     /// Returns whether both are indices or both are revisions, and this one is later.
     pub fn is_number_after(self, other: Self) -> bool {

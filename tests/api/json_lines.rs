@@ -43,6 +43,7 @@ fn streams_and_plans_are_labelled_on_request() {
             "/v1/keys/d?recursive=true&stream=true",
             "/v1/keys/d?recursive=true&stream=true&after=1",
             "/v1/commits",
+            "/v1/feed?start=now",
             "/v1/pulse",
             "/v1/state",
         ] {

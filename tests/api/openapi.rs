@@ -85,7 +85,8 @@ fn every_path_has_exactly_the_described_methods() {
                 assert_eq!(reply.status, 405, "{method} {path} is not described");
             }
         }
-        if described.contains("GET") && !matches!(&*path, "/v1/commits" | "/v1/state") {
+        if described.contains("GET") && !matches!(&*path, "/v1/commits" | "/v1/feed" | "/v1/state")
+        {
             described.insert("HEAD");
         }
 

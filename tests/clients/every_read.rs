@@ -80,6 +80,9 @@ fn reads_of_route(route: &str, Then { index, revision }: Then) -> Vec<Read> {
         ],
         "/v1/diff" => vec![get("/v1/diff/d?from=0"), get(format!("/v1/diff/d?from={index}"))],
         "/v1/commits" => vec![get("/v1/commits")],
+        "/v1/feed" => {
+            vec![get(format!("/v1/feed?start={index}")), get("/v1/feed?start=now&prefix=/d/1")]
+        }
         "/v1/state" => vec![get(format!("/v1/state?at={index}"))],
         "/v1/restore" => ["at=0".to_owned(), format!("at={index}"), format!("from={index}")]
             .map(|undone| post(format!("/v1/restore/d?dry_run=true&{undone}")))

@@ -21,6 +21,7 @@ TIMEOUT_SECONDS = 1200
 EXCLUDED = (
     # Their streams do not end.
     "streamCommits",
+    "streamFeed",
     "streamPulse",
     # All later requests would need a random password.
     "setAuthentication",

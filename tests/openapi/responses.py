@@ -18,7 +18,7 @@ from machine import TIMEOUT_SECONDS, Machine, running, wait_for
 
 OPERATIONS = operations()
 # Their streams do not end, so only so many lines are read.
-ENDLESS = {"streamCommits": 12, "streamPulse": 1}
+ENDLESS = {"streamCommits": 12, "streamFeed": 12, "streamPulse": 1}
 # They succeed only with a damaged sealed file.
 ONLY_REFUSED = {"getDamage", "dropDamagedHistory"}
 SERVER_SENT_EVENTS = {"Accept": "text/event-stream"}
@@ -173,6 +173,8 @@ def watch_keys(client: Client) -> None:
     client.with_headers(SERVER_SENT_EVENTS).call("getKey", "app", recursive=True, timeout=1)
 
     client.call("streamCommits", after="", timeout=5)
+    client.call("streamCommits", start="3", prefix="/", timeout=5)
+    client.call("streamFeed", after="", start="3", prefix="/", timeout=5)
     client.call("streamPulse", prefix="/app", timeout=5)
     client.with_headers(SERVER_SENT_EVENTS).call("streamPulse", exact="")
 

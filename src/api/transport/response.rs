@@ -49,11 +49,12 @@ const FOR_REQUESTS: HeaderValue = HeaderValue::from_static(
 
 /// The headers that they may read.
 const FOR_PAGES: HeaderValue = HeaderValue::from_static(
-    "x-etcd-index, x-etcd-event, x-etcd-time, x-etcd-next, x-etcd-prefix, x-etcd-replayed, x-etcd-ignored, x-etcd-permanent, x-etcd-hazards, x-etcd-steps, x-etcd-error, x-etcd-gap, x-etcd-condition, x-etcd-cluster-id, x-raft-index, x-raft-term, retry-after",
+    "x-etcd-index, x-etcd-event, x-etcd-time, x-etcd-next, x-etcd-oldest, x-etcd-prefix, x-etcd-replayed, x-etcd-ignored, x-etcd-permanent, x-etcd-hazards, x-etcd-steps, x-etcd-error, x-etcd-gap, x-etcd-condition, x-etcd-cluster-id, x-raft-index, x-raft-term, retry-after",
 );
 
 const X_ETCD_IGNORED: HeaderName = HeaderName::from_static("x-etcd-ignored");
 const X_ETCD_NEXT: HeaderName = HeaderName::from_static("x-etcd-next");
+const X_ETCD_OLDEST: HeaderName = HeaderName::from_static("x-etcd-oldest");
 const X_ETCD_PREFIX: HeaderName = HeaderName::from_static("x-etcd-prefix");
 const X_ETCD_REPLAYED: HeaderName = HeaderName::from_static("x-etcd-replayed");
 
@@ -250,6 +251,11 @@ impl Response {
     pub fn with_next(self, next: Option<&str>) -> Self {
         let next = next.map(|next| HeaderValue::try_from(next).expect("the value is encoded"));
         self.with(X_ETCD_NEXT, next)
+    }
+
+    /// Says that a history begins with this command, and not with the first.
+    pub(in crate::api) fn with_oldest(self, oldest: Option<Index>) -> Self {
+        self.with(X_ETCD_OLDEST, oldest.map(|index| HeaderValue::from(index.0)))
     }
 
     /// Adds the fields of a read that had no effect, if there are any.

@@ -72,7 +72,7 @@ pub(super) fn of_watch<B>(
 /// Returns the fields that have an effect on a route without any other field.
 fn fields_of(route: &str) -> &'static [&'static str] {
     match route {
-        "/v1/commits" => &["after", "timeout"],
+        "/v1/commits" | "/v1/feed" => &["after", "start", "prefix", "timeout"],
         "/v1/state" => &["at", "stale", "min_index", "timeout"],
         "/v1/keys" => {
             &["stale", "raw", "exact", "recursive", "at", "limit", "start", "min_index", "timeout"]

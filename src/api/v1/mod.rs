@@ -4,12 +4,15 @@ mod accounts;
 mod admin;
 pub(super) mod api_request;
 mod commits;
+mod commits_body;
+mod commits_format;
 mod conditional;
 mod damage;
 mod decode;
 mod erase;
 mod escapes;
 mod event_line;
+pub mod feed_lines;
 mod form;
 pub mod frozen;
 mod frozen_watch;
@@ -47,6 +50,7 @@ use hyper::body::Body as _;
 use super::transport::response::Response;
 use crate::node::Client;
 use api_request::ApiRequest;
+use commits_format::Format;
 use keys::WriteKind;
 use precondition::{conditional_response, refuse_precondition};
 use problem::Problem;
@@ -127,12 +131,17 @@ async fn respond(client: &Client, request: &mut ApiRequest) -> Result<Response, 
             Box::pin(top::top(client, key?, request)).await
         }
         ("/v1/commits", &Method::GET) if rest.is_empty() => {
-            Box::pin(commits::commits(client, request)).await
+            Box::pin(commits::commits(client, request, Format::Commits)).await
+        }
+        ("/v1/feed", &Method::GET) if rest.is_empty() => {
+            Box::pin(commits::commits(client, request, Format::Feed)).await
         }
         ("/v1/state", &Method::GET) if rest.is_empty() => {
             Box::pin(state::state(client, request)).await
         }
-        ("/v1/commits" | "/v1/state", _) if rest.is_empty() => Err(Problem::method("GET")),
+        ("/v1/commits" | "/v1/feed" | "/v1/state", _) if rest.is_empty() => {
+            Err(Problem::method("GET"))
+        }
         ("/v1/decode", &Method::POST) if rest.is_empty() => {
             Box::pin(decode::decode(client, request)).await
         }

@@ -91,6 +91,7 @@ pub(super) async fn history(
     }
     let gaps = GapLines::new(std::mem::take(&mut events.gaps), reverse);
     let (newest, applied) = events.newest();
+    let oldest = events.oldest;
     let mut lines = HistoryLines {
         events,
         gaps,
@@ -112,7 +113,8 @@ pub(super) async fn history(
             Response::pieces(slow_readers::spawn_writer(connection, None, hold, write))
         }
     };
-    Ok(response.of_json_lines().read_at(newest, applied).with_prefix(scope.is_prefix()))
+    let response = response.of_json_lines().read_at(newest, applied);
+    Ok(response.with_prefix(scope.is_prefix()).with_oldest(oldest))
 }
 
 /// The lines of a history, read on demand.

@@ -210,6 +210,11 @@ impl Fields {
         text.map(|text| Some(Arc::from(text))).map_err(|_| Problem::invalid("Value Must Be UTF-8"))
     }
 
+    /// Returns the bytes of a field; none if it is absent.
+    pub(in crate::api) fn raw_bytes(&self, name: &str) -> &[u8] {
+        self.get(name).unwrap_or_default()
+    }
+
     /// Returns any bytes in a field, encoded as the log stores them.
     fn bytes_of(&self, name: &str) -> Option<Arc<str>> {
         let bytes = self.get(name)?;
