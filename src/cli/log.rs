@@ -8,8 +8,9 @@ use clap::Subcommand;
 use clap::error::ErrorKind;
 
 use super::log_arg::LogArg;
+use super::log_feed::{ExportArgs, FeedArgs};
 use super::log_replay::{ForkArgs, ImportArgs, ReplayArgs};
-use super::log_search::{BisectArgs, DiffArgs, HistoryArgs, ShowArgs, SpanArgs, TailArgs};
+use super::log_search::{BisectArgs, DiffArgs, HistoryArgs, ShowArgs, TailArgs};
 use super::output::is_closed_pipe;
 use crate::tools::log::{self, OutputStyle, ToolError};
 
@@ -72,19 +73,16 @@ pub(super) enum LogCommand {
     },
     /// Export a log, or a part of it, as lines of JSON
     #[command(after_help = "Create a new machine with the history of another, up to index 41:\n  \
-        etcd log export node1 --at 41 | etcd log import - -d new\n\n\
-        A part that does not start at index 1 cannot be imported, because the state\n\
-        before it is unknown. Its first line says where it starts.")]
-    Export {
-        #[command(flatten)]
-        log: LogArg,
-        #[command(flatten)]
-        span: SpanArgs,
-        /// Omit the hashes of passwords and tokens: none
-        /// works on a machine made from this log
-        #[arg(long, verbatim_doc_comment)]
-        without_secrets: bool,
-    },
+        etcd log export node1 --at 41 | etcd log import - -d new\n\
+        Record an incident for a test, with the state before it:\n  \
+        etcd log export node1 --from 500 --to 520 --with-state > incident.jsonl")]
+    Export(ExportArgs),
+    /// Print the keys and each commit, for a projection in any language
+    #[command(
+        after_help = "Print the oldest kept keys, and then every change, as lines of JSON:\n  \
+        etcd log feed --start oldest --follow --url http://127.0.0.1:4001"
+    )]
+    Feed(FeedArgs),
     /// Create a new cluster from an exported log
     #[command(after_help = "Create a new machine with the history of another:\n  \
                             etcd log export node1 | etcd log import - -d new")]
@@ -141,9 +139,8 @@ impl LogCommand {
             Self::Stats { log, json } => log::stats(&log.path(), (json, style), out)?,
             Self::Replay(replay) => replay.run(style, out)?,
             Self::Verify { log, live, json } => log::verify(&log.path(), (live, json), out)?,
-            Self::Export { log, span, without_secrets } => {
-                log::export(&log.path(), (span.from, span.to), !without_secrets, out)?;
-            }
+            Self::Export(export) => export.run(out)?,
+            Self::Feed(feed) => feed.run(out)?,
             Self::Import(import) => import.run(out)?,
             Self::Fork(fork) => log::fork(&fork.fork(), out)?,
         }

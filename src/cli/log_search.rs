@@ -44,7 +44,7 @@ pub(super) struct SpanArgs {
 #[derive(Debug, Args)]
 pub(super) struct WhereArgs {
     #[command(flatten)]
-    log: LogFlag,
+    pub(super) log: LogFlag,
     /// Read from a running cluster instead, by the client
     /// ports of its machines: http://HOST:PORT
     #[arg(verbatim_doc_comment)]
@@ -58,7 +58,7 @@ pub(super) struct WhereArgs {
 
 impl WhereArgs {
     /// Returns the running machines.
-    fn remote(self) -> Result<Client, ToolError> {
+    pub(super) fn remote(self) -> Result<Client, ToolError> {
         Ok(self.trust.client(self.url)?)
     }
 }
@@ -108,6 +108,10 @@ pub(super) struct ShowArgs {
     /// Print lines of JSON instead of text
     #[arg(long)]
     json: bool,
+    /// With --json on the directory of a running machine:
+    /// print commands, as after a stop, instead of events
+    #[arg(long, conflicts_with = "url", verbatim_doc_comment)]
+    commands: bool,
 }
 
 impl FilterArgs {
@@ -124,7 +128,7 @@ impl ShowArgs {
         style: OutputStyle,
         out: &mut dyn io::Write,
     ) -> Result<(), Box<dyn Error>> {
-        let Self { log, place, span, filter, machine, leader, follow, json } = self;
+        let Self { log, place, span, filter, machine, leader, follow, json, commands } = self;
         let SpanArgs { from, to } = span;
         let (name, selection) = filter.selection()?;
         let selection = Selection { from, to, machine, leader, json, style, ..selection };
@@ -141,8 +145,10 @@ impl ShowArgs {
             return Ok(wait(ask(place.remote()?, out))?);
         }
         let log = place.log.path_of(log);
-        // A machine reports events, not commands.
-        let is_of_events = selection.machine.is_none()
+        // Programs of earlier releases read the events that a machine reports. Only its files have the commands.
+        let is_of_events = json
+            && !commands
+            && selection.machine.is_none()
             && selection.leader.is_none()
             && selection.actions.iter().all(|action| action.is_of_events());
         if let Some(machine) = running_machine(&log).filter(|_| is_of_events) {
@@ -422,7 +428,7 @@ async fn key_to_read(
 
 /// Returns the admin socket of the machine that runs in the directory of a log. It answers from its
 /// event store, which is faster than a replay.
-fn running_machine(log: &LogPath) -> Option<Client> {
+pub(super) fn running_machine(log: &LogPath) -> Option<Client> {
     is_in_use(&log.path).then(|| admin_client(&log.path))
 }
 

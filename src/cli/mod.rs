@@ -26,6 +26,7 @@ mod keys;
 mod lock;
 mod log;
 mod log_arg;
+mod log_feed;
 mod log_replay;
 mod log_search;
 mod machine;

@@ -25,7 +25,7 @@ use clap::builder::{StringValueParser, TypedValueParser, ValueParserFactory};
 use clap::{Arg, Command};
 use etcd_log::{LogTime, Revision};
 
-use crate::util::point_in_time::PointInTime;
+use crate::util::point_in_time::{PointInTime, StartPoint};
 
 /// The reason why a text is not a point in time.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -77,6 +77,19 @@ pub(super) fn reads_as_point(text: &str) -> bool {
     text.eq_ignore_ascii_case("now")
         || text.parse::<PointInTime>().is_ok()
         || local_instant(text) != Err(WhenError::Unknown)
+}
+
+/// Parses the start of a feed.
+pub(super) fn start_point(text: &str) -> Result<StartPoint, String> {
+    let text = text.trim();
+    if let Ok(start) = text.parse() {
+        return Ok(start);
+    }
+    match point(text) {
+        Ok(point) => Ok(StartPoint::At(point)),
+        Err(error @ WhenError::Unknown) => Err(format!("{error}; or beginning, oldest or now")),
+        Err(error) => Err(error.to_string()),
+    }
 }
 
 fn point(text: &str) -> Result<PointInTime, WhenError> {
@@ -210,7 +223,8 @@ fn takes_point(command: &Command, flag: &str) -> bool {
 }
 
 fn is_point(arg: &Arg) -> bool {
-    arg.get_value_parser().type_id() == TypeId::of::<PointInTime>()
+    let parsed = arg.get_value_parser().type_id();
+    parsed == TypeId::of::<PointInTime>() || parsed == TypeId::of::<StartPoint>()
 }
 
 #[cfg(test)]

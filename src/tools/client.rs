@@ -143,8 +143,16 @@ pub(super) fn follower(client: &Client, scope: &Scope) -> Follower {
 
 /// Asks each machine once for a listing or a history of any length. An error status is an error.
 pub(super) async fn lines(client: &mut Client, request: Request) -> Result<Lines, ClientError> {
+    Ok(streamed(client, request).await?.into_lines())
+}
+
+/// As [`lines`], with the headers of the response.
+pub(super) async fn streamed(
+    client: &mut Client,
+    request: Request,
+) -> Result<Response, ClientError> {
     let request = request.streamed().timeout(LONG_TIMEOUT).retry_for(Duration::ZERO);
-    Ok(client.send(request).await?.check()?.into_lines())
+    client.send(request).await?.check()
 }
 
 /// Asks each machine once for a short response with any status. For a server that is not a machine,

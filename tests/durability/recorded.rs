@@ -25,7 +25,8 @@ use std::fs::{self, File};
 use std::io::BufReader;
 use std::path::{Path, PathBuf};
 
-use etcd_log::{Batch, RecordedBatch};
+use etcd_log::recording::first_state::write_state;
+use etcd_log::{Batch, RecordedBatch, RecordingReader};
 use etcd_projections::{State, TreeEntry};
 use test_each_file::test_each_path;
 
@@ -95,6 +96,34 @@ fn replay_from_any_checkpoint_leads_to_the_same_state() {
             assert_eq!(describe(&state).unwrap(), whole, "checkpoint after batch {at}");
         }
     }
+}
+
+/// A first state lacks nothing that the commands of any log format depend on.
+#[test]
+fn replay_from_a_first_state_before_any_command_leads_to_the_same_digest() {
+    for recording in files("recorded") {
+        let batches = load(&recording).unwrap();
+        let whole = replay(&batches, u64::MAX);
+        let single = |batch: &Batch| -> Vec<_> {
+            (0..batch.commands.len().max(1)).map(|at| batch.part(at, 1)).collect()
+        };
+
+        let mut state = State::new(RING);
+        for batch in batches.iter().flat_map(single) {
+            state = through_first_state(&state);
+            state.commit(&batch);
+        }
+        assert_eq!(state.bookmark(), whole.bookmark(), "{}", recording.display());
+        assert!(state.tree().entries().eq(whole.tree().entries()), "{}", recording.display());
+    }
+}
+
+fn through_first_state(state: &State) -> State {
+    let mut lines =
+        format!("{{\"part\":{{\"from\":{}}}}}\n", state.position().index.0 + 1).into_bytes();
+    write_state(&mut lines, state.first_state_header(), &mut state.first_state_items()).unwrap();
+    let first = RecordingReader::new(&lines[..]).first_state().unwrap().unwrap();
+    State::from_first_state(first, RING).unwrap()
 }
 
 #[derive(Debug, goldenscript::Command)]

@@ -220,7 +220,10 @@ fn machine_of_a_data_directory_is_asked_through_its_socket() {
     let history = output(&["log", "history", "/a", "-d", path]);
     assert!(history.ends_with("  set /a = \"1\", by root, new\n"), "{history}");
     assert_eq!(output(&["log", "diff", "2", "-d", path]), "+ /a = \"1\"\n");
-    assert_eq!(output(&["log", "show", "--key", "/a", "-d", path]), history);
+    assert_eq!(
+        output(&["log", "show", "--key", "/a", "--json", "-d", path]),
+        output(&["log", "history", "/a", "--json", "-d", path])
+    );
     assert!(server.stop("-TERM").0.success());
     let (status, error) = failure(&["get", "/a", "-d", path]);
     assert!(status == 6 && error.contains("no machine runs in "), "{status} {error}");

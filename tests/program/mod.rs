@@ -23,6 +23,7 @@ mod joining;
 mod keys;
 mod lock;
 mod log_arguments;
+mod log_first_state;
 mod log_keys;
 mod log_live;
 mod log_running;

@@ -23,8 +23,6 @@ use super::source::Source;
 use super::style::OutputStyle;
 use super::text::write_json;
 use super::walk::Walk;
-use crate::storage::checkpoint::{CheckpointFile, leads_into};
-use crate::util::error_chain::ErrorChain;
 use crate::util::printable::Printable;
 
 /// The condition to search for.
@@ -136,13 +134,13 @@ struct Bisection<'a> {
 impl Bisection<'_> {
     /// Starts a replay from the last checkpoint without the condition, or from the beginning.
     fn start(&mut self) -> Result<Walk, ToolError> {
-        let mut files = usable(self.source)?;
+        let mut files = self.source.checkpoints()?;
         let (mut low, mut high) = (0, files.len());
         let mut start = None;
         while low < high {
             let middle = usize::midpoint(low, high);
             self.checkpoints += 1;
-            let Some(walk) = walk_from(self.source, &files[middle])? else {
+            let Some(walk) = self.source.walk_from(&files[middle]) else {
                 files.remove(middle);
                 high -= 1;
                 continue;
@@ -154,26 +152,6 @@ impl Bisection<'_> {
             }
         }
         start.map_or_else(|| self.source.walk(1), Ok)
-    }
-}
-
-/// Returns the checkpoints that the log continues from, oldest first.
-pub(super) fn usable(source: &Source) -> Result<Vec<CheckpointFile>, ToolError> {
-    let Some(opened) = source.directory() else { return Ok(Vec::new()) };
-    let mut files = opened.checkpoints(1).list()?;
-    let (first, end) = (opened.log.first(), opened.settled.end);
-    files.retain(|file| leads_into(file, first) && file.raft_index < end);
-    Ok(files)
-}
-
-/// Starts a replay from a checkpoint; `None` if it is damaged, as an older one will do.
-pub(super) fn walk_from(source: &Source, file: &CheckpointFile) -> Result<Option<Walk>, ToolError> {
-    match source.walk_from(file) {
-        Err(ToolError::Checkpoint(error)) => {
-            tracing::warn!("skipping a checkpoint: {}", ErrorChain(&error));
-            Ok(None)
-        }
-        walk => walk.map(Some),
     }
 }
 

@@ -19,7 +19,7 @@ use etcd_log::{Digest, Index};
 use serde::Serialize;
 
 use super::ToolError;
-use super::bisect::{usable, walk_from, write_effort};
+use super::bisect::write_effort;
 use super::log_path::LogPath;
 use super::progress::Progress;
 use super::show::commit_lines;
@@ -124,7 +124,7 @@ struct DivergenceSearch<'a> {
 
 impl<'a> DivergenceSearch<'a> {
     fn of(sources: &'a [Source; 2]) -> Result<Self, ToolError> {
-        let files = [usable(&sources[0])?, usable(&sources[1])?];
+        let files = [sources[0].checkpoints()?, sources[1].checkpoints()?];
         let last = [sources[0].last()?, sources[1].last()?];
         Ok(Self { sources, files, last, same: Index(0), replayed: 0, checkpoints: 0 })
     }
@@ -238,7 +238,7 @@ impl<'a> DivergenceSearch<'a> {
         let (source, files) = (&self.sources[which], &mut self.files[which]);
         while let Some(at) = files.iter().rposition(|file| file.index < index) {
             self.checkpoints += 1;
-            match walk_from(source, &files[at])? {
+            match source.walk_from(&files[at]) {
                 Some(walk) => return Ok(walk),
                 None => files.remove(at),
             };

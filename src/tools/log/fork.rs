@@ -10,7 +10,7 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use etcd_log::{Batch, Check, Command, Index, Payload, RaftIndex};
+use etcd_log::{Batch, Check, Command, Index, Payload};
 use etcd_projections::Position;
 
 use super::ToolError;
@@ -57,8 +57,9 @@ pub fn fork(fork: &Fork, out: &mut dyn Write) -> Result<(), ToolError> {
 /// Writes the log of a new machine, and finishes it. Also returns the end of the copied history.
 fn fork_into(mut machine: NewMachine, fork: &Fork) -> Result<(Identity, Position), ToolError> {
     let source = &Source::open(&fork.from)?;
-    if let Some(opened) = source.directory().filter(|opened| opened.log.first() > RaftIndex(0)) {
-        return Err(ToolError::NoBeginning(opened.log.first()));
+    if !source.has_beginning()? {
+        let (before, _) = source.unfolded()?;
+        return Err(ToolError::NoBeginning { oldest: before.next() });
     }
     let bound = Some(source.bound(fork.at)?);
     let mut walk = source.walk(1)?.shown(Progress::of("fork", source));

@@ -82,14 +82,18 @@ fn walk_to_import(import: &Import, dir: &Path) -> Result<(Walk, Option<Bound>), 
     // A pipe may be larger than the free disk space, so it is only copied if it has to be read twice.
     let searches_point = matches!(at, Some(PointInTime::Ago(_) | PointInTime::Revision(_)));
     let mut state = State::new(1);
-    let mut reads = if from.is_pipe() && !searches_point {
-        recorded::read(from.read_once()?, from.clone(), true)
+    let recorded = if from.is_pipe() && !searches_point {
+        recorded::read(from.read_once()?, from.clone(), true)?
     } else {
         let file = from.file_with_copy_in(dir)?;
         state = state.with_log_end(file.marked_end);
-        recorded::read(file.bytes(), from.clone(), true)
+        recorded::read(file.bytes(), from.clone(), true)?
     };
+    if let Some(first_state) = recorded.first_state {
+        return Err(ToolError::NoBeginning { oldest: first_state.header.index.next() });
+    }
 
+    let mut reads = recorded.reads;
     let bound = at.map(|at| Source::Exported(from.clone()).bound(at)).transpose()?;
     if bound.is_some() {
         // The digest in the end marker is compared only if the whole log is asked for.

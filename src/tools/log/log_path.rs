@@ -7,9 +7,9 @@ use std::fs::File;
 use std::io::{self, BufReader, Read};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Once, OnceLock};
 
-use etcd_log::{Index, IoError, RecordedEnd, RecordingReader};
+use etcd_log::{Index, IoError, RecordedEnd, RecordingError, RecordingReader};
 use flate2::bufread::MultiGzDecoder;
 
 use super::opened::is_archive;
@@ -33,6 +33,8 @@ pub struct LogPath {
     pub path: PathBuf,
     /// Whether to accept an exported log without an end marker.
     pub without_end: bool,
+    /// Whether to accept an exported log whose batches were edited.
+    pub(super) is_edited: bool,
     exported: Arc<OnceLock<ExportedFile>>,
 }
 
@@ -42,17 +44,24 @@ pub(super) struct ExportedFile {
     file: Arc<File>,
     /// The index in its end marker; 0 without one.
     pub(super) marked_end: Index,
+    /// The warning that it lacks the beginning of the history, which is given once.
+    pub(super) warning: Once,
 }
 
 impl LogPath {
     /// Names a log, which must have its end marker if it is an exported one.
     pub fn new(path: impl Into<PathBuf>) -> Self {
-        Self { path: path.into(), without_end: false, exported: Arc::default() }
+        Self { path: path.into(), without_end: false, is_edited: false, exported: Arc::default() }
     }
 
     /// Sets whether an exported log may lack its end marker.
     pub fn without_end(self, without_end: bool) -> Self {
         Self { without_end, ..self }
+    }
+
+    /// Sets whether the batches of an exported log may have been edited.
+    pub fn edited(self, is_edited: bool) -> Self {
+        Self { is_edited, ..self }
     }
 
     /// Returns whether there seems to be a log, by the names in a directory or the first line of a file.
@@ -68,7 +77,8 @@ impl LogPath {
             return has_log || is_archive(&self.path).unwrap_or(false);
         }
         let Ok(file) = File::open(&self.path) else { return false };
-        matches!(RecordingReader::new(BufReader::new(file)).next(), Some(Ok(_)))
+        let first_line = RecordingReader::new(BufReader::new(file)).next();
+        matches!(first_line, Some(Ok(_) | Err(RecordingError::Part { .. })))
     }
 
     /// Returns whether this is an exported log: anything that exists, but a directory.
@@ -108,7 +118,7 @@ impl LogPath {
         let file = Arc::new(file);
         // The replay reports a file that cannot be read, with the place of the fault.
         let marked_end = marked_end(&file).unwrap_or_default();
-        Ok(self.exported.get_or_init(|| ExportedFile { file, marked_end }))
+        Ok(self.exported.get_or_init(|| ExportedFile { file, marked_end, warning: Once::new() }))
     }
 }
 

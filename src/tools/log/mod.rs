@@ -2,8 +2,8 @@
 //!
 //! ```text
 //! source: directory, archive, export ─▶ walk ─▶ show, replay, history, diff, stats, bisect
-//!                                          └──▶ export, import, fork, verify
-//! remote: the API of a machine       ─────────▶ show, history, diff
+//!                                          └──▶ feed, export, import, fork, verify
+//! remote: the API of a machine       ─────────▶ show, history, diff, feed
 //! ```
 //!
 //! Only `import` and `fork` write logs, and only new ones. All tools leave their input unchanged.
@@ -13,7 +13,9 @@ mod action;
 mod bisect;
 mod diff;
 mod divergence;
+mod erased;
 mod export;
+mod feed;
 mod fork;
 mod history;
 mod import;
@@ -44,6 +46,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use etcd_log::{Index, IoError, LogError, RecordingError};
+use etcd_projections::{Bookmark, RestoreError};
 
 use crate::storage::checkpoint::CheckpointError;
 use crate::storage::data_dir::DataDirError;
@@ -55,7 +58,8 @@ pub use action::Action;
 pub use bisect::{Condition, bisect};
 pub use diff::{DiffQuery, diff};
 pub use divergence::first_difference;
-pub use export::export;
+pub use export::{Export, export};
+pub use feed::{FeedQuery, feed, feed_of_cluster};
 pub use fork::{Fork, fork};
 pub use history::{HistoryQuery, history};
 pub use import::{Import, import};
@@ -182,9 +186,36 @@ pub enum ToolError {
     /// There was no command before the point in time at which to fork.
     #[error("{0} is before the first command")]
     BeforeAll(PointInTime),
-    /// A fork needs the complete history, and the log has dropped its beginning.
-    #[error("history before {0} is no longer kept, and a fork needs all of it")]
-    NoBeginning(etcd_log::RaftIndex),
+    /// An import or a fork needs the complete history, and the log lacks its beginning.
+    #[error(
+        "history before command {oldest} is no longer kept, and a new cluster needs all of it; use etcd restore with a backup instead"
+    )]
+    NoBeginning {
+        /// The oldest command in the log.
+        oldest: Index,
+    },
+    /// A feed would lack the commits before the beginning of the log.
+    #[error(
+        "the feed needs commands before {oldest}, which are no longer kept; begin with a state: --start oldest, without --after"
+    )]
+    FeedNoLongerKept {
+        /// The oldest command that can be replayed.
+        oldest: Index,
+    },
+    /// The log has other commits than those before a bookmark.
+    #[error("the bookmark {0} belongs to another history; begin again without --after")]
+    OtherHistory(Bookmark),
+    /// The log ends before a bookmark.
+    #[error("the log ends with command {newest}, before the bookmark {after}")]
+    BookmarkNotReached {
+        /// The bookmark.
+        after: Bookmark,
+        /// The last command of the log.
+        newest: Index,
+    },
+    /// The state with which a log begins contradicts itself.
+    #[error("the first state of the log is inconsistent")]
+    FirstState(#[from] RestoreError),
     /// The condition holds from the beginning of the log.
     #[error("{what} already at command {oldest}, the oldest that is kept")]
     HoldsAlready {

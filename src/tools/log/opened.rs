@@ -6,6 +6,7 @@
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::sync::Once;
 use std::time::{Duration, Instant};
 
 use etcd_log::{IoError, LogError, LogReader, RaftIndex, Recovered};
@@ -36,6 +37,8 @@ pub(in crate::tools) struct Opened {
     /// Whether a machine may be running here.
     pub(super) is_live: bool,
     checkpoints: CheckpointStore,
+    /// The warning that the log lacks its beginning, which is given once.
+    warning: Once,
     /// The lock that keeps a machine from starting here. An archive has none.
     _dir: Option<DataDir>,
 }
@@ -115,7 +118,17 @@ impl Opened {
     ) -> Self {
         let unsettled = log.end(log.state().last).0.saturating_sub(settled.end.0);
         let (checkpoints, path) = (checkpoints_in(path), path.to_owned());
-        Self { log, recovered, settled, unsettled, path, is_live: false, checkpoints, _dir: dir }
+        Self {
+            log,
+            recovered,
+            settled,
+            unsettled,
+            path,
+            is_live: false,
+            checkpoints,
+            warning: Once::new(),
+            _dir: dir,
+        }
     }
 
     /// Returns the checkpoints. States that are read from them get a ring of `ring` events.
@@ -138,7 +151,11 @@ impl Opened {
         let oldest = self.checkpoints(ring).oldest(|file| checkpoint::leads_into(file, first))?;
         let Some(oldest) = oldest else { return Err(ToolError::NoStart(first)) };
         let index = oldest.state.position().index;
-        tracing::warn!("history begins at {first}: starting from the checkpoint at index {index}");
+        self.warning.call_once(|| {
+            tracing::warn!(
+                "history begins at {first}: starting from the checkpoint at index {index}"
+            );
+        });
         Ok(oldest)
     }
 

@@ -10,13 +10,14 @@
 //! Event numbers are valid in one cluster only, so all requests of a command must reach the same
 //! cluster.
 //!
-//! The directory of a running machine is read in this way too. But `show` reads its files for `--machine`, or for an
-//! `--action` that changes no key.
+//! The directory of a running machine is read in this way too. But `show` reads its files, since only they have
+//! the commands, unless it prints events as JSON.
 
 use std::io::Write;
+use std::sync::Once;
 
 use etcd_follow::{Client, ClientError, FollowError, Lines, Method, Request, Start, read_event};
-use etcd_log::{ClusterId, Erased, EventNumber, KeyPath, Value};
+use etcd_log::{ClusterId, Erased, EventNumber, Index, KeyPath, Value};
 use etcd_projections::{TreeChange, TreeEvent};
 use serde::Deserialize;
 use tokio_stream::StreamExt as _;
@@ -30,7 +31,7 @@ use super::text::write_lines;
 use crate::past::NetChange;
 use crate::peers::GapStatus;
 use crate::storage::events::Origin;
-use crate::tools::client::{SERVER_TIMEOUT_SECONDS, ask, follower, lines, read_request};
+use crate::tools::client::{SERVER_TIMEOUT_SECONDS, ask, follower, lines, read_request, streamed};
 use crate::tools::sentence::sentence;
 use crate::util::scope::Scope;
 
@@ -97,7 +98,8 @@ async fn show_past(
     out: &mut dyn Write,
 ) -> Result<(EventNumber, ClusterId), ToolError> {
     let query = query_of(selection);
-    let mut lines = lines(client, history_request(&query)).await?;
+    let (mut lines, oldest) = open_history(client, &query).await?;
+    warn_of_deleted_history(oldest);
     let (mut last, cluster) = newest.unwrap_or((EventNumber(0), lines.cluster()));
     of_cluster(&lines, cluster)?;
     while let Some(line) = lines.next().await? {
@@ -146,7 +148,7 @@ pub async fn history(
     query: &HistoryQuery,
     out: &mut dyn Write,
 ) -> Result<bool, ToolError> {
-    let mut lines = lines(client, history_request(query)).await?;
+    let (mut lines, oldest) = open_history(client, query).await?;
     let mut count = 0;
     // Without a filter, the machine applies the limit, and a gap may follow the last event.
     while (!query.is_filtered() || query.limit != Some(count))
@@ -163,7 +165,29 @@ pub async fn history(
             count += 1;
         }
     }
+    // The newest events may be all that was asked for.
+    if !query.reverse || query.limit != Some(count) {
+        warn_of_deleted_history(oldest);
+    }
     Ok(count > 0)
+}
+
+/// Requests a history. Also returns its oldest command, if it is from the beginning and that is deleted.
+async fn open_history(
+    client: &mut Client,
+    query: &HistoryQuery,
+) -> Result<(Lines, Option<Index>), ToolError> {
+    let response = streamed(client, history_request(query)).await?;
+    let oldest = response.header("x-etcd-oldest").parse().ok().map(Index);
+    Ok((response.into_lines(), oldest))
+}
+
+/// A command may ask for a history more than once, and warns only once.
+fn warn_of_deleted_history(oldest: Option<Index>) {
+    static WARNING: Once = Once::new();
+    if let Some(oldest) = oldest {
+        WARNING.call_once(|| tracing::warn!("history before command {oldest} is no longer kept"));
+    }
 }
 
 /// Prints the keys that differ between two points in time. Returns whether there are any.
@@ -330,7 +354,6 @@ fn broken(line: &[u8]) -> ToolError {
 
 #[cfg(test)]
 mod tests {
-    use etcd_log::Index;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     use tokio::net::TcpListener;
 

@@ -17,14 +17,16 @@ use serde::Serialize;
 
 use super::ToolError;
 use super::action::Action;
+use super::erased::hide_erased;
 use super::log_path::LogPath;
 use super::proposers::Proposers;
 use super::source::Source;
 use super::span::{Span, report_last};
 use super::style::OutputStyle;
 use super::text::{CommandText, EventText, ResultText, write_json};
-use super::walk::AppliedEntry;
+use super::walk::{AppliedEntry, Walk};
 use crate::storage::events::{Origin, Record};
+use crate::util::clock::Clock;
 use crate::util::point_in_time::PointInTime;
 use crate::util::scope::Scope;
 
@@ -65,6 +67,13 @@ impl Selection {
             && (self.actions.is_empty() || action.is_some_and(is_of))
     }
 
+    /// Returns the selection with durations before now, and not before the end of the log.
+    fn relative_to_now(&self) -> Self {
+        let now = Clock::default().now();
+        let fixed = |point: PointInTime| point.time(now).map_or(point, PointInTime::Time);
+        Self { from: self.from.map(fixed), to: self.to.map(fixed), ..self.clone() }
+    }
+
     /// Returns whether to show entries without commands too.
     fn shows_all(&self) -> bool {
         let is_narrowed =
@@ -88,11 +97,14 @@ impl Selection {
 /// proposer is selected but not recorded in the log, or if the output cannot be written.
 pub fn show(from: &LogPath, selection: &Selection, out: &mut dyn Write) -> Result<(), ToolError> {
     let source = Source::open(from)?;
+    let is_live = source.is_live();
+    let selection = &if is_live { selection.relative_to_now() } else { selection.clone() };
     let span = span(&source, selection)?;
     if selection.selects_proposer() && source.directory().is_none() {
         return Err(ToolError::NoProposers(from.path.clone()));
     }
-    let mut walk = span.walk(source.walk(1)?)?;
+    let mut walk =
+        span.walk(if is_live { live_walk(&source, &span)? } else { source.walk(1)? })?;
     let called = selection.machine.as_deref();
     let proposers = called.map(|_| Proposers::of(&source, walk.state())).transpose()?;
     while let Some(step) = walk.next()? {
@@ -109,6 +121,13 @@ pub fn show(from: &LogPath, selection: &Selection, out: &mut dyn Write) -> Resul
     // The commands that begin and end a gap may not be selected.
     walk.warn_of_gaps();
     Ok(())
+}
+
+/// Starts the replay of a running machine's log: shortly before the span, and without the values that its API hides.
+fn live_walk(source: &Source, span: &Span) -> Result<Walk, ToolError> {
+    hide_erased(source, || {
+        span.from.map_or_else(|| source.walk(1), |from| source.walk_before(from))
+    })
 }
 
 /// Returns the span to show. If the log ends before the requested last command, shows it to its

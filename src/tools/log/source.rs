@@ -11,16 +11,17 @@
 
 use std::path::Path;
 
-use etcd_log::{Index, LogTime, Payload, RaftIndex};
+use etcd_log::{End, Index, LogTime, Payload, RaftIndex};
 use etcd_projections::State;
 
 use super::ToolError;
 use super::log_path::LogPath;
 use super::opened::Opened;
-use super::recorded;
+use super::recorded::{self, Recorded};
 use super::revision::bound_of;
 use super::walk::{Read, Reads, Walk};
-use crate::storage::checkpoint::{Checkpoint, CheckpointFile};
+use crate::storage::checkpoint::{Checkpoint, CheckpointFile, leads_into, read_position};
+use crate::util::error_chain::ErrorChain;
 use crate::util::point_in_time::{Bound, Fixed, PointInTime};
 
 /// An opened log.
@@ -58,9 +59,17 @@ impl Source {
         }
     }
 
+    /// Returns whether a machine is running in the directory.
+    pub(super) fn is_live(&self) -> bool {
+        self.directory().is_some_and(|opened| opened.is_live)
+    }
+
     /// Returns the last committed command.
     pub(super) fn last(&self) -> Result<Index, ToolError> {
-        let Self::Directory(opened) = self else { return Ok(self.end()?.0) };
+        let opened = match self {
+            Self::Directory(opened) => opened,
+            Self::Exported(from) => return Ok(end_of_exported(from)?.index),
+        };
         let all = opened.log.last_command();
         if opened.unsettled == 0 {
             return Ok(all);
@@ -71,23 +80,54 @@ impl Source {
     }
 
     /// Starts a replay with a ring of `ring` events: from the beginning, or from the oldest
-    /// checkpoint if the log lacks its beginning.
+    /// state if the log lacks its beginning.
     pub(super) fn walk(&self, ring: usize) -> Result<Walk, ToolError> {
         match self {
             Self::Directory(opened) => opened.walk(ring),
-            Self::Exported(from) => {
-                let state = State::new(ring).with_log_end(from.file()?.marked_end);
-                Ok(Walk::new(state, self.reads()?))
+            Self::Exported(from) => walk_exported(from, ring),
+        }
+    }
+
+    /// Returns the checkpoints that the log continues from, oldest first.
+    pub(super) fn checkpoints(&self) -> Result<Vec<CheckpointFile>, ToolError> {
+        let Self::Directory(opened) = self else { return Ok(Vec::new()) };
+        let mut files = opened.checkpoints(1).list()?;
+        let (first, end) = (opened.log.first(), opened.settled.end);
+        files.retain(|file| leads_into(file, first) && file.raft_index < end);
+        Ok(files)
+    }
+
+    /// Starts a replay from one of them; `None` if it is damaged, as an older one will do.
+    pub(super) fn walk_from(&self, file: &CheckpointFile) -> Option<Walk> {
+        let opened = self.directory()?;
+        match opened.checkpoints(1).read(&file.path) {
+            Ok(checkpoint) => Some(opened.walk_from(checkpoint)),
+            Err(error) => {
+                tracing::warn!("skipping a checkpoint: {}", ErrorChain(&error));
+                None
             }
         }
     }
 
-    /// Starts a replay from a checkpoint.
-    pub(super) fn walk_from(&self, file: &CheckpointFile) -> Result<Walk, ToolError> {
-        let Self::Directory(opened) = self else { return self.walk(1) };
-        let checkpoint = opened.checkpoints(1).read(&file.path)?;
-        let next = checkpoint.applied.map_or(RaftIndex(0), |id| id.index.next());
-        Ok(Walk::new(checkpoint.state.with_log_end(opened.log.last_command()), opened.reads(next)))
+    /// Starts a replay from the newest state before a bound. If none is that old, starts from the oldest.
+    pub(super) fn walk_before(&self, bound: Bound) -> Result<Walk, ToolError> {
+        let precedes = |file: &&CheckpointFile| match bound {
+            Bound::Index(index) => file.index < index,
+            Bound::Time(time) => read_position(&file.path).is_ok_and(|(_, at)| at.time < time),
+        };
+        let files = self.checkpoints()?;
+        match files.iter().rev().filter(precedes).find_map(|file| self.walk_from(file)) {
+            Some(walk) => Ok(walk),
+            None => self.walk(1),
+        }
+    }
+
+    /// Returns whether the log begins with the first command.
+    pub(super) fn has_beginning(&self) -> Result<bool, ToolError> {
+        match self {
+            Self::Directory(opened) => Ok(opened.log.first() == RaftIndex(0)),
+            Self::Exported(from) => Ok(read_exported(from)?.first_state.is_none()),
+        }
     }
 
     /// Starts a replay as near to the end as possible.
@@ -106,7 +146,10 @@ impl Source {
             Self::Directory(opened) => {
                 Ok((opened.log.state().oldest.1, opened.reads(opened.settled.start)))
             }
-            Self::Exported(_) => Ok((Index(0), self.reads()?)),
+            Self::Exported(from) => {
+                let Recorded { before, reads, .. } = read_exported(from)?;
+                Ok((before, reads))
+            }
         }
     }
 
@@ -123,7 +166,10 @@ impl Source {
 
     /// Returns the latest logged time.
     fn newest_time(&self) -> Result<LogTime, ToolError> {
-        let Self::Directory(opened) = self else { return Ok(self.end()?.1) };
+        let opened = match self {
+            Self::Directory(opened) => opened,
+            Self::Exported(from) => return Ok(end_of_exported(from)?.time),
+        };
         // The time of the last entry may be lower, because the proposer's clock went back. Start
         // from the newest checkpoint, which knows the latest time before it.
         let (first, end) = (opened.settled.start, opened.settled.end);
@@ -137,22 +183,35 @@ impl Source {
         }
         Ok(time)
     }
+}
 
-    /// Returns the last command and the latest time of an exported log.
-    fn end(&self) -> Result<(Index, LogTime), ToolError> {
-        let mut end = (Index(0), LogTime(0));
-        for read in self.reads()? {
-            if let Read::Entry { payload: Payload::Batch(batch), .. } = read? {
-                end.0 = Index(end.0.0 + batch.indexes());
-                end.1 = end.1.max(batch.time);
-            }
+fn read_exported(from: &LogPath) -> Result<Recorded, ToolError> {
+    recorded::read(from.file()?.bytes(), from.clone(), false)
+}
+
+fn walk_exported(from: &LogPath, ring: usize) -> Result<Walk, ToolError> {
+    let file = from.file()?;
+    let Recorded { first_state, before, reads } = read_exported(from)?;
+    let Some(first_state) = first_state else {
+        return Ok(Walk::new(State::new(ring).with_log_end(file.marked_end), reads));
+    };
+
+    let state = State::from_first_state(first_state, ring)?.with_log_end(file.marked_end);
+    let index = state.position().index;
+    file.warning.call_once(|| tracing::warn!("the recording begins with the state after {index}"));
+    Ok(Walk::new(state, recorded::after_state(reads, before, index)))
+}
+
+/// Returns the last command and the latest time of an exported log, without replaying it.
+fn end_of_exported(from: &LogPath) -> Result<End, ToolError> {
+    let Recorded { first_state, before, reads } = read_exported(from)?;
+    let time = first_state.map_or(LogTime(0), |state| state.header.time);
+    let mut end = End { index: before, time, digest: None };
+    for read in reads {
+        if let Read::Entry { payload: Payload::Batch(batch), .. } = read? {
+            end.index = Index(end.index.0 + batch.indexes());
+            end.time = end.time.max(batch.time);
         }
-        Ok(end)
     }
-
-    /// Reads an exported log.
-    fn reads(&self) -> Result<Reads, ToolError> {
-        let Self::Exported(from) = self else { unreachable!("a directory has entries") };
-        Ok(recorded::read(from.file()?.bytes(), from.clone(), false))
-    }
+    Ok(end)
 }

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use etcd_log::{Batch, End, IndexedBatch, LogId, LogTime, Payload};
-use etcd_projections::{Commit, Position, Skipped, State};
+use etcd_projections::{Commit, Position, Redaction, Skipped, State};
 
 use super::ToolError;
 use super::progress::Progress;
@@ -42,6 +42,7 @@ pub(in crate::tools) struct Walk {
     pending: Option<PartlyApplied>,
     /// Whether the clock has advanced since the last command.
     has_ticked: bool,
+    redaction: Option<Redaction>,
     progress: Option<Progress>,
     /// The current time. For a time before it that is after the end of the log, the replay ends
     /// with the log.
@@ -59,12 +60,25 @@ impl Walk {
     /// Starts a replay from the state before the first item.
     pub(in crate::tools) fn new(state: State, reads: Reads) -> Self {
         let now = Clock::default().now();
-        Self { state, reads, pending: None, has_ticked: false, progress: None, now }
+        Self {
+            state,
+            reads,
+            pending: None,
+            has_ticked: false,
+            redaction: None,
+            progress: None,
+            now,
+        }
     }
 
     /// Rejects every time after the end of the log, even if it has passed.
     pub(in crate::tools) fn reject_times_after_end(self) -> Self {
         Self { now: LogTime(0), ..self }
+    }
+
+    /// Continues without the values that a redaction removes, from the state and from the later batches.
+    pub(super) fn redacted(self, redaction: Redaction) -> Result<Self, ToolError> {
+        Ok(Self { state: redaction.state(&self.state)?, redaction: Some(redaction), ..self })
     }
 
     /// Shows the progress on a terminal.
@@ -155,7 +169,13 @@ impl Walk {
     ) -> Result<AppliedEntry, ToolError> {
         let rest = batch.commands.len() - applied;
         let (is_whole, is_end) = (applied == 0 && rest <= limit, rest <= limit);
-        let part = if is_whole { Arc::clone(batch) } else { Arc::new(batch.part(applied, limit)) };
+        let mut part =
+            if is_whole { Arc::clone(batch) } else { Arc::new(batch.part(applied, limit)) };
+        if let Some(redaction) = &self.redaction
+            && let Some(redacted) = redaction.batch(&part, self.position().index)
+        {
+            part = Arc::new(redacted);
+        }
         // The state is compared with later state checks only after a complete entry.
         let entry = id.filter(|_| is_end).map(|id| id.index);
         let index = self.position().index.next();
