@@ -11,6 +11,7 @@ mod copies;
 mod damage;
 pub(crate) mod erasing;
 mod expiry;
+mod feeds;
 mod following;
 mod forged_messages;
 mod founding;

@@ -53,6 +53,8 @@ pub static CURL: Tool<()> = Tool::new("curl", || probe("curl --version"));
 
 pub static JQ: Tool<()> = Tool::new("jq", || probe("jq --version"));
 
+pub static PYTHON: Tool<()> = Tool::new("Python 3.10 or later", || probe("python3 --version"));
+
 pub static OPENSSL: Tool<()> = Tool::new("OpenSSL 3", || probe("openssl version"));
 
 pub static STRACE: Tool<()> = Tool::new("strace, and the permission to trace", || {
