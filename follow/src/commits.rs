@@ -60,7 +60,7 @@ impl Follower {
     /// It returns only with an error: [`FollowError::Gone`] if the history of the cluster does not contain the bookmark or
     /// the start.
     pub async fn feed(self, model: &mut impl ReadModel) -> Result<(), LiveFeedError> {
-        let start = model.start();
+        let start = model.feed_start();
         let first_state = (start != FeedStart::Beginning).then(|| start.to_string());
         self.feed_from(first_state, model).await
     }
@@ -100,7 +100,7 @@ enum Item {
 impl Item {
     fn deliver(self, delivery: &mut Delivery, model: &mut dyn ReadModel) -> Result<(), ModelError> {
         match self {
-            Self::Reset(position) => model.reset(position),
+            Self::Reset(position) => model.begin_state(position),
             Self::Key(key) => delivery.key(model, &key),
             Self::Loaded(bookmark) => model.flush(bookmark),
             Self::Commit(commit) => delivery.commit(model, &commit),
@@ -135,7 +135,7 @@ impl Commits {
         Self {
             after,
             first_state: first_state.filter(|_| after == Bookmark::default()),
-            prefix: model.prefix().to_vec(),
+            prefix: model.key_prefix().to_vec(),
             changes: Vec::new(),
             progress: Progress::Unknown,
         }

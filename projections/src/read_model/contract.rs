@@ -16,47 +16,47 @@ pub type ModelError = Box<dyn Error + Send + Sync>;
 pub const FLUSH_COMMITS: usize = 2000;
 
 const NO_FIRST_STATE: &str =
-    "it asks for a start with a first state, but does not implement both reset and load";
+    "it asks for a start with a first state, but does not implement both begin_state and load_key";
 
 /// A projection of your own. It gets each commit once and in order: from a file, a directory or a backup by
 /// [`feed`](crate::feed), or from a running cluster by the crate `etcd-follow`.
 ///
 /// ```text
-/// reset  load … load  flush    apply … apply  flush    caught_up    apply  flush …
-/// └──── a first state ────┘    └───── the past ───┘                 └─ what comes next
+/// begin_state  load_key …  flush    apply …  flush    caught_up    apply  flush …
+/// └────── a first state ───────┘    └─ the past ─┘                 └─ what comes next
 /// ```
 ///
 /// Only [`Self::apply`] is required. Such a model needs the whole history, and is refused if the beginning is deleted. To begin
-/// anywhere, also implement [`Self::start`], [`Self::reset`] and [`Self::load`].
+/// anywhere, also implement [`Self::feed_start`], [`Self::begin_state`] and [`Self::load_key`].
 ///
 /// An error of any method ends the feed, without a further call.
 pub trait ReadModel {
     /// Returns the last bookmark that the model has [flushed](Self::flush). A feed asks once, and resumes after it. With the
-    /// default bookmark, it begins at the [start](Self::start).
+    /// default bookmark, it begins at the [start](Self::feed_start).
     fn bookmark(&self) -> Bookmark {
         Bookmark::default()
     }
 
     /// Returns where the model begins if it has no bookmark.
-    fn start(&self) -> FeedStart {
+    fn feed_start(&self) -> FeedStart {
         FeedStart::Beginning
     }
 
     /// Returns the bytes with which the keys of the model begin, such as `b"/app/"`. It then gets only the commits that
     /// [concern](Commit::concerns) such a key, without the changes of other keys. A bookmark is valid for one prefix.
-    fn prefix(&self) -> &[u8] {
+    fn key_prefix(&self) -> &[u8] {
         b""
     }
 
     /// Empties the model, since the keys of the state at a position follow. If a machine fails while it sends them, this is
     /// called again.
-    fn reset(&mut self, position: Position) -> Result<(), ModelError> {
+    fn begin_state(&mut self, position: Position) -> Result<(), ModelError> {
         let _ = position;
         Err(NO_FIRST_STATE.into())
     }
 
     /// Adds a key of that state. The keys come in byte order, without those of the system.
-    fn load(&mut self, key: &KeyState) -> Result<(), ModelError> {
+    fn load_key(&mut self, key: &KeyState) -> Result<(), ModelError> {
         let _ = key;
         Err(NO_FIRST_STATE.into())
     }

@@ -20,12 +20,12 @@ pub struct Delivery {
 
 impl Delivery {
     pub fn to(model: &dyn ReadModel) -> Self {
-        Self { prefix: model.prefix().to_vec(), last: Bookmark::default(), unflushed: 0 }
+        Self { prefix: model.key_prefix().to_vec(), last: Bookmark::default(), unflushed: 0 }
     }
 
     /// Delivers a whole first state.
     pub fn state(&mut self, model: &mut dyn ReadModel, state: &State) -> Result<(), ModelError> {
-        model.reset(state.position())?;
+        model.begin_state(state.position())?;
         for key in state.tree().keys_in(&KeyRange::all()) {
             self.key(model, &KeyState::from(&key))?;
         }
@@ -34,7 +34,7 @@ impl Delivery {
 
     /// Delivers a key of a first state.
     pub fn key(&mut self, model: &mut dyn ReadModel, key: &KeyState) -> Result<(), ModelError> {
-        if key.key.as_bytes().starts_with(&self.prefix) { model.load(key) } else { Ok(()) }
+        if key.key.as_bytes().starts_with(&self.prefix) { model.load_key(key) } else { Ok(()) }
     }
 
     /// Delivers the next commit.

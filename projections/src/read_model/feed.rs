@@ -47,7 +47,8 @@ fn feed_to_end(
     bookmark: Bookmark,
 ) -> Result<State, FeedError> {
     let mut delivery = Delivery::to(model);
-    let start = if bookmark == Bookmark::default() { first_state_of(model.start()) } else { None };
+    let start =
+        if bookmark == Bookmark::default() { first_state_of(model.feed_start()) } else { None };
     let (replay, after) = if let Some(point) = start {
         let replay = replay_to(log, point)?;
         delivery.state(model, &replay.state).map_err(FeedError::Model)?;

@@ -35,21 +35,21 @@ impl ReadModel for Replica {
         self.bookmark
     }
 
-    fn start(&self) -> FeedStart {
+    fn feed_start(&self) -> FeedStart {
         self.start
     }
 
-    fn prefix(&self) -> &[u8] {
+    fn key_prefix(&self) -> &[u8] {
         self.prefix.as_bytes()
     }
 
-    fn reset(&mut self, position: Position) -> Result<(), ModelError> {
+    fn begin_state(&mut self, position: Position) -> Result<(), ModelError> {
         self.keys.clear();
         self.first = Some((position, Vec::new()));
         Ok(())
     }
 
-    fn load(&mut self, key: &KeyState) -> Result<(), ModelError> {
+    fn load_key(&mut self, key: &KeyState) -> Result<(), ModelError> {
         self.first.as_mut().unwrap().1.push(key.clone());
         self.keys.insert(key.key.clone(), key.clone());
         Ok(())
@@ -232,7 +232,7 @@ fn model_is_never_fed_half_a_history() {
     struct Counter(FeedStart, usize);
 
     impl ReadModel for Counter {
-        fn start(&self) -> FeedStart {
+        fn feed_start(&self) -> FeedStart {
             self.0
         }
 

@@ -176,16 +176,16 @@ impl ReadModel for FeedWriter<'_> {
         self.bookmark
     }
 
-    fn prefix(&self) -> &[u8] {
+    fn key_prefix(&self) -> &[u8] {
         self.prefix
     }
 
-    fn reset(&mut self, position: Position) -> Result<(), ModelError> {
+    fn begin_state(&mut self, position: Position) -> Result<(), ModelError> {
         self.loading = Some(position);
         Ok(self.write(&feed_lines::reset(position))?)
     }
 
-    fn load(&mut self, key: &KeyState) -> Result<(), ModelError> {
+    fn load_key(&mut self, key: &KeyState) -> Result<(), ModelError> {
         Ok(self.write(&feed_lines::key(key, self.loading.unwrap_or_default()))?)
     }
 

@@ -43,21 +43,21 @@ impl ReadModel for Replica {
         self.bookmark
     }
 
-    fn start(&self) -> FeedStart {
+    fn feed_start(&self) -> FeedStart {
         self.start
     }
 
-    fn prefix(&self) -> &[u8] {
+    fn key_prefix(&self) -> &[u8] {
         self.prefix.as_bytes()
     }
 
-    fn reset(&mut self, _: Position) -> Result<(), ModelError> {
+    fn begin_state(&mut self, _: Position) -> Result<(), ModelError> {
         self.first.clear();
         self.keys.clear();
         Ok(())
     }
 
-    fn load(&mut self, key: &KeyState) -> Result<(), ModelError> {
+    fn load_key(&mut self, key: &KeyState) -> Result<(), ModelError> {
         self.first.insert(key.key.to_string(), key.value.encoded().into_owned());
         self.keys.insert(key.key.to_string(), key.value.encoded().into_owned());
         Ok(())
