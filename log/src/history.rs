@@ -177,7 +177,8 @@ impl History {
     }
 
     fn of_directory(directory: Arc<Directory>) -> Self {
-        let (first, last) = (directory.settled.start, directory.log.state().oldest.1);
+        let first = directory.settled.start;
+        let (_, last) = directory.log.state().oldest;
         Self { batches: Batches::of_directory(directory, first, last) }
     }
 

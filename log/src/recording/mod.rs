@@ -250,7 +250,7 @@ pub enum RecordingError {
     },
     /// The recording is a partial log, which cannot be replayed.
     #[error(
-        "line {line}: partial log, from command {from} on: the state before that command is unknown"
+        "line {line}: partial log, from command {from} on: the state before that command is unknown; export it with --with-state"
     )]
     Part {
         /// The line number, from 1.

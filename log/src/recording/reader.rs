@@ -226,12 +226,12 @@ impl<R: BufRead> RecordingReader<R> {
                     self.in_state = Index(0)..Index(0);
                     batch.check = None;
                 }
-                let (index, batch) = (last.next(), Arc::new(batch.into_batch()));
+                let batch = Arc::new(batch.into_batch());
                 if text.len() > UNPACKED_LINE_BYTES && !fits_packed(&batch) {
                     return Err(RecordingError::TooLong { line, length: text.len() });
                 }
                 self.last = Index(last.0 + batch.indexes());
-                Ok(Some(IndexedBatch { index, entry: None, batch }))
+                Ok(Some(IndexedBatch { index: last.next(), entry: None, batch }))
             }
             Line::Part(Part { from }) => Err(RecordingError::Part { line, from }),
             Line::End(_) if self.is_edited => Ok(None),

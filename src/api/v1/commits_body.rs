@@ -105,7 +105,8 @@ impl Body {
 
     fn begin_state(&mut self, state: PastState) {
         let bookmark = self.commits.continue_after(&state);
-        let (format, prefix) = (self.format, self.prefix.clone());
+        let format = self.format;
+        let prefix = self.prefix.clone();
         self.phase =
             Phase::State(written_by(Arc::clone(&self.connection), state.hold(), move |out| {
                 write_state(out, &state, bookmark, format, &prefix)
