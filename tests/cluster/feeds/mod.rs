@@ -15,10 +15,12 @@ use etcd_projections::{
     Bookmark, Commit, FeedError, FeedStart, KeyState, ModelError, Position, ReadModel, feed,
     feed_past,
 };
+use futures_util::future::BoxFuture;
 use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::support::port::kept_port;
+use crate::support::require::{LAST_RELEASE, require};
 use crate::support::users::{ALICE, ROOT, enable_auth};
 use crate::support::{KillOnDrop, Server, etcd, program, refusal};
 use old_store::{OldStore, SECRET};
@@ -88,7 +90,9 @@ impl Replica {
     fn follow(&mut self, server: &Server) -> Result<(), FollowError> {
         self.is_live = true;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        let ended = runtime.block_on(Follower::new([&server.url]).feed(self)).unwrap_err();
+        // Programs spawn it, so it must be `Send`.
+        let following: BoxFuture<'_, _> = Box::pin(Follower::new([&server.url]).feed(self));
+        let ended = runtime.block_on(following).unwrap_err();
         self.is_live = false;
         match ended {
             LiveFeedError::Follow(error) => Err(error),
@@ -337,6 +341,25 @@ fn model_that_stores_its_bookmark_starts_again() {
         replica.follow(&server).unwrap();
         assert_eq!(replica.keys, listed(&server, "", None));
     }
+}
+
+/// A follower of this version works with such a machine as far as that can.
+#[test]
+#[ignore = "last_release"]
+fn machine_of_the_last_release_signals_the_present_and_is_refused_for_a_first_state() {
+    let dir = TempDir::new().unwrap();
+    let args = ["-c", "0", "-s", "0", "-d", text(dir.path())];
+    let server = Server::start_command(&mut program(require(&LAST_RELEASE).as_path(), &args));
+    server.post("/v1/keys/a", &[("value", "1")]);
+
+    let mut replica = Replica::default();
+    replica.follow(&server).unwrap();
+    assert_eq!(replica.keys, listed(&server, "", None));
+
+    let mut replica = Replica { start: FeedStart::Now, ..Replica::default() };
+    let refused = replica.follow(&server).unwrap_err().to_string();
+    assert!(refused.ends_with("sends no first state: upgrade it"), "{refused}");
+    assert_eq!(replica.keys, Keys::new());
 }
 
 /// The follower runs in another process, whose standard error can be read.
