@@ -4,7 +4,7 @@
 //! stream of batches ─▶ fold ─▶ event ─▶ key tree ─▶ watch ring ─▶ expiry index ─▶ the smaller folds
 //! ```
 //!
-//! The fold (`state/fold.rs`) decides what a command does, and is the only caller of this module. It gets its batches from
+//! The fold (`state/fold.rs`) decides what a command does, and alone feeds the projections. It gets its batches from
 //! one of these streams, and cannot tell them apart:
 //!
 //! | for | the stream | is applied in |
@@ -12,7 +12,8 @@
 //! | a running machine | the entries that Raft commits | `src/consensus/state_machine.rs` |
 //! | its start | the entries after its checkpoint | the same function |
 //! | a replay beside it | the entries on its disk | `src/state/replay.rs` |
-//! | a test, or a tool | the batches of a recording or a directory | `read_model/replay.rs`, `src/tools/log/walk.rs` |
+//! | a tool, or a test of yours | the batches of a recording or a directory | `src/tools/log/walk.rs`, `read_model/replay.rs` |
+//! | the tests of recorded logs | the batches in `tests/recorded` | `tests/durability/recorded.rs` |
 //!
 //! A projection cannot refuse an event, reads no clock, and does no I/O. So the same log gives the same projections
 //! everywhere.
