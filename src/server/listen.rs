@@ -56,6 +56,42 @@ impl Ports {
         Ok(Self { clients, peers, monitoring, page, files })
     }
 
+    /// Replaces port 0 in the advertised addresses with the port that is bound.
+    pub(super) fn complete_advertised(&self, options: &mut Options) -> Result<(), ServeError> {
+        let peer_port = local(&self.peers[0])?.port();
+        for address in options.advertise_peer.iter_mut().chain(&mut options.of_etcd.peer_urls) {
+            if let Some(host) = address.strip_suffix(":0") {
+                *address = format!("{host}:{peer_port}");
+            }
+        }
+
+        if let Some(url) = options.client_url.take() {
+            options.client_url = self.complete_client_url(url)?;
+        }
+        for url in std::mem::take(&mut options.of_etcd.client_urls) {
+            options.of_etcd.client_urls.extend(self.complete_client_url(url)?);
+        }
+        Ok(())
+    }
+
+    /// Replaces port 0 in a URL for clients with their first port, preferably one of that scheme. Returns
+    /// `None` if they have only Unix sockets.
+    fn complete_client_url(&self, url: String) -> Result<Option<String>, ServeError> {
+        let host = match url.strip_suffix(":0") {
+            Some(host) if url.starts_with("http") => host,
+            _ => return Ok(Some(url)),
+        };
+        let is_plain = url.starts_with("http://");
+        let ports = self.clients.iter().filter_map(|listener| match listener {
+            ClientListener::Tcp(port, role) => Some((port, role)),
+            ClientListener::Unix(..) => None,
+        });
+        match ports.min_by_key(|(_, role)| role.is_plain != is_plain) {
+            Some((port, _)) => Ok(Some(format!("{host}:{}", local(port)?.port()))),
+            None => Ok(None),
+        }
+    }
+
     /// Logs the local address of each port.
     pub(super) fn announce(&self) -> Result<(), ServeError> {
         let clients = self.clients.iter().enumerate().map(|(at, listener)| {

@@ -68,6 +68,7 @@ impl LocalParts {
         }
         block_in_place(|| protect_peer_port(data_dir, options))?;
         let (ports, metrics) = (Ports::bind(&options.listen)?, Metrics::default());
+        ports.complete_advertised(options)?;
         let is_joining =
             !options.join.is_empty() && (options.start_empty || data_dir.identity()?.is_none());
         if is_joining {

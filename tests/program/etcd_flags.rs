@@ -15,12 +15,11 @@ use crate::support::require::{ETCD_3_7, LAST_RELEASE, earlier_releases, require}
 use crate::support::{Server, WAIT_TIMEOUT, agent, eventually, program};
 
 /// Settings with which only etcd starts. The manual gives the reason for the first flag of each.
-const DIFFERENCES: [&str; 16] = [
+const DIFFERENCES: [&str; 15] = [
     "--discovery-endpoints=$SPARE --discovery-token=a --initial-cluster=",
     "--discovery-srv=localhost --initial-cluster=",
     "--wal-dir=wal",
     "--listen-peer-urls=unix://a:1 --initial-advertise-peer-urls=unix://a:1 --initial-cluster=default=unix://a:1",
-    "--advertise-client-urls=http://127.0.0.1:0",
     "--peer-client-cert-file=$CERT --peer-client-key-file=$KEY",
     "--client-cert-allowed-hostname=localhost",
     "--client-cert-auth",
@@ -35,7 +34,8 @@ const DIFFERENCES: [&str; 16] = [
 ];
 
 /// Unusual settings with which both start.
-const ODD: [&str; 6] = [
+const ODD: [&str; 7] = [
+    "--advertise-client-urls=http://127.0.0.1:0",
     "--auto-compaction-mode revision --auto-compaction-retention 5m --quota-backend-bytes -1 --log-level dpanic",
     "--auto-compaction-retention 1.5h --watch-progress-notify-interval 0 --log-level WARNING --log-format console",
     "--watch-progress-notify-interval 1ns --heartbeat-interval 1 --election-timeout 5",

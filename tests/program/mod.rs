@@ -9,6 +9,7 @@ mod default_ports;
 mod docs;
 mod etcd_certificates;
 mod etcd_flags;
+mod etcd_free_ports;
 mod etcd_listeners;
 pub(crate) mod etcd_settings;
 mod etcdctl_commands;

@@ -108,7 +108,10 @@ impl EtcdArgs {
         for (name, url) in listed.into_iter().flat_map(|list| &list.0) {
             members.entry(name).or_default().push(url.to_string().into());
         }
-        options.join_policy.founders = members.into_values().collect();
+        // A member with port 0 is alone, and announces another URL than the listed one.
+        if listed.is_some_and(|list| list.0.iter().all(|(_, url)| url.port > 0)) {
+            options.join_policy.founders = members.into_values().collect();
+        }
     }
 }
 

@@ -18,30 +18,30 @@ pub(in crate::cli) const HAS_NETWORK: &str = "network_of_etcd";
 #[group(id = HAS_NETWORK)]
 pub(in crate::cli) struct NetworkArgs {
     /// Serve clients at these URLs, also unix:// and unixs://
-    #[arg(long, value_name = "URL,...", value_parser = list(ClientUrl::to_listen))]
+    #[arg(long, value_name = "URL,...", value_parser = list(ClientUrl::parse))]
     #[arg(conflicts_with_all = ["address", "client_port", "etcd_port"])]
     listen_client_urls: Option<List<ClientUrl>>,
 
     /// Serve clients at these URLs, too
-    #[arg(long, value_name = "URL,...", value_parser = list(ClientUrl::to_listen))]
+    #[arg(long, value_name = "URL,...", value_parser = list(ClientUrl::parse))]
     listen_client_http_urls: Option<List<ClientUrl>>,
 
     /// Serve other machines at these URLs
-    #[arg(long, value_name = "URL,...", value_parser = list(Url::to_listen))]
+    #[arg(long, value_name = "URL,...", value_parser = list(Url::parse))]
     #[arg(conflicts_with_all = ["address", "peer_port"])]
     listen_peer_urls: Option<List<Url>>,
 
     /// Serve metrics and health checks at these URLs
-    #[arg(long, value_name = "URL,...", value_parser = list(ClientUrl::to_listen))]
+    #[arg(long, value_name = "URL,...", value_parser = list(ClientUrl::parse))]
     listen_metrics_urls: Option<List<ClientUrl>>,
 
     /// Announce these URLs to clients
-    #[arg(long, value_name = "URL,...", value_parser = list(ClientUrl::to_connect))]
+    #[arg(long, value_name = "URL,...", value_parser = list(ClientUrl::parse))]
     #[arg(conflicts_with = "advertise_client")]
     advertise_client_urls: Option<List<ClientUrl>>,
 
     /// Announce these URLs; other machines use the first
-    #[arg(long, value_name = "URL,...", value_parser = list(Url::to_connect))]
+    #[arg(long, value_name = "URL,...", value_parser = list(Url::parse))]
     #[arg(conflicts_with = "advertise_peer")]
     initial_advertise_peer_urls: Option<List<Url>>,
 
@@ -187,7 +187,6 @@ impl NetworkArgs {
             listened.first().filter(|_| options.listen.peers[0].ip().is_unspecified())
             && listed.is_empty()
             && options.join.is_empty()
-            && all.port > 0
         {
             // The default of etcd, which is enough for a machine that is alone.
             options.advertise_peer.get_or_insert_with(|| format!("localhost:{}", all.port));
@@ -206,7 +205,16 @@ impl NetworkArgs {
             // It may be a copy of another machine's settings. Asking there tells.
             options.join.extend(asked);
         }
+        if !options.join.is_empty() {
+            errors.extend(without_port(advertised.iter().chain(listed.iter().map(|(_, url)| url))));
+        }
     }
+}
+
+/// Returns the error for the first peer URL with port 0, which only a member that is alone may have.
+fn without_port<'u>(mut urls: impl Iterator<Item = &'u Url>) -> Option<String> {
+    let url = urls.find(|url| url.port == 0)?;
+    Some(format!("other members cannot connect to {url}; choose a port other than 0"))
 }
 
 /// Returns the error for the first peer URL that does not fit the settings for TLS.
@@ -228,6 +236,9 @@ pub(in crate::cli) struct Members(pub(in crate::cli) Vec<(String, String)>);
 /// Parses the value of `--initial-cluster`.
 pub(in crate::cli) fn parse_members(text: &str) -> Result<Members, String> {
     let List(listed) = list(parse_member)(text)?;
+    if let Some(error) = without_port(listed.iter().map(|(_, url)| url)) {
+        return Err(error);
+    }
     let members = members(&listed).into_iter().map(|(name, url)| (name.to_owned(), url.address()));
     Ok(Members(members.collect()))
 }

@@ -39,8 +39,8 @@ pub(super) struct Url {
 }
 
 impl Url {
-    /// Parses a URL to listen on. Its port may be 0, and no host stands for all addresses.
-    pub(super) fn to_listen(text: &str) -> Result<Self, String> {
+    /// Parses a URL. Its port may be 0, and no host stands for all addresses.
+    pub(super) fn parse(text: &str) -> Result<Self, String> {
         let expected = || "expected URLs like http://10.0.0.1:2379 or https://db1:2379".to_owned();
         let (scheme, address) = text.split_once("://").ok_or_else(expected)?;
         let has_tls = match &*scheme.to_lowercase() {
@@ -55,12 +55,6 @@ impl Url {
         let host = if host.is_empty() { "0.0.0.0" } else { host };
         parse_host_and_port(&format!("{host}:1"))?;
         Ok(Self { host: host.to_owned(), port: port.parse().map_err(|_| expected())?, has_tls })
-    }
-
-    /// Parses a URL that others connect to.
-    pub(super) fn to_connect(text: &str) -> Result<Self, String> {
-        let url = Self::to_listen(text)?;
-        if url.port == 0 { Err("others cannot connect to port 0".to_owned()) } else { Ok(url) }
     }
 
     /// Returns `host:port`.
@@ -84,12 +78,8 @@ pub(super) enum ClientUrl {
 }
 
 impl ClientUrl {
-    pub(super) fn to_listen(text: &str) -> Result<Self, String> {
-        Self::socket(text).map_or_else(|| Url::to_listen(text).map(Self::Port), Ok)
-    }
-
-    pub(super) fn to_connect(text: &str) -> Result<Self, String> {
-        Self::socket(text).map_or_else(|| Url::to_connect(text).map(Self::Port), Ok)
+    pub(super) fn parse(text: &str) -> Result<Self, String> {
+        Self::socket(text).map_or_else(|| Url::parse(text).map(Self::Port), Ok)
     }
 
     /// Parses `unix:///run/etcd.sock`. As in etcd, `unix://localhost:1` is a file of that name.
@@ -103,7 +93,7 @@ impl ClientUrl {
 pub(super) fn parse_member(text: &str) -> Result<(String, Url), String> {
     let expected = || "expected members like db1=https://10.0.0.1:2380".to_owned();
     let (name, url) = text.split_once('=').ok_or_else(expected)?;
-    Ok((name.trim().to_owned(), Url::to_connect(url.trim())?))
+    Ok((name.trim().to_owned(), Url::parse(url.trim())?))
 }
 
 #[cfg(test)]
@@ -112,13 +102,11 @@ mod tests {
 
     #[test]
     fn urls_are_read_as_people_write_them() {
-        let List(urls) = list(Url::to_listen)("HTTP://:0, https://[::1]:2379/,").unwrap();
+        let List(urls) = list(Url::parse)("HTTP://:0, https://[::1]:2379/,").unwrap();
         let urls: Vec<_> = urls.iter().map(Url::to_string).collect();
         assert_eq!(urls, ["http://0.0.0.0:0", "https://[::1]:2379"]);
-        for text in
-            [",", "a:1", "tcp://a:1", "http://a", "http://a:1/b", "http://a b:1", "http://a:0"]
-        {
-            assert!(list(Url::to_connect)(text).is_err(), "{text}");
+        for text in [",", "a:1", "tcp://a:1", "http://a", "http://a:1/b", "http://a b:1"] {
+            assert!(list(Url::parse)(text).is_err(), "{text}");
         }
     }
 }

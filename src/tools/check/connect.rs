@@ -118,7 +118,8 @@ fn urls_of(options: &Options) -> Vec<String> {
     };
     let all = given.chain(default.map(|at| (ListenAddress::Port(at), has_tls)));
     let mut urls: Vec<_> = all.filter_map(url).collect();
-    urls.extend(options.client_url.clone().filter(|url| !urls.contains(url)));
+    let advertised = options.client_url.clone().filter(|url| !url.ends_with(":0"));
+    urls.extend(advertised.filter(|url| !urls.contains(url)));
     urls
 }
 
