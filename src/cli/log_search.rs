@@ -23,6 +23,7 @@ use crate::tools::log::{
 };
 use crate::tools::{KeyName, admin_client, warn_of_unknown_key};
 use crate::util::point_in_time::PointInTime;
+use crate::util::printable::Printable;
 use crate::util::scope::Scope;
 use crate::util::task;
 
@@ -266,9 +267,12 @@ impl HistoryArgs {
         let ask = async |mut client: Client, out: &mut dyn io::Write| {
             let key = key_to_read(&mut client, &name, from).await?;
             let query = HistoryQuery { scope: Scope::Subtree(key), ..query.clone() };
-            if !remote::history(&mut client, &query, out).await?
-                && keys::never_existed(&mut client, query.scope.key()).await?
-            {
+            if remote::history(&mut client, &query, out).await? {
+                return Ok(());
+            }
+            if !recursive && remote::history(&mut client, &below(&query), &mut io::sink()).await? {
+                warn_of_changes_below(query.scope.key());
+            } else if keys::never_existed(&mut client, query.scope.key()).await? {
                 warn(query.scope.key());
             }
             Ok(())
@@ -281,11 +285,29 @@ impl HistoryArgs {
             return Ok(wait(ask(machine, out))?);
         }
         let query = HistoryQuery { scope: Scope::Subtree(log::key_to_read(&log, &name)?), ..query };
-        if !log::history(&log, &query, out)? && log::never_existed(&log, query.scope.key())? {
+        if log::history(&log, &query, out)? {
+            return Ok(());
+        }
+        if !recursive && log::history(&log, &below(&query), &mut io::sink())? {
+            warn_of_changes_below(query.scope.key());
+        } else if log::never_existed(&log, query.scope.key())? {
             warn(query.scope.key());
         }
         Ok(())
     }
+}
+
+/// Returns the query for the first change that `--recursive` would show.
+fn below(query: &HistoryQuery) -> HistoryQuery {
+    HistoryQuery { recursive: true, reverse: false, limit: Some(1), ..query.clone() }
+}
+
+/// Logs why the history of a directory is empty.
+fn warn_of_changes_below(key: &KeyPath) {
+    tracing::warn!(
+        "only keys below {} have changes; to show them, add --recursive",
+        Printable(key)
+    );
 }
 
 /// What to compare.

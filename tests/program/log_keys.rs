@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::program::exact_keys::{call, put, quiet, run, run_with};
+use crate::program::exact_keys::{call, noted, put, quiet, run, run_with};
 use crate::support::{Server, eventually};
 
 #[test]
@@ -36,4 +36,22 @@ fn diff_shows_a_change_between_erased_values_of_equal_length() {
     server.stop("-TERM");
     let stopped = run_with("log diff 4 5 -d", &[dir.path().to_str().unwrap()]);
     assert_eq!(quiet(stopped), running);
+}
+
+#[test]
+fn history_of_a_directory_names_the_flag_for_its_keys() {
+    const HINT: &str = "only keys below /dir have changes; to show them, add --recursive";
+    let dir = TempDir::new().unwrap();
+    let server = Server::start(dir.path());
+    put(&server, "/dir/a", "1");
+    put(&server, "/other", "1");
+    assert_eq!(noted(run(&server, "log history /dir"), 0, HINT), "");
+    assert!(quiet(run(&server, "history /dir")).contains("set /dir/a"));
+
+    server.stop("-TERM");
+    let stopped = |line: &str| run_with(line, &["-d", dir.path().to_str().unwrap()]);
+    assert_eq!(noted(stopped("log history /dir"), 0, HINT), "");
+    assert!(quiet(stopped("log history /dir --recursive")).contains("set /dir/a"));
+    // The flag would show nothing here.
+    assert_eq!(quiet(stopped("log history /dir --from 4")), "");
 }
