@@ -21,16 +21,24 @@ pub(super) const HELP: &str = "\
 Print every change below /app, and reload a server whenever its configuration
 changes, unless that is deleted, empty or invalid:
   etcd watch /app
-  etcd watch /app/nginx.conf --exec '
-    cd /etc/nginx && cat > new.conf && test -s new.conf &&
-    nginx -t -c \"$PWD/new.conf\" && mv new.conf nginx.conf && nginx -s reload'
+  etcd watch /app/nginx.conf --sync '
+    cd /etc/nginx && etcd get /app/nginx.conf --raw > new.conf &&
+    test -s new.conf && nginx -t -c \"$PWD/new.conf\" &&
+    mv new.conf nginx.conf && nginx -s reload'
 
-The command gets the value at its standard input, at once and after each change.
-It also runs when the key is deleted or expires, with an empty input.
+With --sync, the command reads the keys itself. It runs at once, even without a
+key, and once for each burst of changes. If it fails, it runs again after 1 s;
+the pause doubles up to 30 s. It does not inherit flags such as -u, so set
+ETCD_CLI_URL and the other variables instead.
+
+With --exec, the command gets each value at its standard input, at once and
+after each change. If a key is deleted or expires, the input is empty.
 ETCD_WATCH_KEY, ETCD_WATCH_VALUE, ETCD_WATCH_INDEX and ETCD_WATCH_ACTION (GET,
-SET, DELETE or EXPIRE) describe the change. It never runs twice at a time: after
-several changes, it runs with the last value of each key. If a machine fails,
-the watch continues with another one, or waits.";
+SET, DELETE or EXPIRE) describe the change. After several changes, it runs with
+the last value of each key. A failed run is not repeated.
+
+A command never runs twice at a time. If a machine fails, the watch continues
+with another one, or waits.";
 
 #[derive(Debug, Args)]
 pub(super) struct WatchArgs {
@@ -59,13 +67,19 @@ pub(super) struct WatchArgs {
     #[arg(long, value_name = "COMMAND", num_args = 1.., allow_hyphen_values = true)]
     #[arg(verbatim_doc_comment)]
     exec: Vec<OsString>,
+    /// Run this command at once, after changes, and
+    /// after it fails; a single word is run by the
+    /// shell. Must be the last flag
+    #[arg(long, value_name = "COMMAND", num_args = 1.., allow_hyphen_values = true)]
+    #[arg(verbatim_doc_comment, conflicts_with_all = ["from", "rev", "json", "exec"])]
+    sync: Vec<OsString>,
 }
 
 impl WatchArgs {
     pub(super) fn run(self) -> Result<(), Box<dyn Error>> {
-        let Self { key, how, from, rev, json, cluster, mut exec } = self;
+        let Self { key, how, from, rev, json, cluster, exec, sync } = self;
         let (name, mut client) = (how.name(key.as_deref())?, cluster.machines()?);
-        if exec.is_empty() {
+        if exec.is_empty() && sync.is_empty() {
             let from = from.or(revision(rev));
             let following = from.map_or(Following::FromNow, |_| Following::AfterPast);
             return run(async |out| {
@@ -84,17 +98,26 @@ impl WatchArgs {
                 Ok(remote::show(&mut client, &selection, following, out).await?)
             });
         }
-        if exec.len() == 1 {
-            exec.splice(..0, ["sh".into(), "-c".into()]);
-        }
         let mut status = 0;
         run(async |_| {
             let scope = scope_to_watch(&mut client, &name, None).await?;
-            status = keys::exec(&mut client, &scope, &exec).await?;
+            status = if sync.is_empty() {
+                keys::exec(&mut client, &scope, &with_shell(exec)).await?
+            } else {
+                keys::sync(&mut client, &scope, &with_shell(sync)).await?
+            };
             Ok(())
         })?;
         CommandStatus::check(status)
     }
+}
+
+/// Returns the words of a command. A single word is a script for the shell.
+fn with_shell(mut words: Vec<OsString>) -> Vec<OsString> {
+    if words.len() == 1 {
+        words.splice(..0, ["sh".into(), "-c".into()]);
+    }
+    words
 }
 
 /// Returns the keys that a name means. A watch can begin without a leader, so then it is the path.

@@ -191,7 +191,7 @@ fn either([earlier, later]: &[DateTime<FixedOffset>; 2]) -> String {
 /// would be taken for a key.
 pub(super) fn join_day_and_time(mut command: &Command, mut line: Vec<OsString>) -> Vec<OsString> {
     // What follows these belongs to another program.
-    let is_own = |word: &&OsString| *word != "--" && *word != "--exec";
+    let is_own = |word: &&OsString| *word != "--" && *word != "--exec" && *word != "--sync";
     let mut at = 1;
     while let Some(word) = line.get(at).filter(is_own) {
         command = command.find_subcommand(word).unwrap_or(command);
@@ -326,6 +326,7 @@ mod tests {
             "etcd get --at today -- 02:00",
             "etcd get --at",
             "etcd watch --exec report --from today 02:00",
+            "etcd watch --sync report --from today 02:00",
         ] {
             assert_eq!(joined(line), line.replace(' ', "|"));
         }

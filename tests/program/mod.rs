@@ -53,4 +53,5 @@ mod unusual_certificates;
 mod used_hosts;
 mod values;
 mod watch;
+mod watch_sync;
 mod workers;

@@ -3,7 +3,6 @@
 
 use std::fs;
 use std::io::{BufRead as _, BufReader};
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::{Child, Stdio};
 
@@ -13,7 +12,7 @@ use crate::support::cluster::Cluster;
 use crate::support::{Server, etcd, eventually};
 
 /// A running watch, which ends with the test.
-struct Watch(Child);
+pub(super) struct Watch(pub(super) Child);
 
 impl Watch {
     /// Runs a shell command in a directory for each change.
@@ -30,7 +29,7 @@ impl Drop for Watch {
     }
 }
 
-fn text(path: &Path) -> String {
+pub(super) fn text(path: &Path) -> String {
     fs::read_to_string(path).unwrap_or_default()
 }
 
@@ -137,40 +136,6 @@ fn watch_covers_keys_without_a_slash() {
         let keys = dir.path().join(at.to_string());
         eventually("the command has run for the key alone", || text(&keys) == "service/a\n");
     }
-}
-
-/// The example is the same in the help and in the manual.
-#[test]
-fn documented_command_keeps_the_file_if_the_key_is_deleted() {
-    let example = |text: &str| {
-        let script = text.split_once("--exec '").unwrap().1.split_once('\'').unwrap().0;
-        script.split_whitespace().collect::<Vec<_>>().join(" ")
-    };
-    let help = etcd(&["watch", "--help"]).output().unwrap().stdout;
-    let script = example(include_str!("../../docs/develop/command-line.md"));
-    assert_eq!(example(&String::from_utf8(help).unwrap()), script);
-    let dir = TempDir::new().unwrap();
-    let (path, server) = (dir.path().to_str().unwrap(), Server::start(&dir.path().join("data")));
-    let nginx = dir.path().join("nginx");
-    let program =
-        "#!/bin/sh\ncase $1 in -t) ! grep -q invalid \"$3\";; *) echo >> reloads;; esac\n";
-    fs::write(&nginx, program).unwrap();
-    fs::set_permissions(&nginx, fs::Permissions::from_mode(0o755)).unwrap();
-    let script = format!("PATH={path}:$PATH; {}; echo >> runs", script.replace("/etc/nginx", path));
-    let key = "/v1/keys/app/nginx.conf";
-    server.post(key, &[("value", "first")]);
-    let _watch = Watch::exec(dir.path(), &["/app/nginx.conf", "-u", &server.url], &script);
-    let after = |runs: usize| {
-        eventually("the command has run", || text(&dir.path().join("runs")).len() == runs);
-        (text(&dir.path().join("nginx.conf")), text(&dir.path().join("reloads")).len())
-    };
-    assert_eq!(after(1), ("first".to_owned(), 1));
-    server.delete(key);
-    assert_eq!(after(2), ("first".to_owned(), 1));
-    server.post(key, &[("value", "invalid")]);
-    assert_eq!(after(3), ("first".to_owned(), 1));
-    server.post(key, &[("value", "second")]);
-    assert_eq!(after(4), ("second".to_owned(), 2));
 }
 
 #[test]

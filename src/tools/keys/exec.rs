@@ -107,7 +107,7 @@ pub async fn exec(client: &mut Client, scope: &Scope, words: &[OsString]) -> Res
 }
 
 /// Waits until the command has ended; for ever if none runs.
-async fn ended(running: Option<&mut Running>) -> io::Result<ExitStatus> {
+pub(super) async fn ended(running: Option<&mut Running>) -> io::Result<ExitStatus> {
     match running {
         Some(running) => running.wait().await,
         None => std::future::pending().await,

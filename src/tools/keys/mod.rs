@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! Client ─▶ read: get, list    write: set, delete   revert   lock, register ─┐
+//! Follower ─▶ sync: watch --sync ────────────────────────────────────────────┤
 //! Follower ─▶ changes ─▶ exec: watch --exec ─────────────────────────────────┴─▶ process
 //! ```
 //!
@@ -20,6 +21,7 @@ mod process;
 mod read;
 mod register;
 mod revert;
+mod sync;
 mod write;
 
 pub use error::{CommandStatus, KeyError};
@@ -33,4 +35,5 @@ pub use lookup::{
 pub use read::{Format, ListQuery, get, get_all, history, list};
 pub use register::{Registration, register};
 pub use revert::{Consent, UndoCommand, WriteTo, preview_revert, revert};
+pub use sync::sync;
 pub use write::{Condition, Report, delete, delete_prefix, refresh, set};
