@@ -16,7 +16,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_log::{Command, KeyPath, LogFormat, LogTime, RequestId};
+use etcd_log::{ClusterId, Command, KeyPath, LogFormat, LogTime, RequestId};
 use etcd_projections::{Denied, KeyTree, Permission, Position, TreeEntry};
 use tokio::time::Instant;
 
@@ -223,7 +223,8 @@ impl Client {
     ) -> Result<Watch, ReadError> {
         self.node.inner.reads.until_servable(timeout).await?;
         let filter = Filter { prefix: scope.directory(), ..filter };
-        Ok(self.node.inner.past.watch(filter, start, self.permit_scope(scope)?))
+        let (permit, inner) = (self.permit_scope(scope)?, &self.node.inner);
+        Ok(inner.past.watch(filter, start, permit, &inner.reads.barrier))
     }
 
     /// Returns the keys at a point in time, as `Past::view_at`.
@@ -419,6 +420,11 @@ impl Client {
     /// Returns the position of the applied state.
     pub fn position(&self) -> Position {
         self.node.current().state.position()
+    }
+
+    /// Returns the identity of the cluster.
+    pub(crate) fn cluster(&self) -> ClusterId {
+        self.node.cluster()
     }
 
     /// Returns the log format in force, as this machine knows it.

@@ -7,22 +7,28 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_log::{
-    AddressedCommand, Command, KeyPath, LogFormat, RequestId, TokenChange, TokenId, TokenOf, Ttl,
-    UserName,
+    AddressedCommand, Command, Index, KeyPath, LogFormat, RequestId, TokenChange, TokenId, TokenOf,
+    Ttl, UserName,
 };
-use etcd_projections::{Access, Denied, Permission, RequestRecord, State, TreeEvent};
+use etcd_projections::{
+    Access, Commit, Denied, Permission, Position, RecordedResult, Refusal, RequestRecord, State,
+    TreeEvent,
+};
 use tokio::time::Instant;
 
 use super::client::Client;
 use super::reads::Freshness;
 use super::redact::{key_with_previous, redact, redacted_event};
 use crate::metrics::ShedReason;
-use crate::past::PastError;
+use crate::past::{PastError, PointInTime};
 use crate::replica::error::{ReadError, Unavailable, WriteError};
 use crate::replica::permit::authored;
 use crate::replica::precedence::keeps_alive;
 use crate::security::{Principal, generate_token};
 use crate::state::recent_commits::Receipt;
+
+/// How long the response to a repeated request waits for the position of the first one.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Client {
     /// Gives a command a request id, which makes it idempotent from here on.
@@ -145,6 +151,26 @@ impl Client {
             if self.may_read(&event.key) { event } else { redacted_event(&event) }
         };
         Ok(event.map(shown))
+    }
+
+    /// Returns the position of the state that decided a write: for a repeated request, that after the first one.
+    /// Returns `None` as [`Self::position_of_command`] does.
+    pub async fn position_of_result(&self, commit: &Commit) -> Option<Position> {
+        let Err(Refusal::Repeated(first)) = &commit.result else { return Some(commit.position) };
+        match &first.result {
+            RecordedResult::Succeeded(event) if first.changed <= 1 => {
+                Some(Position { index: event.index, event: event.number, time: event.time })
+            }
+            _ => Box::pin(self.position_of_command(first.index)).await,
+        }
+    }
+
+    /// Returns the position directly after an applied command, before any expiry that follows. Returns `None`
+    /// if the event store cannot tell at once.
+    pub async fn position_of_command(&self, index: Index) -> Option<Position> {
+        let (at, now) = (Some(PointInTime::Index(index)), self.position().time);
+        let lookup = self.node.inner.past.position_of_state(at, now);
+        tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await.ok()?.ok()
     }
 
     /// Returns the user that a command will name. While authentication is disabled, that is only a

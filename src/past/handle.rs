@@ -15,6 +15,7 @@ use super::watch::{Start, Watch};
 use crate::consensus::Consensus;
 use crate::memory::{Hold, Shortage};
 use crate::peers::Peers;
+use crate::replica::read_barrier::Barrier;
 use crate::replica::{Permit, Shutdown, Unavailable, View, Views};
 use crate::state::cursor::Cursor;
 use crate::state::filter::Filter;
@@ -99,9 +100,16 @@ impl Past {
         Self { parts: Arc::new(parts) }
     }
 
-    /// Watches the events that a filter matches, for as long as that is permitted.
-    pub(crate) fn watch(&self, filter: Filter, start: Start, permit: Permit) -> Watch {
-        Watch::new(self.clone(), filter, start, permit)
+    /// Watches the events that a filter matches, for as long as that is permitted. The barrier confirms a
+    /// start that this machine has not reached.
+    pub(crate) fn watch(
+        &self,
+        filter: Filter,
+        start: Start,
+        permit: Permit,
+        barrier: &Barrier,
+    ) -> Watch {
+        Watch::new(self.clone(), filter, start, permit, barrier)
     }
 
     /// Returns the first command that is kept. The log may be kept from before it, but without a

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_log::{Index, KeyPath, LogId, LogTime, Revision};
+use etcd_log::{EventNumber, Index, KeyPath, LogId, LogTime, Revision};
 use etcd_projections::{Gap, KeyChange, Position, TreeChange, TreeEvent};
 
 use super::deadline::Deadline;
@@ -55,6 +55,8 @@ pub struct PastEvents {
     /// The position after the last wanted event, or before it if the newest come first.
     end: Position,
     newest: Position,
+    /// The last event of the span, whether it is wanted or not.
+    pub(crate) upto: EventNumber,
     applied: Option<LogId>,
     /// The position that was read last.
     reached: Position,
@@ -150,7 +152,7 @@ impl Past {
         }
         let Span { begin, end, gaps } = reached.span(begin, end, query.to);
         let oldest = (query.from.is_none() && begin.index > Index(0)).then(|| begin.index.next());
-        let interest = Interest::Below(query.key.clone());
+        let (interest, upto) = (Interest::Below(query.key.clone()), end.event);
         let (reader, end) = if query.reverse {
             (events.before(end, interest), begin)
         } else {
@@ -161,6 +163,7 @@ impl Past {
             hold,
             gaps,
             oldest,
+            upto,
             ..PastEvents::new(reader, query, end, (newest, applied))
         })
     }
@@ -180,6 +183,7 @@ impl PastEvents {
             has_refreshes: false,
             end,
             newest,
+            upto: newest.event,
             applied,
             reached,
             source: None,

@@ -57,6 +57,7 @@ mod throttle;
 mod timeline;
 mod top;
 mod tree_view;
+mod unconfirmed_start;
 mod watch;
 mod watch_error;
 

@@ -13,7 +13,7 @@ use crate::state::filter::Filter;
 use crate::util::scope::Scope;
 
 /// The matching events up to a state. At a gap of a mirror, it ends with an error, as a live watch does.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct ReplayedWatch {
     ring: WatchRing,
     scope: Scope,

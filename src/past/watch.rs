@@ -28,7 +28,9 @@ use super::first_index::FirstIndex;
 use super::handle::Past;
 use super::mirror_gaps::gap_from_cursor;
 use super::old_events::{EventSource, OldEvents, Part, Wanted};
+use super::unconfirmed_start::UnconfirmedStart;
 use super::watch_error::WatchError;
+use crate::replica::read_barrier::Barrier;
 use crate::replica::{Permit, Shutdown};
 use crate::state::cursor::Cursor;
 use crate::state::filter::Filter;
@@ -69,6 +71,7 @@ pub struct Watch {
     listener: Listener,
     /// Where the watch reads while it is behind the ring, or always, if it asks for refreshes.
     behind: Option<Box<Behind>>,
+    unconfirmed: Option<Box<UnconfirmedStart>>,
     shutdown: Shutdown,
     permit: Permit,
 }
@@ -106,7 +109,13 @@ impl Behind {
 }
 
 impl Watch {
-    pub(super) fn new(past: Past, filter: Filter, start: Start, permit: Permit) -> Self {
+    pub(super) fn new(
+        past: Past,
+        filter: Filter,
+        start: Start,
+        permit: Permit,
+        barrier: &Barrier,
+    ) -> Self {
         let listener = past.published.listen(&filter);
         let now = past.published.position();
         let next_event = Cursor::Number(now.event.next());
@@ -133,8 +142,41 @@ impl Watch {
             let source = EventSource::new(past.clone(), prefix, first_index, wanted);
             Behind::new(source, Some(after.unwrap_or_default()))
         });
+        let unconfirmed = match start {
+            Start::After(after) if after > now.event => {
+                Some(Box::new(UnconfirmedStart { after, barrier: barrier.clone() }))
+            }
+            Start::After(_) | Start::Index(_) | Start::Now => None,
+        };
         let shutdown = past.shutdown.clone();
-        Self { past, filter, cursor, first_index, seen, listener, behind, shutdown, permit }
+        Self {
+            past,
+            filter,
+            cursor,
+            first_index,
+            seen,
+            listener,
+            behind,
+            unconfirmed,
+            shutdown,
+            permit,
+        }
+    }
+
+    /// Waits until the start of the watch is known to be in the history of the cluster.
+    ///
+    /// # Errors
+    ///
+    /// If it is beyond the newest event, or the machine shuts down.
+    pub(crate) async fn confirm_start(&mut self) -> Result<(), WatchError> {
+        if let Some(start) = &self.unconfirmed {
+            tokio::select! {
+                confirmed = Box::pin(start.confirm(&self.past.published)) => confirmed?,
+                () = self.shutdown.begun() => return Err(WatchError::Shutdown),
+            }
+            self.unconfirmed = None;
+        }
+        Ok(())
     }
 
     /// Returns the position of the watch, from which another one can continue.
@@ -160,35 +202,56 @@ impl Watch {
     ///
     /// # Errors
     ///
-    /// If the machine shuts down, the event is no longer kept, or the client has lost its
-    /// permission to read the events.
+    /// If the machine shuts down, the event is no longer kept, the start is beyond the newest event of
+    /// the cluster, or the client has lost its permission to read the events.
     pub async fn next(&mut self) -> Result<Arc<TreeEvent>, WatchError> {
+        self.confirm_start().await?;
         loop {
             let signal = self.listener.signal();
             let mut notified = pin!(signal.notified());
             // Events published from here on are not missed.
             notified.as_mut().enable();
-            if self.shutdown.has_begun() {
-                return Err(WatchError::Shutdown);
-            }
-            let lookup = self.advance();
-            self.check_before_gap(self.cursor)?;
-            let found = match lookup {
-                RingLookup::Found(found) => Some(found),
-                // Boxed: few watches are behind for long, and otherwise the future of each would be
-                // larger.
-                RingLookup::Behind => Box::pin(self.next_old(notified.as_mut())).await?,
-                RingLookup::Nothing => {
-                    tokio::select! {
-                        () = notified => None,
-                        () = self.shutdown.begun() => return Err(WatchError::Shutdown),
-                    }
-                }
+            let is_behind = match self.look_up()? {
+                RingLookup::Found(found) => return self.take(found),
+                RingLookup::Behind => true,
+                RingLookup::Nothing => false,
             };
-            if let Some(found) = found {
+            if !is_behind {
+                tokio::select! {
+                    () = notified => continue,
+                    () = self.shutdown.begun() => return Err(WatchError::Shutdown),
+                }
+            }
+            // Boxed: few watches are behind for long, and otherwise the future of each would be larger.
+            if let Some(found) = Box::pin(self.next_old(Some(notified))).await? {
                 return self.take(found);
             }
         }
+    }
+
+    /// As [`Self::next`], but returns `None` once the watch has passed the event `end`, or would have to wait for a
+    /// new event.
+    pub(crate) async fn next_upto(
+        &mut self,
+        end: EventNumber,
+    ) -> Result<Option<Arc<TreeEvent>>, WatchError> {
+        self.confirm_start().await?;
+        loop {
+            let found = match self.look_up()? {
+                _ if matches!(self.cursor, Cursor::Number(next) if next > end) => return Ok(None),
+                RingLookup::Found(found) => Some(found),
+                RingLookup::Behind => Box::pin(self.next_old(None)).await?,
+                RingLookup::Nothing => return Ok(None),
+            };
+            if let Some(found) = found {
+                return self.take(found).map(Some);
+            }
+        }
+    }
+
+    /// Returns the newest event of this machine.
+    pub(crate) fn newest(&self) -> EventNumber {
+        self.past.published.position().event
     }
 
     /// Notes that the returned event takes no memory any more. Asking for the next one does so too.
@@ -206,6 +269,16 @@ impl Watch {
     /// Returns whether the watch will end at a gap of a mirror.
     pub(crate) fn has_gap_ahead(&self) -> bool {
         gap_from_cursor(self.past.published.now().state.tree(), self.cursor).is_some()
+    }
+
+    /// As [`Self::advance`], but fails at a shutdown or a gap.
+    fn look_up(&mut self) -> Result<RingLookup, WatchError> {
+        if self.shutdown.has_begun() {
+            return Err(WatchError::Shutdown);
+        }
+        let lookup = self.advance();
+        self.check_before_gap(self.cursor)?;
+        Ok(lookup)
     }
 
     /// Advances to the next event in the ring, and not past it.
@@ -257,11 +330,11 @@ impl Watch {
     /// Returns the next event that is older than the ring. Returns `None` if none was found yet:
     /// the ring may have the next one.
     ///
-    /// A watch that asks for refreshes waits here once it has read everything. `notified` must be
-    /// enabled.
+    /// A watch that asks for refreshes waits here for `notified`, if there is one, once it has read
+    /// everything. That must be enabled.
     async fn next_old(
         &mut self,
-        notified: Pin<&mut Notified<'_>>,
+        notified: Option<Pin<&mut Notified<'_>>>,
     ) -> Result<Option<Arc<TreeEvent>>, WatchError> {
         // The ring begins after skipped numbers, so each watch from before them gets here.
         self.cursor.check_after(Skipped::of(self.past.published.now().state.tree()))?;
@@ -310,7 +383,10 @@ impl Watch {
         }
         // Changes of other keys do not notify this watch. Without this wait, it would spin under
         // constant writes.
-        if next.is_none() && behind.read_upto.is_some_and(|upto| upto >= now) {
+        if next.is_none()
+            && behind.read_upto.is_some_and(|upto| upto >= now)
+            && let Some(notified) = notified
+        {
             tokio::select! {
                 () = notified => {}
                 () = self.shutdown.begun() => return Err(WatchError::Shutdown),

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use etcd_log::{Index, Revision};
+use etcd_log::{EventNumber, Index, Revision};
 use etcd_projections::{Denied, Gap, Skipped};
 
 use crate::state::cursor::Cursor;
@@ -30,6 +30,14 @@ pub enum WatchError {
         cursor: Cursor,
         /// The first position after the restore.
         first: Cursor,
+    },
+    /// No machine has the event after which the watch begins: the position is from another history.
+    #[error("{after} is not in this cluster; the newest event is {newest}")]
+    Ahead {
+        /// The requested position.
+        after: EventNumber,
+        /// The newest event of the cluster.
+        newest: EventNumber,
     },
     /// The watch has reached a gap of a mirror, in which changes are missing.
     #[error("the mirror has a gap after {}", .0.start.revision)]

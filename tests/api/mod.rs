@@ -16,6 +16,7 @@ mod openapi;
 pub(crate) mod past;
 mod past_kept;
 mod permissions;
+mod positions;
 mod preconditions;
 mod prefixes;
 mod quotas;

@@ -32,12 +32,15 @@ fn is_replayed(reply: &Reply) -> bool {
 fn twice(server: &Server, id: &str, method: &str, path: &str) -> Reply {
     let first = under(server, id, method, path);
     assert!(!is_replayed(&first), "{}", first.body);
-    let event = server.get("/v1/keys/_etcd/cluster").number("x-etcd-index");
+    let newest = || server.get("/v1/keys/_etcd/cluster").number("x-etcd-index");
+    let before = newest();
     let again = under(server, id, method, path);
     assert_eq!((again.status, &again.body), (first.status, &first.body), "{method} {path}");
-    assert_eq!(again.header("x-etcd-event"), first.header("x-etcd-event"));
+    for header in ["x-etcd-event", "x-etcd-index"] {
+        assert_eq!(again.header(header), first.header(header), "{method} {path}");
+    }
     assert!(is_replayed(&again), "{}", again.body);
-    assert_eq!(again.number("x-etcd-index"), event + 1, "a repeated request takes an index");
+    assert_eq!(newest(), before + 1, "a repeated request takes an index");
     first
 }
 

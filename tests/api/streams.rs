@@ -155,7 +155,7 @@ fn unknown_action_is_refused_by_name() {
     let (_dir, server) = small_ring();
     for (action, line) in [
         ("paint", "Action: Unknown Action: paint\n"),
-        ("set,Delete", "Action: Unknown Action: Delete\n"),
+        ("set,Paint", "Action: Unknown Action: Paint\n"),
         ("", "Action: Unknown Action: (No Name)\n"),
     ] {
         for path in ["watch/d?timeout=1", "keys/d?recursive=true"] {

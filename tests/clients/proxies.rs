@@ -2,7 +2,9 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
-use std::process::Command;
+use std::io::{BufRead as _, BufReader};
+use std::path::Path;
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -21,7 +23,7 @@ use crate::clients::etcdctl::Etcdctl;
 use crate::clients::http2::{KEY, RANGE, connect, framed, request, status};
 use crate::support::port::kept_port;
 use crate::support::require::{CURL, ETCD_3_4, Tool, provide, require};
-use crate::support::{KillOnDrop, Server, timeout};
+use crate::support::{KillOnDrop, Server, etcd, eventually, timeout};
 
 fn http(method: Method, url: &str, body: &str) -> Request<Full<Bytes>> {
     Request::builder().method(method).uri(url).body(Full::from(body.to_owned())).unwrap()
@@ -31,13 +33,9 @@ fn http(method: Method, url: &str, body: &str) -> Request<Full<Bytes>> {
 static NGINX: Tool =
     Tool::new("nginx from Debian's packages", || provide("tests/clients/nginx.sh"));
 
-#[test]
-#[ignore = "slow_clients: needs etcd 3.4 and nginx"]
-fn etcdctl_works_through_nginx_and_without_a_host() {
-    let nginx = require(&NGINX);
-    require(&ETCD_3_4);
-    let (dir, port) = (TempDir::new().unwrap(), kept_port());
-    let server = Server::start(&dir.path().join("data"));
+/// Starts nginx in front of a machine, which its `location` knows as `store`. Returns it with its port.
+fn nginx(dir: &Path, server: &Server, protocol: &str, location: &str) -> (KillOnDrop, u16) {
+    let (program, port) = (require(&NGINX), kept_port());
     let address = server.url.trim_start_matches("http://");
     let folders = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];
     let folders = folders.map(|name| format!("{name}_temp_path {name};")).concat();
@@ -46,16 +44,45 @@ fn etcdctl_works_through_nginx_and_without_a_host() {
          http {{
            access_log off; {folders}
            upstream store {{ server {address}; }}
-           server {{ listen 127.0.0.1:{port} http2; location / {{ grpc_pass grpc://store; }} }}
+           server {{ listen 127.0.0.1:{port} {protocol}; location / {{ {location}; }} }}
          }}"
     );
-    fs::write(dir.path().join("nginx.conf"), config).unwrap();
-    let mut nginx = Command::new(nginx);
-    nginx.args(["-e", "stderr", "-c", "nginx.conf", "-p"]).arg(dir.path());
-    let _nginx = KillOnDrop(nginx.spawn().unwrap());
+    fs::write(dir.join("nginx.conf"), config).unwrap();
+    let mut nginx = Command::new(program);
+    nginx.args(["-e", "stderr", "-c", "nginx.conf", "-p"]).arg(dir);
+    let nginx = KillOnDrop(nginx.spawn().unwrap());
+    eventually("nginx listens", || std::net::TcpStream::connect(("127.0.0.1", port)).is_ok());
+    (nginx, port)
+}
+
+#[test]
+#[ignore = "slow_clients: needs etcd 3.4 and nginx"]
+fn etcdctl_works_through_nginx_and_without_a_host() {
+    require(&ETCD_3_4);
+    let dir = TempDir::new().unwrap();
+    let server = Server::start(&dir.path().join("data"));
+    let (_nginx, port) = nginx(dir.path(), &server, "http2", "grpc_pass grpc://store");
     let output = Etcdctl(format!("127.0.0.1:{port}")).run("put /a 1");
     assert!(output.starts_with("OK\n"), "{output}");
     assert_eq!(Etcdctl(format!(":{}", server.ports().0)).run("get /a"), "/a\n1\n");
+}
+
+/// By default, nginx holds a response back until its buffer is full.
+#[test]
+#[ignore = "slow_clients: needs nginx"]
+fn stream_passes_nginx_without_further_settings() {
+    let dir = TempDir::new().unwrap();
+    let server = Server::start(&dir.path().join("data"));
+    let location = format!("proxy_pass {}", server.url);
+    let (_nginx, port) = nginx(dir.path(), &server, "", &location);
+    server.post("/v1/keys/a", &[("value", "passed")]);
+    let url = format!("http://127.0.0.1:{port}");
+    let mut watch = etcd(&["watch", "/a", "--from", "1", "--json", "-u", &url]);
+    let mut watch = KillOnDrop(watch.stdout(Stdio::piped()).spawn().unwrap());
+    let mut lines = BufReader::new(watch.0.stdout.take().unwrap()).lines();
+    assert!(lines.next().unwrap().unwrap().contains("passed"));
+    server.post("/v1/keys/a", &[("value", "later")]);
+    assert!(lines.next().unwrap().unwrap().contains("later"));
 }
 
 /// Traefik offers both versions, as curl does, and can forward gRPC only over HTTP/2.

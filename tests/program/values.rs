@@ -98,7 +98,7 @@ fn api_decodes_for_users_and_refuses_invalid_forms() {
         (&[][..], 400, "Decode: Send Either value, Or from And to"),
         (&[("value", "a"), ("to", "b")], 400, "Decode: Send Either value, Or from And to"),
         (&[("key", "/a")], 400, "Unknown Field: key"),
-        (&[("show_secrets", "1")], 400, "Decode: show_secrets Must Be true Or false"),
+        (&[("show_secrets", "yes")], 400, "Decode: show_secrets Must Be true Or false"),
         (&[("value", &*large)], 413, "Value Too Large: The Limit Is 2 MiB"),
         (&[("value", &*larger)], 413, "Body Too Large: The Limit Is 10 MiB"),
     ] {

@@ -12,6 +12,7 @@ use etcd_projections::{Commit, RecordedResult, Refusal, TreeChange, TreeEntry, T
 use super::linearizability::order::{self, IndexedResponse};
 use super::linearizability::{Call, Operation, Response};
 use super::past;
+use super::positions::{self, Shown, Sighting};
 use super::world::World;
 
 /// The timeout of a request.
@@ -132,8 +133,10 @@ async fn ask(
     call: &Call,
 ) -> Option<(Response, Option<u64>)> {
     let key = KeyPath::clean(key).unwrap();
+    let written = key.clone();
+    let propose = |command| propose(world, node, &written, command);
     let command = match call.clone() {
-        Call::Get => return get(node, &key).await,
+        Call::Get => return get(world, node, &key).await,
         Call::Set(value) => Command::Set { key, value: Arc::from(value), ttl: None },
         Call::Create(value) => Command::Create { key, value: Arc::from(value), ttl: None },
         Call::Delete => Command::Delete { key },
@@ -144,20 +147,20 @@ async fn ask(
         }
     };
     if !world.dice().one_in(2) {
-        return propose(node, command).await;
+        return propose(command).await;
     }
     let command = node.once(world.unique().parse().unwrap(), command);
-    let mut response_with_index = propose(node, command.clone()).await;
+    let mut response_with_index = propose(command.clone()).await;
     for _ in 0..TRIES {
         if !matches!(response_with_index, Some((Response::Unknown, _))) {
             break;
         }
         // A retry that certainly had no effect says nothing about the tries before it.
-        response_with_index = propose(node, command.clone()).await.or(response_with_index);
+        response_with_index = propose(command.clone()).await.or(response_with_index);
     }
     if world.dice().one_in(4)
         && let Some((response, Some(_))) = &response_with_index
-        && let Some((again, Some(_))) = propose(node, command).await
+        && let Some((again, Some(_))) = propose(command).await
         && again != *response
     {
         world.violation(format_args!("{call:?} was {response:?}, and then {again:?}"));
@@ -166,7 +169,12 @@ async fn ask(
 }
 
 /// Proposes a command once.
-async fn propose(node: &Client, command: Command) -> Option<(Response, Option<u64>)> {
+async fn propose(
+    world: &World,
+    node: &Client,
+    key: &KeyPath,
+    command: Command,
+) -> Option<(Response, Option<u64>)> {
     match node.propose(command, TIMEOUT).await {
         Ok(Receipt { commit, .. }) => {
             // Authentication was enabled in between: the write had no effect.
@@ -177,6 +185,9 @@ async fn propose(node: &Client, command: Command) -> Option<(Response, Option<u6
             {
                 // An erasure has removed the stored response.
                 return Some((Response::Unknown, None));
+            }
+            if let Some(sighting) = positions::of_write(node, key, &commit).await {
+                world.note_sighting(sighting);
             }
             let (response, index) = to_response(&commit);
             Some((response, Some(index)))
@@ -195,12 +206,15 @@ async fn propose(node: &Client, command: Command) -> Option<(Response, Option<u6
     }
 }
 
-async fn get(node: &Client, key: &KeyPath) -> Option<(Response, Option<u64>)> {
+async fn get(world: &World, node: &Client, key: &KeyPath) -> Option<(Response, Option<u64>)> {
     let published = node.read(key, Freshness::Linearizable, TIMEOUT).await.ok()?;
     let response = match published.state.tree().entry(key) {
         Some(TreeEntry::File { value, .. }) => Response::Value(value.to_string()),
         Some(TreeEntry::Directory) | None => Response::NotFound,
     };
+    let shown = Shown::of(published.state.tree().entry(key).and_then(TreeEntry::value));
+    let after = published.state.position().event;
+    world.note_sighting(Sighting { key: key.clone(), after, shown });
     Some((response, Some(published.state.position().index.0)))
 }
 

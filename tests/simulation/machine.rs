@@ -406,6 +406,7 @@ async fn serve(world: &World, name: &Arc<str>, node: &Node) {
         tokio::spawn(crate::erasures::run(world.clone(), node.clone()));
     }
     tokio::spawn(past::compare(world.clone(), name.to_string(), node.clone()));
+    tokio::spawn(crate::positions::run(world.clone(), name.to_string(), clients.clone()));
     tokio::spawn(probe::small(world.clone(), Arc::clone(name), clients.clone()));
     tokio::spawn(probe::large(world.clone(), Arc::clone(name), clients.clone()));
     if world.config().v3_clients > 0 {

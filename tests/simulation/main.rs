@@ -45,6 +45,7 @@ mod marks;
 mod members;
 mod operator;
 mod past;
+mod positions;
 mod probe;
 mod processes;
 mod reads;

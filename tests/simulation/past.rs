@@ -56,7 +56,13 @@ pub(crate) async fn restore_own_directory(world: &World, name: &str, node: &Clie
     let restored = node.revert(query.clone(), id.clone(), TIMEOUT).await;
     if let (Ok(first), Some(id)) = (&restored, id)
         && let Ok(again) = node.revert(query, Some(id), TIMEOUT).await
-        && again != (Reverted { is_repeated: true, review: again.review.clone(), ..first.clone() })
+        && again
+            != (Reverted {
+                is_repeated: true,
+                position: None,
+                review: again.review.clone(),
+                ..first.clone()
+            })
     {
         world.violation(format_args!("{name} restored {top}: {first:?}, and then {again:?}"));
     }

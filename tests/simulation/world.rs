@@ -90,6 +90,8 @@ struct Inner {
     watching: BTreeMap<u64, EventNumber>,
     /// The last events of watches that currently run on no machine.
     watches: Vec<EventNumber>,
+    /// The newest response about a key from which no watch has started.
+    sighting: Option<super::positions::Sighting>,
     /// The events, as first seen by any watch.
     events: BTreeMap<EventNumber, TreeEvent>,
     /// The leader of each term, and since when. openraft may elect several in a term, one after the

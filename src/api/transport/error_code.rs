@@ -99,7 +99,7 @@ codes! {
     PlanOutdated = "plan-outdated", CONFLICT;
     /// Not every machine can read the command: one needs an upgrade, or has `--compatible-with`.
     UpgradeNotFinished = "upgrade-not-finished", CONFLICT;
-    /// The requested history is no longer kept, or the value is erased.
+    /// The requested history is no longer kept or is that of another cluster, or the value is erased.
     HistoryExpired = "history-expired", GONE;
     /// A mirror does not know the keys or the changes of that time. For a read, `X-Etcd-Gap` has the cause.
     MirrorGap = "mirror-gap", GONE;

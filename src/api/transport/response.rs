@@ -1,4 +1,7 @@
 //! Responses: a status, a body, and headers that describe the state from which they were read.
+//!
+//! A response that a state has decided names the position of that state, so a watch from its event
+//! gets every later change. Any other response describes the moment of sending, and names no event.
 
 use std::fmt;
 use std::pin::Pin;
@@ -49,9 +52,10 @@ const FOR_REQUESTS: HeaderValue = HeaderValue::from_static(
 
 /// The headers that they may read.
 const FOR_PAGES: HeaderValue = HeaderValue::from_static(
-    "x-etcd-index, x-etcd-event, x-etcd-time, x-etcd-next, x-etcd-oldest, x-etcd-prefix, x-etcd-replayed, x-etcd-ignored, x-etcd-permanent, x-etcd-hazards, x-etcd-steps, x-etcd-error, x-etcd-gap, x-etcd-condition, x-etcd-cluster-id, x-raft-index, x-raft-term, retry-after",
+    "x-etcd-index, x-etcd-event, x-etcd-time, x-etcd-next, x-etcd-oldest, x-etcd-prefix, x-etcd-replayed, x-etcd-ignored, x-etcd-hint, x-etcd-permanent, x-etcd-hazards, x-etcd-steps, x-etcd-error, x-etcd-gap, x-etcd-condition, x-etcd-cluster-id, x-raft-index, x-raft-term, retry-after",
 );
 
+const X_ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 const X_ETCD_IGNORED: HeaderName = HeaderName::from_static("x-etcd-ignored");
 const X_ETCD_NEXT: HeaderName = HeaderName::from_static("x-etcd-next");
 const X_ETCD_OLDEST: HeaderName = HeaderName::from_static("x-etcd-oldest");
@@ -63,10 +67,12 @@ pub struct Response {
     status: StatusCode,
     content_type: Option<&'static str>,
     body: Body,
-    /// The number of the event in the response, or up to which a watch has read.
+    /// The event after which a watch continues.
     event: Option<EventNumber>,
-    /// The state that was read; `None` for the current state.
-    read_at: Option<DescribedState>,
+    /// The position of the state that decided the response; `None` for the current state.
+    position: Option<Position>,
+    /// The last entry that this state has applied; `None` for the current state.
+    applied: Option<LogId>,
     /// The index to report instead of that of the state.
     index: Option<Index>,
     /// The headers that few responses have.
@@ -84,7 +90,8 @@ impl Response {
             content_type,
             body,
             event: None,
-            read_at: None,
+            position: None,
+            applied: None,
             index: None,
             headers: Vec::new(),
             lasts: false,
@@ -177,12 +184,14 @@ impl Response {
     }
 
     /// Creates a response that lasts until one side closes it: lines of JSON, or server-sent events.
+    /// It forbids buffering, since a proxy like nginx would hold its lines back.
     pub fn stream(pieces: Pieces, server_sent_events: bool) -> Self {
         let content_type = if server_sent_events { EVENT_STREAM } else { JSON };
         let body = Either::Right(StreamBody::new(pieces));
         let response = Self::new(StatusCode::OK, Some(content_type), body);
         Self { lasts: true, is_json_lines: !server_sent_events, ..response }
             .with(header::CACHE_CONTROL, HeaderValue::from_static("no-cache"))
+            .with(X_ACCEL_BUFFERING, HeaderValue::from_static("no"))
     }
 
     /// Marks the body as any number of lines of JSON.
@@ -214,7 +223,13 @@ impl Response {
 
     /// Replaces the response by one with status 304 about the same state.
     pub(in crate::api) fn not_modified(self) -> Self {
-        Self { status: StatusCode::NOT_MODIFIED, read_at: self.read_at, ..Self::empty() }
+        self.replaced_by(Self { status: StatusCode::NOT_MODIFIED, ..Self::empty() })
+    }
+
+    /// Replaces the response by another one about the same state.
+    pub(in crate::api) fn replaced_by(self, other: Self) -> Self {
+        let Self { event, position, applied, .. } = self;
+        Self { event, position, applied, ..other }
     }
 
     /// Returns whether the response is a stream that may wait long between its pieces.
@@ -222,7 +237,7 @@ impl Response {
         self.lasts
     }
 
-    /// Adds the number of the event in the response, or up to which a watch has read.
+    /// Adds the number of the event up to which a watch has read.
     pub fn with_event(self, event: Option<EventNumber>) -> Self {
         Self { event, ..self }
     }
@@ -239,8 +254,12 @@ impl Response {
 
     /// Records the position and entry of the state from which the response was read.
     pub fn read_at(self, position: Position, applied: Option<LogId>) -> Self {
-        let (Position { index, time, .. }, applied) = (position, applied.unwrap_or_default());
-        Self { read_at: Some(DescribedState { index, time, applied }), ..self }
+        Self { applied: Some(applied.unwrap_or_default()), ..self.decided_at(position) }
+    }
+
+    /// Records the position of the command or event that the response is about.
+    pub(in crate::api) fn decided_at(self, position: Position) -> Self {
+        Self { event: Some(position.event), position: Some(position), ..self }
     }
 
     /// Adds the `start=` of the next part of a listing.
@@ -303,21 +322,27 @@ impl Response {
 
     /// Builds the HTTP message. Its headers describe the state that was read, or else the current one.
     pub fn into_http(mut self, node: &Node, cluster: &HeaderValue) -> hyper::Response<Body> {
-        if self.read_at.is_none() {
+        if self.applied.is_none() {
             let now = node.summary();
-            self = self.read_at(now.position, now.applied);
+            self = self.sent_at(now.position, now.applied);
         }
         self.into_http_of(Some(cluster))
     }
 
+    /// Records the current state. The headers describe it as far as no other state is recorded.
+    pub(in crate::api) fn sent_at(self, position: Position, applied: Option<LogId>) -> Self {
+        let applied = self.applied.or(applied).unwrap_or_default();
+        Self { position: self.position.or(Some(position)), applied: Some(applied), ..self }
+    }
+
     /// Builds the HTTP message. Without a cluster, its headers describe no state.
     pub fn into_http_of(self, cluster: Option<&HeaderValue>) -> hyper::Response<Body> {
-        let mut headers = match self.read_at.zip(cluster) {
-            Some((state, cluster)) => {
-                let index = self.index.unwrap_or(state.index);
-                DescribedState { index, ..state }.headers(self.content_type, cluster, self.event)
+        let mut headers = match (self.position, self.applied, cluster) {
+            (Some(Position { index, time, .. }), Some(applied), Some(cluster)) => {
+                let (index, event) = (self.index.unwrap_or(index), self.event);
+                DescribedState { index, event, time, applied }.headers(self.content_type, cluster)
             }
-            None => stateless(self.content_type),
+            _ => stateless(self.content_type),
         };
         for (name, value) in self.headers {
             // Several layers can each name a header on which the response depends.

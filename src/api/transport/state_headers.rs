@@ -21,6 +21,8 @@ const CAPACITY: usize = 12;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct DescribedState {
     pub(super) index: Index,
+    /// The event after which a watch continues; `None` if no state decided the response.
+    pub(super) event: Option<EventNumber>,
     pub(super) time: LogTime,
     /// The last entry applied.
     pub(super) applied: LogId,
@@ -40,13 +42,8 @@ pub(super) fn stateless(content_type: Option<&'static str>) -> HeaderMap {
 
 impl DescribedState {
     /// Returns all headers. Most are those of the response before, and a clone costs less than formatting and
-    /// hashing them again. It has no room for more, so the event is added before.
-    pub(super) fn headers(
-        self,
-        kind: Option<&'static str>,
-        cluster: &HeaderValue,
-        event: Option<EventNumber>,
-    ) -> HeaderMap {
+    /// hashing them again.
+    pub(super) fn headers(self, kind: Option<&'static str>, cluster: &HeaderValue) -> HeaderMap {
         thread_local! {
             static LAST: RefCell<Option<LastHeaders>> = const { RefCell::new(None) };
         }
@@ -61,10 +58,6 @@ impl DescribedState {
             if state.replace(self) != Some(self) {
                 self.describe(headers, cluster);
             }
-            match event {
-                Some(event) => headers.insert(X_ETCD_EVENT, event.0.into()),
-                None => headers.remove(X_ETCD_EVENT),
-            };
             headers.clone()
         })
     }
@@ -76,6 +69,10 @@ impl DescribedState {
         headers.insert(X_RAFT_INDEX, self.applied.index.0.into());
         headers.insert(X_RAFT_TERM, self.applied.term.0.into());
         headers.insert(X_ETCD_CLUSTER_ID, cluster.clone());
+        match self.event {
+            Some(event) => headers.insert(X_ETCD_EVENT, event.0.into()),
+            None => headers.remove(X_ETCD_EVENT),
+        };
     }
 }
 
@@ -96,13 +93,13 @@ mod tests {
         for kind in [Some("application/json"), Some("text/plain"), None] {
             for (index, cluster) in [(1, "a"), (1, "a"), (2, "a"), (3, "a"), (3, "b"), (1, "a")] {
                 let (time, applied) = (LogTime(index + 10), LogId::default());
-                let state = DescribedState { index: Index(index), time, applied };
                 let cluster = &HeaderValue::from_static(cluster);
                 for event in [Some(7), Some(8), None, Some(9)] {
+                    let event = event.map(EventNumber);
+                    let state = DescribedState { index: Index(index), event, time, applied };
                     let mut expected = stateless(kind);
                     state.describe(&mut expected, cluster);
-                    expected.extend(event.map(|it: u64| (X_ETCD_EVENT, HeaderValue::from(it))));
-                    assert_eq!(state.headers(kind, cluster, event.map(EventNumber)), expected);
+                    assert_eq!(state.headers(kind, cluster), expected);
                 }
             }
         }

@@ -41,7 +41,7 @@ pub(super) async fn route(client: &Client, request: &mut ApiRequest) -> Result<R
     }
     let probe = health::probe(path);
     if probe.is_none() && !PATHS.contains(&path) {
-        return Err(Problem::unknown_path());
+        return Err(Problem::unknown_route(path));
     }
     if !matches!(*request.method(), Method::GET | Method::HEAD) {
         return Err(Problem::method("GET, HEAD"));

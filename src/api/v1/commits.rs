@@ -45,7 +45,7 @@ pub(super) async fn commits(
     let prefix = fields.raw_bytes("prefix").to_vec();
     let body = Body::new(commits, first_state, format, prefix, request);
     let response = Response::stream(body.into_pieces(), false);
-    Ok(response.read_at(newest, applied).with_event(Some(newest.event)))
+    Ok(response.read_at(newest, applied))
 }
 
 fn start_of(fields: &Fields) -> Result<StartPoint, Problem> {

@@ -61,7 +61,8 @@ pub(super) async fn execute(
         (Precondition::Absent | Precondition::Unsatisfiable, _) => {
             let now = client.read_current(key, Freshness::Linearizable, timeout).await?;
             let exists = now.state.tree().entry(key).is_some();
-            return Err(if exists { precondition.failed() } else { Problem::not_found() });
+            let problem = if exists { precondition.failed() } else { Problem::not_found() };
+            return Ok(problem.into_response().read_from(&now));
         }
     };
     Ok(written.respond(|refusal| match refusal {

@@ -76,10 +76,10 @@ impl DecodeForm {
                 (b"value", text) => fields.value = Some(value(text)?),
                 (b"from", text) => fields.from = Some(value(text)?),
                 (b"to", text) => fields.to = Some(value(text)?),
-                (b"show_secrets", b"true") => fields.secrets = Secrets::Shown,
-                (b"show_secrets", b"false") => fields.secrets = Secrets::Masked,
-                (b"show_secrets", _) => {
-                    return Err(Problem::invalid("Decode: show_secrets Must Be true Or false"));
+                (b"show_secrets", text) => {
+                    let bad = Problem::invalid("Decode: show_secrets Must Be true Or false");
+                    let shows = super::request::boolean(text).ok_or(bad)?;
+                    fields.secrets = if shows { Secrets::Shown } else { Secrets::Masked };
                 }
                 _ => {
                     return Err(Problem::unknown("Unknown Field", &String::from_utf8_lossy(&name)));

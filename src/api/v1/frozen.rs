@@ -27,7 +27,7 @@ use crate::util::scope::Scope;
 pub async fn respond(state: &State, mut request: Request<Incoming>) -> hyper::Response<Body> {
     let mut response = route(state, &mut request).await.unwrap_or_else(Problem::into_response);
     response.label_json_lines(request.headers());
-    response.read_at(state.position(), None).into_http_of(Some(&cluster(state)))
+    response.sent_at(state.position(), None).into_http_of(Some(&cluster(state)))
 }
 
 async fn route(state: &State, request: &mut Request<Incoming>) -> Result<Response, Problem> {
@@ -82,7 +82,7 @@ fn handle<B>(state: &State, request: &Request<B>) -> Result<Response, Problem> {
             Ok(Response::raw_text(urls.join(", ")))
         }
         "/version" => Ok(admin::version()),
-        _ => Err(Problem::unknown_path()),
+        _ => Err(Problem::unknown_route(path)),
     }
 }
 

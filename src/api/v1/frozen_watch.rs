@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use etcd_log::KeyPath;
+use etcd_log::{EventNumber, KeyPath};
 use etcd_projections::{Position, State};
 use futures_util::stream;
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
@@ -14,11 +14,12 @@ use hyper::body::{Frame, Incoming};
 use hyper::{Method, Request};
 
 use super::gap_text::watch_at_gap;
+use super::ignored;
 use super::problem::{Problem, history_expired};
 use super::request::{Fields, MAX_BODY_BYTES};
 use super::stream::StreamFormat;
-use super::watch::{filter, format, last_event_id, problem, start};
-use super::{ignored, json};
+use super::watch::{check_cluster, filter, format, last_event_id, problem, start};
+use super::write::changed;
 use crate::api::transport::body::BodyError;
 use crate::api::transport::error_code::ErrorCode;
 use crate::api::transport::response::{Pieces, Response};
@@ -43,16 +44,22 @@ pub(super) async fn watch(
     if filter.actions.refresh {
         return Err(Problem::invalid("A Replayed State Has No Refreshes"));
     }
+    check_cluster(&fields, state.cluster())?;
     let start = start(&fields, last_event_id(request)?)?;
     let mut events = ReplayedWatch::new(state, scope.clone(), filter, start).map_err(refusal)?;
 
     let server_sent_events = StreamFormat::is_requested_by(request);
     let response = if server_sent_events || fields.flag("stream")? {
         let format = format(&fields, server_sent_events)?;
-        Response::stream(pieces(events, format, state.position()), server_sent_events)
+        let after = match events.clone().next() {
+            Some(first) => first.ok().map(|first| EventNumber(first.number.0 - 1)),
+            None => Some(state.position().event),
+        };
+        let pieces = pieces(events, format, state.position(), fields.flag("caught_up")?);
+        Response::stream(pieces, server_sent_events).with_event(after)
     } else {
         match events.next() {
-            Some(Ok(event)) => Response::json(json::event(&event)).with_event(Some(event.number)),
+            Some(Ok(event)) => changed(&event),
             Some(Err(gap)) => return Err(problem(WatchError::Gap(Box::new(gap)))),
             None => Response::empty().with_event(Some(state.position().event)),
         }
@@ -79,12 +86,14 @@ fn refusal(error: WatchError) -> Problem {
 }
 
 /// Returns the body of a stream: its events, and then a bookmark or an error.
-fn pieces(events: ReplayedWatch, format: StreamFormat, end: Position) -> Pieces {
-    let bookmark = if events.ends_at_gap() { None } else { format.bookmark(Seen::Upto(end)) };
+fn pieces(events: ReplayedWatch, format: StreamFormat, end: Position, marks_end: bool) -> Pieces {
+    let end = (!events.ends_at_gap()).then_some(Seen::Upto(end));
+    let caught_up = end.filter(|_| marks_end).map(|end| format.caught_up(end));
+    let bookmark = end.and_then(|end| format.bookmark(end));
     let lines = events.map(move |event| match event {
         Ok(event) => format.serialize(&event),
         Err(gap) => format.error(&watch_at_gap(&gap)).into(),
     });
-    let lines = lines.chain(bookmark.map(Bytes::from));
+    let lines = lines.chain(caught_up.into_iter().chain(bookmark).map(Bytes::from));
     Box::pin(stream::iter(lines.map(|line| Ok(Frame::data(line)))))
 }

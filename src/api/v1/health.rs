@@ -79,8 +79,8 @@ fn exclusions<B>(request: &Request<B>) -> Vec<String> {
 /// Reports whether clients can rely on the machine. With `serializable=true`, other machines do not count.
 pub(super) async fn health<B>(client: &Client, request: &Request<B>) -> Result<Response, Problem> {
     let fields = Fields::of_query(request);
-    let (max_wait, is_local) =
-        (timeout(&fields)?, fields.text("serializable")?.as_deref() == Some("true"));
+    let max_wait = timeout(&fields)?;
+    let is_local = fields.text("serializable")?.is_some_and(|it| it.eq_ignore_ascii_case("true"));
     let needs_space = !exclusions(request).iter().any(|alarm| alarm == "NOSPACE");
     let checked = check_health(client, (is_local, needs_space), max_wait).await;
     client.counters().health.asked(checked.is_ok());

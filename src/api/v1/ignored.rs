@@ -44,6 +44,7 @@ pub(super) fn of_read<B>(request: &Request<B>, has_body: bool) -> Option<HeaderV
         "action" => streams,
         "bookmarks" => streams && !is_sse,
         "after" if route == "/v1/keys" => streams && !has_last_event_id,
+        "cluster" | "caught_up" => resumes,
         "stale" if resumes => false,
         "min_index" if resumes || is_set(&fields, "stale") => false,
         name => fields_of(route).contains(&name),
@@ -59,7 +60,8 @@ pub(super) fn of_watch<B>(
 ) -> Option<HeaderValue> {
     let has_last_event_id = || request.headers().contains_key("last-event-id");
     let has_effect = |name: &str| match name {
-        "exact" | "children" | "action" | "stream" | "timeout" => true,
+        "exact" | "children" | "action" | "stream" | "timeout" | "cluster" => true,
+        "caught_up" => is_set(fields, "stream") || StreamFormat::is_requested_by(request),
         "prefix" => scope.is_prefix(),
         "after" => !has_last_event_id(),
         "index" => !fields.has("after") && !has_last_event_id(),

@@ -226,13 +226,20 @@ impl<'a> PositionLine<'a> {
 /// Serializes a bookmark: a watch that starts after its event sees everything that follows. Without
 /// an event, the watch has skipped all commands up to the index.
 pub fn bookmark(seen: Seen) -> Vec<u8> {
+    seen_line("BOOKMARK", seen)
+}
+
+/// Serializes the line that ends the past in a stream. Its position is that of a bookmark.
+pub(super) fn caught_up(seen: Seen) -> Vec<u8> {
+    seen_line("CAUGHT_UP", seen)
+}
+
+fn seen_line(action: &'static str, seen: Seen) -> Vec<u8> {
     to_vec(&match seen {
-        Seen::Upto(position) => PositionLine::at("BOOKMARK", None, position),
-        Seen::NothingBefore(Index(index)) => PositionLine {
-            action: "BOOKMARK",
-            index: index.saturating_sub(1),
-            ..PositionLine::default()
-        },
+        Seen::Upto(position) => PositionLine::at(action, None, position),
+        Seen::NothingBefore(Index(index)) => {
+            PositionLine { action, index: index.saturating_sub(1), ..PositionLine::default() }
+        }
     })
 }
 

@@ -116,7 +116,9 @@ impl ListingKind {
     /// As [`Self::unlisted`], for the key of a view.
     pub(super) fn unlisted_in(self, view: &TreeView) -> Option<Response> {
         let found = (view.entry(), || view.is_directory());
-        self.unlisted(found, view.key(), view.position().0.index, || view.time())
+        let (position, applied) = view.position();
+        let response = self.unlisted(found, view.key(), position.index, || view.time())?;
+        Some(response.read_at(position, applied))
     }
 
     /// Adds the position of the state and the start of the next part, and marks lines of JSON.
@@ -127,9 +129,8 @@ impl ListingKind {
         next: Option<&str>,
     ) -> Response {
         let is_subtree = matches!(self, Self::Subtree { .. });
-        let event = is_subtree.then_some(position.event);
         let response = if is_subtree { response.of_json_lines() } else { response };
-        response.read_at(position, applied).with_event(event).with_next(next)
+        response.read_at(position, applied).with_next(next)
     }
 }
 
@@ -176,8 +177,7 @@ impl Listing {
         timeout: Duration,
     ) -> Result<Response, Problem> {
         if let Some(response) = self.kind.unlisted_in(&brief) {
-            let (position, applied) = brief.position();
-            return Ok(response.read_at(position, applied));
+            return Ok(response);
         }
         client.permit_listing(&brief)?;
         if let Some(complete) = self.short(&brief).map_err(unread)? {
@@ -187,7 +187,8 @@ impl Listing {
         drop(brief);
         let view = client.lasting_tree(scope, timeout).await?;
         if view.entry().is_none() {
-            return Err(Problem::not_found());
+            let (position, applied) = view.position();
+            return Ok(Problem::not_found().into_response().read_at(position, applied));
         }
         client.permit_listing(&view)?;
         self.streamed(client, view, request).await

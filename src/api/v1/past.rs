@@ -49,12 +49,11 @@ pub(super) async fn get(
     let found =
         client.scope_at(at, scope, fields.freshness()?, timeout, |view| listing.short(view)).await;
     let (view, short) = found.map_err(|error| Problem::past("At", error))?;
-    let (position, applied) = view.position();
     request
         .until_room(view.entry().and_then(TreeEntry::value).map_or(0, Value::len), timeout)
         .await?;
     if let Some(response) = kind.unlisted_in(&view) {
-        return Ok(response.read_at(position, applied));
+        return Ok(response);
     }
     client.permit_listing(&view)?;
     match short {
@@ -92,6 +91,8 @@ pub(super) async fn history(
     let gaps = GapLines::new(std::mem::take(&mut events.gaps), reverse);
     let (newest, applied) = events.newest();
     let oldest = events.oldest;
+    // A watch from the end of the span would miss the events beyond a limit.
+    let upto = (reverse || left == usize::MAX).then_some(events.upto);
     let mut lines = HistoryLines {
         events,
         gaps,
@@ -113,7 +114,7 @@ pub(super) async fn history(
             Response::pieces(slow_readers::spawn_writer(connection, None, hold, write))
         }
     };
-    let response = response.of_json_lines().read_at(newest, applied);
+    let response = response.of_json_lines().read_at(newest, applied).with_event(upto);
     Ok(response.with_prefix(scope.is_prefix()).with_oldest(oldest))
 }
 

@@ -109,7 +109,7 @@ pub(in crate::api) fn conditional_response(response: Response, headers: &HeaderM
     }
     match (Match::of(headers, header::IF_MATCH), Match::of(headers, header::IF_NONE_MATCH)) {
         (Some(Match::Tags | Match::Malformed), _) => {
-            Precondition::Unsatisfiable.failed().into_response()
+            response.replaced_by(Precondition::Unsatisfiable.failed().into_response())
         }
         (_, Some(Match::Any)) => response.not_modified(),
         _ => response,

@@ -9,7 +9,7 @@ use std::borrow::Cow;
 use std::time::Duration;
 
 use bytesize::ByteSize;
-use etcd_log::{Index, Restore};
+use etcd_log::{EventNumber, Index, Restore};
 use etcd_projections::{Denied, Permission, Refusal, unknown_variant};
 use hyper::header::{self, HeaderName, HeaderValue};
 
@@ -26,6 +26,9 @@ const SCHEMES: HeaderValue =
 
 /// The header with the code of the condition that fails a health check.
 const X_ETCD_CONDITION: HeaderName = HeaderName::from_static("x-etcd-condition");
+
+/// The header with the next step, for errors whose text cannot change.
+const X_ETCD_HINT: HeaderName = HeaderName::from_static("x-etcd-hint");
 
 /// The text for everything that does not exist, as in the first etcd.
 const NOT_FOUND: &str = "404 page not found";
@@ -137,6 +140,21 @@ impl Problem {
         Self { header: Some(Box::new((name, value))), ..self }
     }
 
+    /// Creates the problem of a path that no route has. Its text is that of the first etcd, so a header says more.
+    pub(super) fn unknown_route(path: &str) -> Self {
+        let hint = if path.starts_with("/v2/") {
+            "The API of etcd 2 is not served. Keys are below /v1/keys/, and watches below /v1/watch/"
+        } else {
+            "Keys are below /v1/keys/. All paths are described in /v1/openapi.yaml"
+        };
+        Self::unknown_path().with_hint(hint)
+    }
+
+    /// Says what the client can do next.
+    pub(super) fn with_hint(self, hint: &'static str) -> Self {
+        self.with(X_ETCD_HINT, HeaderValue::from_static(hint))
+    }
+
     /// Names the condition that fails a health check.
     pub(super) fn with_condition(self, condition: health::Code) -> Self {
         Self { condition: Some(condition), ..self }
@@ -225,6 +243,12 @@ pub(in crate::api) fn before_restore(cursor: Cursor, first: Cursor) -> String {
     format!(
         "Watch {from}: {requested} Is From Before The Cluster Was Restored; The Oldest Is {first}"
     )
+}
+
+/// Describes a watch that begins after an event which the cluster does not have.
+pub(in crate::api) fn beyond_newest(after: EventNumber, newest: EventNumber) -> String {
+    let (requested, newest) = (after.0, newest.0);
+    format!("Watch After Event: {requested} Is Not In This Cluster; The Newest Is {newest}")
 }
 
 fn start_of(cursor: Cursor) -> (&'static str, u64) {

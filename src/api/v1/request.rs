@@ -39,7 +39,7 @@ pub(super) const MAX_BODY_BYTES: usize = 1 << 20;
 const MAX_TTL: u64 = 1000 * 365 * 24 * 3600;
 
 /// The names of all fields.
-const NAMES: [&str; 57] = [
+const NAMES: [&str; 59] = [
     "value",
     "raw",
     "prevValue",
@@ -97,7 +97,20 @@ const NAMES: [&str; 57] = [
     "lost",
     "plan",
     "within",
+    "cluster",
+    "caught_up",
 ];
+
+/// Parses a boolean in any letter case: Python's libraries send `True`.
+pub(super) fn boolean(text: &[u8]) -> Option<bool> {
+    if text == b"1" || text.eq_ignore_ascii_case(b"true") {
+        Some(true)
+    } else if text == b"0" || text.eq_ignore_ascii_case(b"false") {
+        Some(false)
+    } else {
+        None
+    }
+}
 
 /// The fields of a request. A field in the body takes precedence over one in the query. If a name
 /// occurs twice in one of them, a read uses the first, and a write is refused: the second may be
@@ -224,11 +237,8 @@ impl Fields {
     /// Returns a field that is true or false.
     #[inline]
     pub(in crate::api) fn flag(&self, name: &str) -> Result<bool, Problem> {
-        match self.get(name) {
-            None | Some(b"false" | b"0") => Ok(false),
-            Some(b"true" | b"1") => Ok(true),
-            Some(_) => Err(Problem::invalid(format!("{name} Must Be true Or false"))),
-        }
+        let Some(text) = self.get(name) else { return Ok(false) };
+        boolean(text).ok_or_else(|| Problem::invalid(format!("{name} Must Be true Or false")))
     }
 
     /// Returns the value to store, which may be empty only in a raw request.
@@ -253,9 +263,9 @@ impl Fields {
 
     /// Returns whether the key must not exist yet.
     pub(in crate::api) fn creates(&self) -> Result<bool, Problem> {
-        match self.get("prevExist") {
+        match self.get("prevExist").map(boolean) {
             None => Ok(false),
-            Some(b"false" | b"0") => Ok(true),
+            Some(Some(false)) => Ok(true),
             Some(_) => Err(Problem::invalid("Set: PrevExist Must Be false")),
         }
     }
@@ -287,7 +297,9 @@ impl Fields {
         let Some(bytes) = self.get("action") else { return Ok(Actions::ALL) };
         let names = String::from_utf8_lossy(bytes);
         names.split(',').try_fold(Actions::NONE, |actions, name| {
-            actions.with(name).ok_or_else(|| Problem::unknown("Action: Unknown Action", name))
+            actions
+                .with(&name.to_ascii_lowercase())
+                .ok_or_else(|| Problem::unknown("Action: Unknown Action", name))
         })
     }
 

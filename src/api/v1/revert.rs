@@ -155,7 +155,7 @@ pub(super) async fn revert(
         let planned = client.preview_revert(query, timeout).await.map_err(problem)?;
         return Ok(preview(None, Preview { source: None, ..planned }, connection));
     }
-    apply(client, query, id, timeout).await.map_err(problem)
+    apply(client, (query, id), timeout, problem).await
 }
 
 pub(super) async fn timeout(client: &Client, fields: &Fields) -> Result<Duration, Problem> {
@@ -167,27 +167,42 @@ pub(super) async fn timeout(client: &Client, fields: &Fields) -> Result<Duration
     Ok(REVERT_TIMEOUT)
 }
 
-/// Changes the keys.
+/// Changes the keys. `problem` describes an error.
 pub(super) async fn apply(
     client: &Client,
-    query: RevertQuery,
-    id: Option<RequestId>,
+    (query, id): (RevertQuery, Option<RequestId>),
     timeout: Duration,
-) -> Result<Response, PastError> {
-    let key = query.keys.scope().to_string();
-    let Reverted { at, changed, index, is_repeated, permanent, conflicts, review } =
-        client.revert(query, id, timeout).await?;
+    problem: impl FnOnce(PastError) -> Problem,
+) -> Result<Response, Problem> {
+    let (key, before) = (query.keys.scope().to_string(), client.position());
+    let reverted = match client.revert(query, id, timeout).await {
+        Ok(reverted) => reverted,
+        // Several states may have had a part in these. A watch from before them misses nothing.
+        Err(error @ (PastError::Changed { .. } | PastError::Outdated | PastError::Refused(_))) => {
+            return Ok(problem(error).into_response().decided_at(before));
+        }
+        Err(error) => return Err(problem(error)),
+    };
+    let Reverted { at, changed, index, position, is_repeated, permanent, conflicts, review } =
+        reverted;
+    let position = match (position, index) {
+        (None, Some(first)) => client.position_of_command(first).await,
+        _ => position,
+    };
     let if_any = |count| (count > 0).then_some(count);
-    let response = Response::json(to_vec(&ResultLine {
+    let mut response = Response::json(to_vec(&ResultLine {
         action: "RESTORE",
         key,
         at: at.0,
         changed,
-        index: index.unwrap_or_else(|| client.position().index).0,
+        index: index.or(position.map(|it| it.index)).unwrap_or_default().0,
         permanent: if_any(permanent),
         conflicts: conflicts.iter().take(MAX_CONFLICTS).map(ConflictLine::of).collect(),
         more_conflicts: if_any(conflicts.len().saturating_sub(MAX_CONFLICTS)),
     }));
+    if let Some(position) = position {
+        response = response.decided_at(position);
+    }
     Ok(if is_repeated { response.replayed() } else { with_review(response, &review) })
 }
 

@@ -3,6 +3,7 @@
 //! ```text
 //! event                    ─▶ a line of JSON, or  id: 39
 //!                                                 data: the same line
+//! the past has been sent   ─▶ on request, a line with the action CAUGHT_UP
 //! quiet for 15 s, or ended ─▶ a bookmark, from which a new watch can continue
 //! failed                   ─▶ {"error":"…"}, the last line
 //! ```
@@ -16,6 +17,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use etcd_log::EventNumber;
 use etcd_projections::TreeEvent;
+use futures_util::{FutureExt as _, TryFutureExt as _};
 use futures_util::{StreamExt as _, stream};
 use hyper::Request;
 use hyper::body::Frame;
@@ -23,10 +25,10 @@ use tokio::time::Instant;
 
 use super::gap_text::watch_at_gap;
 use super::json;
-use super::problem::{Problem, before_restore, history_expired, not_permitted};
+use super::problem::{Problem, before_restore, beyond_newest, history_expired, not_permitted};
 use super::watch::problem;
 use crate::api::transport::connection_state::ConnectionState;
-use crate::api::transport::response::{EVENT_STREAM, Pieces, TruncatedBody, prefers};
+use crate::api::transport::response::{EVENT_STREAM, Pieces, Response, TruncatedBody, prefers};
 use crate::api::transport::slow_readers::{Counted, PIECE_BYTES, counted};
 use crate::node::{Seen, Watch, WatchError};
 use crate::util::blocking::{LARGE_BYTES, busy};
@@ -72,11 +74,19 @@ pub(super) struct EventStream {
     watch: Watch,
     deadline: Option<Instant>,
     format: StreamFormat,
-    /// An event that was found before the stream began.
-    first: Option<Arc<TreeEvent>>,
+    /// Boxed, since few streams have one, and none for long.
+    opening: Option<Box<Opening>>,
     /// The rest of a large event.
     rest: Option<Pieces>,
     is_over: bool,
+}
+
+/// What a stream owes its client before it waits for new events.
+struct Opening {
+    /// An event that was found before the stream began.
+    first: Option<Arc<TreeEvent>>,
+    /// The last event of the past, if that end is to be marked.
+    end_of_past: Option<EventNumber>,
 }
 
 impl StreamFormat {
@@ -135,6 +145,15 @@ impl StreamFormat {
         }
     }
 
+    /// Formats the line that ends the past.
+    pub(super) fn caught_up(self, seen: Seen) -> Vec<u8> {
+        let line = json::caught_up(seen);
+        match seen {
+            Seen::Upto(position) => self.line_at(position.event, &line),
+            Seen::NothingBefore(_) => self.line(&line),
+        }
+    }
+
     /// Formats the reason why a stream ends early.
     pub(super) fn error(self, end_reason: &str) -> Vec<u8> {
         let line = self.line(&json::error(end_reason));
@@ -148,28 +167,36 @@ impl StreamFormat {
 impl EventStream {
     /// Creates a stream whose errors are reported in its body.
     pub(super) fn new(watch: Watch, deadline: Option<Instant>, format: StreamFormat) -> Self {
-        Self { watch, deadline, format, first: None, rest: None, is_over: false }
+        Self { watch, deadline, format, opening: None, rest: None, is_over: false }
     }
 
-    /// Creates a stream, and reads its first event if it starts in the past. If that event is no
-    /// longer kept or in a gap, the error becomes the status of the response.
-    pub(super) async fn begin(
-        watch: Watch,
-        deadline: Option<Instant>,
-        format: StreamFormat,
-    ) -> Result<Self, Problem> {
-        let mut stream = Self::new(watch, deadline, format);
-        if stream.watch.is_behind() || stream.watch.has_gap_ahead() {
-            let until = deadline.into_iter().chain([Instant::now() + FIRST_EVENT_TIMEOUT]).min();
-            let until = until.expect("the iterator is not empty");
-            stream.first = match tokio::time::timeout_at(until, stream.watch.next()).await {
-                Ok(Ok(event)) => Some(event),
+    /// Responds with the stream, and with the event after which it begins if that is known. If it begins in the
+    /// past, its first event is read now: if that is no longer kept or in a gap, the error becomes the status.
+    pub(super) async fn respond(
+        mut self,
+        marks_end_of_past: bool,
+        connection: Arc<ConnectionState>,
+    ) -> Result<Response, Problem> {
+        let newest = self.watch.newest();
+        let mut opening = Opening { first: None, end_of_past: marks_end_of_past.then_some(newest) };
+        let after = match self.watch.seen() {
+            Seen::Upto(position) => Some(position.event),
+            Seen::NothingBefore(_) => None,
+        };
+        if self.watch.is_behind() || self.watch.has_gap_ahead() {
+            let latest = Instant::now() + FIRST_EVENT_TIMEOUT;
+            let until = self.deadline.map_or(latest, |deadline| deadline.min(latest));
+            opening.first = match tokio::time::timeout_at(until, self.watch.next_upto(newest)).await
+            {
+                Ok(Ok(first)) => first,
                 // The stream itself reports these.
                 Ok(Err(WatchError::Shutdown)) | Err(_) => None,
                 Ok(Err(error)) => return Err(problem(error)),
             };
         }
-        Ok(stream)
+        self.opening = Some(Box::new(opening));
+        let is_sse = self.format == StreamFormat::ServerSentEvents;
+        Ok(Response::stream(self.into_pieces(connection), is_sse).with_event(after))
     }
 
     pub(super) fn into_pieces(self, connection: Arc<ConnectionState>) -> Pieces {
@@ -216,30 +243,42 @@ impl EventStream {
         if self.is_over {
             return None;
         }
-        if let Some(first) = self.first.take() {
+        if let Some(first) = self.opening.as_mut().and_then(|opening| opening.first.take()) {
             return Some(Ok(first));
         }
-        let has_bookmarks = self.format != StreamFormat::Lines { bookmarks: false };
-        let quiet = has_bookmarks.then(next_heartbeat);
-        let event = match self.deadline.into_iter().chain(quiet).min() {
-            Some(until) => {
-                let event = tokio::time::timeout_at(until, self.watch.next()).await.ok();
-                if event.is_none() {
-                    self.is_over = self.deadline.is_some_and(|deadline| deadline <= until);
-                }
-                event
-            }
-            None => Some(self.watch.next().await),
+        self.opening.take_if(|opening| opening.end_of_past.is_none());
+        let event = match self.next_timer() {
+            Some(until) => tokio::time::timeout_at(until, self.read()).await.ok(),
+            None => Some(self.read().await),
         };
         let Some(event) = event else {
+            self.is_over = self.deadline.is_some_and(|deadline| deadline <= Instant::now());
             return self.format.bookmark(self.watch.seen()).map(Err);
         };
         match event {
-            Ok(event) => Some(Ok(event)),
+            Ok(Some(event)) => Some(Ok(event)),
+            Ok(None) => {
+                self.opening = None;
+                Some(Err(self.format.caught_up(self.watch.seen())))
+            }
             Err(error) => {
                 self.is_over = true;
                 self.last_piece(&error).map(Err)
             }
+        }
+    }
+
+    /// Returns when a quiet stream has to end, or to send a bookmark.
+    fn next_timer(&self) -> Option<Instant> {
+        let has_bookmarks = self.format != StreamFormat::Lines { bookmarks: false };
+        self.deadline.into_iter().chain(has_bookmarks.then(next_heartbeat)).min()
+    }
+
+    /// Waits for the next event. Returns `None` at an end of the past that is to be marked.
+    fn read(&mut self) -> impl Future<Output = Result<Option<Arc<TreeEvent>>, WatchError>> {
+        match self.opening.as_ref().and_then(|opening| opening.end_of_past) {
+            Some(end) => Box::pin(self.watch.next_upto(end)).left_future(),
+            None => self.watch.next().map_ok(Some).right_future(),
         }
     }
 
@@ -258,6 +297,7 @@ pub(super) fn end_reason(watch: &mut Watch, error: &WatchError) -> Option<String
         WatchError::Shutdown => return None,
         WatchError::Gone { cursor, oldest } => history_expired(*cursor, *oldest),
         WatchError::Restored { cursor, first } => before_restore(*cursor, *first),
+        WatchError::Ahead { after, newest } => beyond_newest(*after, *newest),
         WatchError::Gap(gap) => watch_at_gap(gap),
         WatchError::Denied(denied) => not_permitted(denied),
         WatchError::Unreadable { .. } => unreachable!("only watches of etcd v3 end so"),

@@ -26,7 +26,7 @@ use super::listing::{Listing, ListingKind, Selection, unread};
 use super::problem::Problem;
 use super::request::{Fields, REQUEST_TIMEOUT};
 use super::stream::{EventStream, StreamFormat};
-use super::watch::{filter, format, last_event_id};
+use super::watch::{begin, filter, format, last_event_id};
 use super::{json, past};
 use crate::api::transport::response::{Pieces, Response};
 use crate::node::{Client, Start};
@@ -79,9 +79,9 @@ async fn follow(
     let timeout = timeout.filter(|it| !it.is_zero()).unwrap_or(REQUEST_TIMEOUT);
     let is_sse = format == StreamFormat::ServerSentEvents;
     if let Some(number) = last_event_id(request)?.or(fields.after()?) {
-        let watch = client.watch_scope(scope, filter, Start::After(number), timeout).await?;
-        let events = EventStream::begin(watch, deadline, format).await?;
-        return Ok(Response::stream(events.into_pieces(Arc::clone(&request.connection)), is_sse));
+        let watch = begin(client, (scope, filter), Start::After(number), fields, timeout).await?;
+        let events = EventStream::new(watch, deadline, format);
+        return events.respond(fields.flag("caught_up")?, Arc::clone(&request.connection)).await;
     }
     let brief = client.brief_tree(scope, fields.freshness()?, timeout).await?;
     let ((position, applied), lines) =
@@ -98,7 +98,7 @@ async fn follow(
         EventStream::new(watch, deadline, format).into_pieces(Arc::clone(&request.connection));
     let pieces = lines.chain(once(state)).chain(events);
     let response = Response::stream(Box::pin(pieces), is_sse);
-    Ok(response.read_at(position, applied).with_event(Some(position.event)))
+    Ok(response.read_at(position, applied))
 }
 
 fn once(piece: Vec<u8>) -> Pieces {

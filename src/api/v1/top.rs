@@ -56,7 +56,7 @@ fn scope(fields: &Fields, path: KeyPath) -> Result<Scope, Problem> {
 }
 
 fn sort(fields: &Fields) -> Result<Measure, Problem> {
-    match fields.text("sort")?.as_deref() {
+    match fields.text("sort")?.map(|sort| sort.to_ascii_lowercase()).as_deref() {
         None | Some("changes") => Ok(Measure::Count),
         Some("bytes") => Ok(Measure::Bytes),
         Some(_) => Err(Problem::invalid("Sort Must Be changes Or bytes")),

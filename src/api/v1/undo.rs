@@ -98,7 +98,7 @@ pub(super) async fn undo(
     if !matches!(query.basis(), Basis::Exactly(_)) {
         return Err(Problem::invalid("Undo: Plan Required; Get One With dry_run=true"));
     }
-    apply(client, query, id, timeout).await.map_err(problem)
+    apply(client, (query, id), timeout, problem).await
 }
 
 fn query(path: KeyPath, fields: &Fields) -> Result<RevertQuery, Problem> {

@@ -9,17 +9,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_log::{EventNumber, Index, KeyPath};
+use etcd_log::{ClusterId, EventNumber, Index, KeyPath};
 use etcd_projections::Position;
 use hyper::{Method, Request};
 use tokio::time::Instant;
 
 use super::api_request::ApiRequest;
 use super::gap_text::watch_at_gap;
-use super::problem::{Problem, before_restore, history_expired};
+use super::problem::{Problem, before_restore, beyond_newest, history_expired};
 use super::request::{Fields, REQUEST_TIMEOUT, event_number};
 use super::stream::{EventStream, StreamFormat};
-use super::{Reply, ignored, json};
+use super::write::changed;
+use super::{Reply, ignored};
 use crate::api::transport::connection_state::ConnectionState;
 use crate::api::transport::error_code::ErrorCode;
 use crate::api::transport::response::Response;
@@ -28,6 +29,10 @@ use crate::node::{Client, PastError, Seen, Start, Unavailable, Watch, WatchError
 use crate::state::filter::Filter;
 use crate::util::error_chain::ErrorChain;
 use crate::util::scope::Scope;
+
+/// How long a response waits to learn whether a start beyond this machine's newest event is valid. After that,
+/// the watch begins, and fails later if it is not.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns the next event of a subtree or a prefix, or a stream of its events.
 pub(super) async fn watch(
@@ -47,12 +52,12 @@ pub(super) async fn watch(
     let scope = fields.scope(path)?;
     let (filter, is_prefix) = (filter(&fields, &scope)?, scope.is_prefix());
     let ignored = ignored::of_watch(request, &fields, &scope);
-    let mut watch =
-        client.watch_scope(&scope, filter, start, timeout.unwrap_or(REQUEST_TIMEOUT)).await?;
+    let timeout = timeout.unwrap_or(REQUEST_TIMEOUT);
+    let mut watch = begin(client, (&scope, filter), start, &fields, timeout).await?;
     let connection = Arc::clone(&request.connection);
     if streams {
-        let stream = EventStream::begin(watch, deadline, format).await?;
-        let mut response = Response::stream(stream.into_pieces(connection), server_sent_events);
+        let stream = EventStream::new(watch, deadline, format);
+        let mut response = stream.respond(fields.flag("caught_up")?, connection).await?;
         response.label_json_lines(request.headers());
         return Ok(Reply::Response(response.with_ignored(ignored).with_prefix(is_prefix)));
     }
@@ -61,6 +66,32 @@ pub(super) async fn watch(
         Ok(response.with_ignored(ignored).with_prefix(is_prefix))
     };
     Ok(Reply::Deferred(Box::pin(response)))
+}
+
+/// Begins a watch, unless its start is from another cluster, or beyond the newest event of this one.
+pub(super) async fn begin(
+    client: &Client,
+    (scope, filter): (&Scope, Filter),
+    start: Start,
+    fields: &Fields,
+    timeout: Duration,
+) -> Result<Watch, Problem> {
+    let mut watch = client.watch_scope(scope, filter, start, timeout).await?;
+    check_cluster(fields, Some(client.cluster()))?;
+    match tokio::time::timeout(timeout.min(CONFIRM_TIMEOUT), watch.confirm_start()).await {
+        // The watch itself reports a shutdown.
+        Ok(Ok(()) | Err(WatchError::Shutdown)) | Err(_) => Ok(watch),
+        Ok(Err(error)) => Err(problem(error)),
+    }
+}
+
+/// Refuses a request whose `cluster=` names another cluster.
+pub(super) fn check_cluster(fields: &Fields, own: Option<ClusterId>) -> Result<(), Problem> {
+    let Some(named) = fields.text("cluster")? else { return Ok(()) };
+    if own.is_some_and(|own| named.eq_ignore_ascii_case(&own.to_string())) {
+        return Ok(());
+    }
+    Err(Problem::new(ErrorCode::HistoryExpired, "Watch: The Position Is From Another Cluster"))
 }
 
 /// Waits for one event. After the timeout, or if the machine closes, the response states where to
@@ -79,13 +110,13 @@ async fn one(
     };
     match event {
         Ok(event) => {
-            let line = if event.size() > PIECE_BYTES {
+            let response = if event.size() > PIECE_BYTES {
                 let _room = Box::pin(connection.until_room(event.size())).await;
-                json::event(&event)
+                changed(&event)
             } else {
-                json::event(&event)
+                changed(&event)
             };
-            Ok(Response::json(line).with_event(Some(event.number)).counted(connection))
+            Ok(response.counted(connection))
         }
         Err(WatchError::Shutdown) => Ok(empty(watch)),
         Err(error) => Err(problem(error)),
@@ -100,6 +131,9 @@ pub(super) fn problem(error: WatchError) -> Problem {
         }
         WatchError::Restored { cursor, first } => {
             Problem::new(ErrorCode::HistoryExpired, before_restore(cursor, first))
+        }
+        WatchError::Ahead { after, newest } => {
+            Problem::new(ErrorCode::HistoryExpired, beyond_newest(after, newest))
         }
         WatchError::Gap(gap) => Problem::new(ErrorCode::MirrorGap, watch_at_gap(&gap)),
         WatchError::Shutdown => Unavailable::NoLeader.into(),

@@ -1,16 +1,23 @@
 //! The write of a key: proposes its command, and responds with the result. A request with a known
-//! idempotency key gets the result of the first one.
+//! idempotency key gets the result of the first one, and its position.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_log::{Command, KeyPath, NodeId, RequestId};
-use etcd_projections::{Commit, RecordedResult, Refusal, RequestRecord, TreeChange, TreeEvent};
+use etcd_projections::{
+    Commit, Position, RecordedResult, Refusal, RequestRecord, TreeChange, TreeEvent,
+};
 
 use super::json;
 use super::problem::Problem;
 use crate::api::transport::response::Response;
 use crate::node::Client;
+
+const FOR_DIRECTORY: &str =
+    "To delete a directory, add dir=true if it is empty, or else recursive=true";
+
+const FOR_CONTENTS: &str = "To delete a directory with all keys below it, add recursive=true";
 
 /// A parsed write.
 pub(super) struct Write {
@@ -24,6 +31,8 @@ pub(super) struct Write {
 pub(super) struct Written {
     /// The first event or the refresh, or why there is none.
     pub(super) result: Result<Arc<TreeEvent>, Refusal>,
+    /// The position after the command that had this result; `None` if that is not known.
+    position: Option<Position>,
     /// The record of the earlier request that had this result, if this one is repeated.
     first: Option<Arc<RequestRecord>>,
 }
@@ -35,7 +44,12 @@ impl Write {
             let key = key.clone();
             return Box::pin(self.delete_tree(client, key)).await;
         }
-        Ok(self.propose(client).await?.respond(Problem::from))
+        let deletes = matches!(self.command, Command::Delete { .. } | Command::DeleteDir { .. });
+        Ok(self.propose(client).await?.respond(|refusal| match refusal {
+            Refusal::NotAFile(_) if deletes => Problem::from(refusal).with_hint(FOR_DIRECTORY),
+            Refusal::NotEmpty(_) if deletes => Problem::from(refusal).with_hint(FOR_CONTENTS),
+            refusal => refusal.into(),
+        }))
     }
 
     /// Proposes the command, which is applied only once if it has an idempotency key.
@@ -44,9 +58,14 @@ impl Write {
             Some(id) => client.once(id, self.command),
             None => self.command,
         };
-        match first_event(&client.propose(command, self.timeout).await?.commit) {
-            Err(Refusal::Repeated(first)) => Box::pin(repeated(client, first, self.timeout)).await,
-            result => Ok(Written { result, first: None }),
+        let commit = client.propose(command, self.timeout).await?.commit;
+        let position = client.position_of_result(&commit).await;
+        match first_event(&commit) {
+            Err(Refusal::Repeated(first)) => {
+                let result = Box::pin(first_result(client, &first, self.timeout)).await?;
+                Ok(Written { result, position, first: Some(first) })
+            }
+            result => Ok(Written { result, position, first: None }),
         }
     }
 
@@ -67,8 +86,7 @@ impl Write {
         };
         Ok(match &written.result {
             Ok(event) if !is_one_key(event) => {
-                let response = Response::json(json::deleted_tree(&key, count, event.index));
-                if first.is_some() { response.replayed() } else { response }
+                written.describe(Response::json(json::deleted_tree(&key, count, event.index)))
             }
             Ok(_) | Err(_) => written.respond(Problem::from),
         })
@@ -78,11 +96,21 @@ impl Write {
 impl Written {
     /// Returns the response. `problem` describes a refusal.
     pub(super) fn respond(self, problem: impl FnOnce(Refusal) -> Problem) -> Response {
-        let response = match self.result {
-            Ok(event) => changed(&event),
-            Err(refusal) => problem(refusal).into_response(),
-        };
-        if self.first.is_some() { response.replayed() } else { response }
+        self.describe(match &self.result {
+            Ok(event) => changed(event),
+            Err(refusal) => problem(refusal.clone()).into_response(),
+        })
+    }
+
+    /// Adds the position of the command, and whether the request is repeated.
+    fn describe(&self, mut response: Response) -> Response {
+        if let Some(position) = self.position {
+            response = response.decided_at(position);
+        }
+        match &self.first {
+            Some(first) => response.with_index(first.index).replayed(),
+            None => response,
+        }
     }
 }
 
@@ -93,24 +121,24 @@ pub(super) fn first_event(commit: &Commit) -> Result<Arc<TreeEvent>, Refusal> {
 }
 
 /// Returns the result of the first request with the same idempotency key.
-async fn repeated(
+async fn first_result(
     client: &Client,
-    first: Arc<RequestRecord>,
+    first: &Arc<RequestRecord>,
     timeout: Duration,
-) -> Result<Written, Problem> {
-    let result = match &first.result {
+) -> Result<Result<Arc<TreeEvent>, Refusal>, Problem> {
+    Ok(match &first.result {
         RecordedResult::Succeeded(event) => Ok(Arc::clone(event)),
         RecordedResult::Refused(refusal) => Err(refusal.clone()),
         RecordedResult::Evicted => {
-            let event = client.event_again(&first, timeout).await;
+            let event = client.event_again(first, timeout).await;
             let event = event.map_err(|error| Problem::past("Request", error))?;
-            event.ok_or_else(|| Refusal::Repeated(Arc::clone(&first)))
+            event.ok_or_else(|| Refusal::Repeated(Arc::clone(first)))
         }
-    };
-    Ok(Written { result, first: Some(first) })
+    })
 }
 
 /// Returns the response for an event.
 pub(super) fn changed(event: &TreeEvent) -> Response {
-    Response::json(json::event(event)).with_event(Some(event.number))
+    let TreeEvent { index, number, time, .. } = *event;
+    Response::json(json::event(event)).decided_at(Position { index, event: number, time })
 }

@@ -168,6 +168,7 @@ impl From<WatchError> for Failure {
             WatchError::Unreadable { .. }
             | WatchError::Gone { .. }
             | WatchError::Gap(_)
+            | WatchError::Ahead { .. }
             | WatchError::Restored { .. } => COMPACTED,
             WatchError::Log(_) | WatchError::NoStore => NOT_STORED,
         }

@@ -402,6 +402,7 @@ fn canceled(client: &Client, id: i64, error: &WatchError) -> Result<WatchRespons
         // end.
         WatchError::Gone { .. }
         | WatchError::Restored { .. }
+        | WatchError::Ahead { .. }
         | WatchError::Log(_)
         | WatchError::NoStore => Ok(is_compacted(id, client.revision())),
     }

@@ -90,6 +90,8 @@ pub struct Reverted {
     pub changed: usize,
     /// The index of the command; `None` if nothing had to change, and there was no request id.
     pub index: Option<Index>,
+    /// The position after the command, or else of the state in which nothing had to change; `None` in a repeated result.
+    pub position: Option<Position>,
     /// Whether this is the result of an earlier request with the same id.
     pub is_repeated: bool,
     /// The number of keys that had a lease, and now never expire; 0 in a repeated result.
@@ -216,17 +218,21 @@ impl Past {
             }
             let command = authored(by.clone(), command_of(command, once.as_ref()));
             let commit = target.propose(command, deadline.left()).await?.commit;
-            let index = Some(commit.position.index);
+            let result = Reverted {
+                index: Some(commit.position.index),
+                position: Some(commit.position),
+                ..result
+            };
             match &commit.result {
                 Ok(_) => {
                     // As for a repeated request: some keys may have expired before the revert.
                     let first = once.and_then(|once| self.done_before(&once).ok()?);
                     let changed = first.map_or(result.changed, |first| first.changed);
-                    return Ok(Reverted { changed, index, ..result });
+                    return Ok(Reverted { changed, ..result });
                 }
                 Err(Refusal::Repeated(first)) => return Ok(Reverted::again(first)),
                 Err(Refusal::Overtaken { .. } | Refusal::NotStaged(_)) if tried < TRIES => {}
-                Err(Refusal::NothingToDo) => return Ok(Reverted { changed: 0, index, ..result }),
+                Err(Refusal::NothingToDo) => return Ok(Reverted { changed: 0, ..result }),
                 Err(refusal) => return Err(PastError::Refused(refusal.clone())),
             }
         }
@@ -259,8 +265,16 @@ impl Past {
         let Preview { changes, position: base, permit, permanent, conflicts, review, .. } = preview;
         let hold = permit.map(ReadPermit::into_hold).unwrap_or_default();
         let (at, changed, key) = (command.at, changes.len(), query.keys.scope());
-        let result =
-            Reverted { at, changed, index: None, is_repeated: false, permanent, conflicts, review };
+        let result = Reverted {
+            at,
+            changed,
+            index: None,
+            position: Some(base),
+            is_repeated: false,
+            permanent,
+            conflicts,
+            review,
+        };
         busy(!fits, || drop(changes));
         hold.keep_only(0);
         let is_empty = command.changes.is_empty();

@@ -8,6 +8,7 @@ use etcd_log::EventNumber;
 use etcd_projections::TreeEvent;
 
 use super::World;
+use crate::positions::Sighting;
 
 /// How long a machine may take to restore missing events once its disk has space again.
 const REFILL: Duration = Duration::from_secs(65);
@@ -37,6 +38,16 @@ impl World {
     /// Reads or changes what the clients of etcd v3 have seen.
     pub(crate) fn v3<T>(&self, access: impl FnOnce(&mut crate::v3::Observed) -> T) -> T {
         access(&mut self.lock().v3)
+    }
+
+    /// Notes a response from which a watch can start.
+    pub(crate) fn note_sighting(&self, sighting: Sighting) {
+        self.lock().sighting = Some(sighting);
+    }
+
+    /// Takes the newest such response.
+    pub(crate) fn take_sighting(&self) -> Option<Sighting> {
+        self.lock().sighting.take()
     }
 
     /// Continues a watch that runs on no machine, or begins a new one.

@@ -98,7 +98,7 @@ fn actions_are_a_list_of_names() {
     assert_eq!(fields("action=set%2Cexpire").actions(), Ok(set_and_expire));
     assert_eq!(fields("").actions(), Ok(Actions::ALL));
     for (text, name) in
-        [("paint", "paint"), ("set,paint", "paint"), ("SET", "SET"), ("set,", ""), ("", "")]
+        [("paint", "paint"), ("set,paint", "paint"), ("Paint", "Paint"), ("set,", ""), ("", "")]
     {
         let bad = Err(Problem::unknown("Action: Unknown Action", name));
         assert_eq!(fields(&format!("action={text}")).actions(), bad, "{text}");
