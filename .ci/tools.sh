@@ -59,6 +59,30 @@ page_tools() {
   PATH="$NODE_PATH/.bin:$PATH"
 }
 
+# Puts tsc and oxlint on the PATH, and the types of Node.js in TYPE_ROOTS. ESLint has no parser for TypeScript 7.
+typescript_tools() {
+  local packages=(oxlint@1.100.0 @types/node@26.6.12) folder
+  page_tools
+  folder=$(cached "typescript-$(checksum <<<"${packages[*]}")" timeout 300 npm install --prefix . "${packages[@]}")
+  export TYPE_ROOTS="$folder/node_modules/@types"
+  PATH="$folder/node_modules/.bin:$PATH"
+}
+
+# Puts java on the PATH, and the path of the jar of OpenAPI Generator in OPENAPI_GENERATOR.
+openapi_generator() {
+  local version=7.27.0 folder
+  debian java default-jre-headless
+  folder=$(cached "openapi-generator-$version" install_jar "org.openapitools:openapi-generator-cli:$version")
+  export OPENAPI_GENERATOR="$folder/openapi-generator-cli-$version.jar"
+}
+
+install_jar() {
+  debian mvn maven
+  timeout 600 mvn --batch-mode --quiet -Dmaven.repo.local="$PWD/repository" \
+    org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy -Dartifact="$1" -DoutputDirectory="$PWD"
+  rm -rf repository
+}
+
 # Runs promtool. It is only taken out of its package, which would start a service.
 promtool() {
   local folder

@@ -1,3 +1,7 @@
+# Generators of clients restrict how this file is written; `.ci/run generated_clients` runs two of them.
+# * Use no YAML aliases, and no response in `components` that is only a `$ref`.
+# * List `application/json` first among several types. A generated client parses only one.
+# * In a form, put nothing beside a `$ref`. The TypeScript client would send that field as `[object Blob]`.
 openapi: 3.1.0
 info:
   title: etcd v1 API
@@ -14,14 +18,15 @@ info:
 
     **Fields.** `POST`, `PUT` and `DELETE` take their fields in a URL-encoded body or in the query; this file shows
     the usual place. The body takes precedence. A write refuses an unknown or repeated field. A read ignores it,
-    and names it in `X-Etcd-Ignored`. Booleans may also be `1` and `0`.
+    and names it in `X-Etcd-Ignored`. Booleans may have any letter case, or be `1` and `0`.
 
-    **JSON lines.** A response of the type `application/x-ndjson` has one JSON object on each line, and its schema
-    is that of one line. It has this type only if the header `Accept` begins with `application/x-ndjson`.
+    **JSON lines.** A response of the type `application/x-ndjson` has one JSON object on each line. `x-itemSchema`
+    describes one line. It has this type only if the header `Accept` begins with `application/x-ndjson`.
     **Otherwise the same bytes are labelled `application/json`**, although they are not one JSON document.
 
     **Responses.** Later versions may add fields. Flags that are false are mostly left out. An error is one line of
-    text, with a code for programs in `X-Etcd-Error`. After any error but 504, nothing was changed.
+    text, with a code for programs in `X-Etcd-Error`, and sometimes the next step in `X-Etcd-Hint`.
+    After any error but 504, nothing was changed.
 
     **HEAD** works wherever `GET` does, except for `/v1/commits`, `/v1/feed` and `/v1/state`. It never waits for an event.
 
@@ -62,20 +67,16 @@ paths:
         | and `stream` | those lines, a line `STATE`, and then every later event |
 
         `Accept: text/event-stream` makes a subtree a stream of server-sent events.
+        `cluster` and `caught_up` have an effect only on a stream that resumes.
+        Generated clients expect one JSON document here, so they read a subtree with `listKeys`.
       parameters:
         - $ref: '#/components/parameters/raw'
         - {name: recursive, in: query, schema: {type: boolean}, description: List all values at or below the key.}
         - $ref: '#/components/parameters/prefix'
         - $ref: '#/components/parameters/children'
-        - name: match
-          in: query
-          description: In a subtree, only keys whose path or value contains this text.
-          schema: {type: string}
-        - {name: ignore_case, in: query, schema: {type: boolean}, description: Ignore case in `match`.}
-        - name: leases
-          in: query
-          description: In a subtree, show the `expiration` of keys that have a lease.
-          schema: {type: boolean}
+        - $ref: '#/components/parameters/match'
+        - $ref: '#/components/parameters/ignore_case'
+        - $ref: '#/components/parameters/leases'
         - $ref: '#/components/parameters/limit'
         - $ref: '#/components/parameters/start'
         - $ref: '#/components/parameters/at'
@@ -87,8 +88,10 @@ paths:
           schema: {type: boolean}
         - name: after
           in: query
-          description: Resume a stream after this event number, without the listing.
+          description: Resume a stream after this event number, without the listing. One beyond the newest event gets 410.
           schema: {$ref: '#/components/schemas/Count'}
+        - $ref: '#/components/parameters/cluster'
+        - $ref: '#/components/parameters/caught_up'
         - $ref: '#/components/parameters/action'
         - $ref: '#/components/parameters/bookmarks'
         - $ref: '#/components/parameters/timeout'
@@ -98,35 +101,48 @@ paths:
       responses:
         '200':
           description: The key, the directory or the subtree.
-          headers: &read
+          headers:
             X-Etcd-Index: {$ref: '#/components/headers/X-Etcd-Index'}
             X-Etcd-Time: {$ref: '#/components/headers/X-Etcd-Time'}
             X-Etcd-Cluster-Id: {$ref: '#/components/headers/X-Etcd-Cluster-Id'}
             X-Raft-Index: {$ref: '#/components/headers/X-Raft-Index'}
             X-Raft-Term: {$ref: '#/components/headers/X-Raft-Term'}
+            X-Etcd-Ignored: {$ref: '#/components/headers/X-Etcd-Ignored'}
             X-Etcd-Event: {$ref: '#/components/headers/X-Etcd-Event'}
             X-Etcd-Next: {$ref: '#/components/headers/X-Etcd-Next'}
             X-Etcd-Prefix: {$ref: '#/components/headers/X-Etcd-Prefix'}
-            X-Etcd-Ignored: {$ref: '#/components/headers/X-Etcd-Ignored'}
+            X-Accel-Buffering: {$ref: '#/components/headers/X-Accel-Buffering'}
           content:
+            application/json:
+              schema: {$ref: '#/components/schemas/KeyOrDirectory'}
             application/x-ndjson:
-              schema:
+              schema: {$ref: '#/components/schemas/JsonLines'}
+              x-itemSchema:
                 anyOf:
                   - $ref: '#/components/schemas/Entry'
                   - $ref: '#/components/schemas/Bookmark'
+                  - $ref: '#/components/schemas/CaughtUp'
                   - $ref: '#/components/schemas/Event'
                   - $ref: '#/components/schemas/StreamError'
-            application/json:
-              schema:
-                oneOf:
-                  - $ref: '#/components/schemas/Entry'
-                  - {type: array, items: {$ref: '#/components/schemas/Entry'}}
             text/event-stream: {schema: {$ref: '#/components/schemas/ServerSentEvents'}}
             text/plain: {schema: {type: string, description: A raw value that is UTF-8.}}
-            application/octet-stream: {schema: {description: Any other raw value.}}
-        '304': {description: 'The key exists, and the request has `If-None-Match: *`.', headers: *read}
+            application/octet-stream: {schema: {type: string, format: binary, description: Any other raw value.}}
+        '304':
+          description: 'The key exists, and the request has `If-None-Match: *`.'
+          headers:
+            X-Etcd-Index: {$ref: '#/components/headers/X-Etcd-Index'}
+            X-Etcd-Time: {$ref: '#/components/headers/X-Etcd-Time'}
+            X-Etcd-Cluster-Id: {$ref: '#/components/headers/X-Etcd-Cluster-Id'}
+            X-Raft-Index: {$ref: '#/components/headers/X-Raft-Index'}
+            X-Raft-Term: {$ref: '#/components/headers/X-Raft-Term'}
+            X-Etcd-Ignored: {$ref: '#/components/headers/X-Etcd-Ignored'}
+            X-Etcd-Event: {$ref: '#/components/headers/X-Etcd-Event'}
+            X-Etcd-Next: {$ref: '#/components/headers/X-Etcd-Next'}
+            X-Etcd-Prefix: {$ref: '#/components/headers/X-Etcd-Prefix'}
         '404': {$ref: '#/components/responses/NotFound'}
-        '410': {$ref: '#/components/responses/Gone'}
+        '410':
+          $ref: '#/components/responses/Gone'
+          description: The state of `at` is no longer kept or is erased, or a stream cannot resume there, as for a watch.
         '412': {$ref: '#/components/responses/PreconditionFailed'}
         default: {$ref: '#/components/responses/Error'}
     put:
@@ -138,7 +154,7 @@ paths:
         If `prevValue` or `prevExist` does not hold, the status is 400, with the code `test-failed` or `key-exists`.
 
         With `raw`, the body is the value, and all other fields are in the query.
-      parameters: &setParameters
+      parameters:
         - $ref: '#/components/parameters/raw'
         - $ref: '#/components/parameters/ttl'
         - $ref: '#/components/parameters/prevValue'
@@ -148,7 +164,7 @@ paths:
         - $ref: '#/components/parameters/If-Match'
         - $ref: '#/components/parameters/If-None-Match'
       requestBody: {$ref: '#/components/requestBodies/Set'}
-      responses: &keyWritten
+      responses:
         '200': {$ref: '#/components/responses/Changed'}
         '404': {$ref: '#/components/responses/NotFound'}
         '409': {$ref: '#/components/responses/Conflict'}
@@ -161,26 +177,164 @@ paths:
       operationId: setKeyByPost
       tags: [keys]
       summary: The same as PUT
-      parameters: *setParameters
+      parameters:
+        - $ref: '#/components/parameters/raw'
+        - $ref: '#/components/parameters/ttl'
+        - $ref: '#/components/parameters/prevValue'
+        - $ref: '#/components/parameters/prevExist'
+        - $ref: '#/components/parameters/timeout'
+        - $ref: '#/components/parameters/Idempotency-Key'
+        - $ref: '#/components/parameters/If-Match'
+        - $ref: '#/components/parameters/If-None-Match'
       requestBody: {$ref: '#/components/requestBodies/Set'}
-      responses: *keyWritten
+      responses:
+        '200': {$ref: '#/components/responses/Changed'}
+        '404': {$ref: '#/components/responses/NotFound'}
+        '409': {$ref: '#/components/responses/Conflict'}
+        '410': {$ref: '#/components/responses/Gone'}
+        '412': {$ref: '#/components/responses/PreconditionFailed'}
+        '504': {$ref: '#/components/responses/OutcomeUnknown'}
+        '507': {$ref: '#/components/responses/NoSpace'}
+        default: {$ref: '#/components/responses/Error'}
     delete:
       operationId: deleteKey
       tags: [keys]
       summary: Delete a key or a directory
       parameters:
         - $ref: '#/components/parameters/prevValue'
-        - {name: dir, in: query, schema: {type: boolean}, description: Delete an empty directory.}
-        - name: recursive
-          in: query
-          description: Delete a directory and everything below it, atomically. Not for the root.
-          schema: {type: boolean}
-        - {name: raw, in: query, schema: {type: boolean}, description: Allow an empty or binary `prevValue`.}
+        - $ref: '#/components/parameters/deleteDirectory'
+        - $ref: '#/components/parameters/deleteSubtree'
+        - $ref: '#/components/parameters/rawPrevValue'
         - $ref: '#/components/parameters/timeout'
         - $ref: '#/components/parameters/Idempotency-Key'
         - $ref: '#/components/parameters/If-Match'
         - $ref: '#/components/parameters/If-None-Match'
-      responses: *keyWritten
+      responses:
+        '200': {$ref: '#/components/responses/Changed'}
+        '404': {$ref: '#/components/responses/NotFound'}
+        '409': {$ref: '#/components/responses/Conflict'}
+        '410': {$ref: '#/components/responses/Gone'}
+        '412': {$ref: '#/components/responses/PreconditionFailed'}
+        '504': {$ref: '#/components/responses/OutcomeUnknown'}
+        '507': {$ref: '#/components/responses/NoSpace'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /v1/keys:
+    get:
+      operationId: listKeys
+      tags: [keys]
+      summary: List all keys with a prefix
+      description: |
+        The same as `/v1/keys/{key}` with an empty key. The response is always JSON lines, so generated clients read a
+        subtree with this operation.
+      parameters:
+        - name: prefix
+          in: query
+          required: true
+          description: All keys that begin with these bytes. `/app/` selects those below `/app`.
+          schema: {type: string, minLength: 1}
+        - $ref: '#/components/parameters/match'
+        - $ref: '#/components/parameters/ignore_case'
+        - $ref: '#/components/parameters/leases'
+        - $ref: '#/components/parameters/limit'
+        - $ref: '#/components/parameters/start'
+        - $ref: '#/components/parameters/at'
+        - $ref: '#/components/parameters/stale'
+        - $ref: '#/components/parameters/min_index'
+        - $ref: '#/components/parameters/timeout'
+      responses:
+        '200':
+          description: JSON lines, one for each value, sorted by key.
+          headers:
+            X-Etcd-Index: {$ref: '#/components/headers/X-Etcd-Index'}
+            X-Etcd-Time: {$ref: '#/components/headers/X-Etcd-Time'}
+            X-Etcd-Cluster-Id: {$ref: '#/components/headers/X-Etcd-Cluster-Id'}
+            X-Raft-Index: {$ref: '#/components/headers/X-Raft-Index'}
+            X-Raft-Term: {$ref: '#/components/headers/X-Raft-Term'}
+            X-Etcd-Ignored: {$ref: '#/components/headers/X-Etcd-Ignored'}
+            X-Etcd-Event: {$ref: '#/components/headers/X-Etcd-Event'}
+            X-Etcd-Next: {$ref: '#/components/headers/X-Etcd-Next'}
+            X-Etcd-Prefix: {$ref: '#/components/headers/X-Etcd-Prefix'}
+          content:
+            application/x-ndjson:
+              schema: {$ref: '#/components/schemas/JsonLines'}
+              x-itemSchema:
+                anyOf:
+                  - $ref: '#/components/schemas/Entry'
+                  - $ref: '#/components/schemas/StreamError'
+        '410': {$ref: '#/components/responses/Gone'}
+        default: {$ref: '#/components/responses/Error'}
+    put:
+      operationId: setExactKey
+      tags: [keys]
+      summary: Set a key that no path names
+      parameters:
+        - $ref: '#/components/parameters/exactKey'
+        - $ref: '#/components/parameters/raw'
+        - $ref: '#/components/parameters/ttl'
+        - $ref: '#/components/parameters/prevValue'
+        - $ref: '#/components/parameters/prevExist'
+        - $ref: '#/components/parameters/timeout'
+        - $ref: '#/components/parameters/Idempotency-Key'
+        - $ref: '#/components/parameters/If-Match'
+        - $ref: '#/components/parameters/If-None-Match'
+      requestBody: {$ref: '#/components/requestBodies/Set'}
+      responses:
+        '200': {$ref: '#/components/responses/Changed'}
+        '404': {$ref: '#/components/responses/NotFound'}
+        '409': {$ref: '#/components/responses/Conflict'}
+        '410': {$ref: '#/components/responses/Gone'}
+        '412': {$ref: '#/components/responses/PreconditionFailed'}
+        '504': {$ref: '#/components/responses/OutcomeUnknown'}
+        '507': {$ref: '#/components/responses/NoSpace'}
+        default: {$ref: '#/components/responses/Error'}
+    post:
+      operationId: setExactKeyByPost
+      tags: [keys]
+      summary: The same as PUT
+      parameters:
+        - $ref: '#/components/parameters/exactKey'
+        - $ref: '#/components/parameters/raw'
+        - $ref: '#/components/parameters/ttl'
+        - $ref: '#/components/parameters/prevValue'
+        - $ref: '#/components/parameters/prevExist'
+        - $ref: '#/components/parameters/timeout'
+        - $ref: '#/components/parameters/Idempotency-Key'
+        - $ref: '#/components/parameters/If-Match'
+        - $ref: '#/components/parameters/If-None-Match'
+      requestBody: {$ref: '#/components/requestBodies/Set'}
+      responses:
+        '200': {$ref: '#/components/responses/Changed'}
+        '404': {$ref: '#/components/responses/NotFound'}
+        '409': {$ref: '#/components/responses/Conflict'}
+        '410': {$ref: '#/components/responses/Gone'}
+        '412': {$ref: '#/components/responses/PreconditionFailed'}
+        '504': {$ref: '#/components/responses/OutcomeUnknown'}
+        '507': {$ref: '#/components/responses/NoSpace'}
+        default: {$ref: '#/components/responses/Error'}
+    delete:
+      operationId: deleteExactKey
+      tags: [keys]
+      summary: Delete a key that no path names
+      parameters:
+        - $ref: '#/components/parameters/exactKey'
+        - $ref: '#/components/parameters/prevValue'
+        - $ref: '#/components/parameters/deleteDirectory'
+        - $ref: '#/components/parameters/deleteSubtree'
+        - $ref: '#/components/parameters/rawPrevValue'
+        - $ref: '#/components/parameters/timeout'
+        - $ref: '#/components/parameters/Idempotency-Key'
+        - $ref: '#/components/parameters/If-Match'
+        - $ref: '#/components/parameters/If-None-Match'
+      responses:
+        '200': {$ref: '#/components/responses/Changed'}
+        '404': {$ref: '#/components/responses/NotFound'}
+        '409': {$ref: '#/components/responses/Conflict'}
+        '410': {$ref: '#/components/responses/Gone'}
+        '412': {$ref: '#/components/responses/PreconditionFailed'}
+        '504': {$ref: '#/components/responses/OutcomeUnknown'}
+        '507': {$ref: '#/components/responses/NoSpace'}
+        default: {$ref: '#/components/responses/Error'}
 
   /v1/testAndSet/{key}:
     parameters:
@@ -199,13 +353,29 @@ paths:
       summary: Compare and swap
       description: A set that requires `prevValue`. If the key has another value, the error is 400 `test-failed`.
       requestBody: {$ref: '#/components/requestBodies/TestAndSet'}
-      responses: *keyWritten
+      responses:
+        '200': {$ref: '#/components/responses/Changed'}
+        '404': {$ref: '#/components/responses/NotFound'}
+        '409': {$ref: '#/components/responses/Conflict'}
+        '410': {$ref: '#/components/responses/Gone'}
+        '412': {$ref: '#/components/responses/PreconditionFailed'}
+        '504': {$ref: '#/components/responses/OutcomeUnknown'}
+        '507': {$ref: '#/components/responses/NoSpace'}
+        default: {$ref: '#/components/responses/Error'}
     post:
       operationId: testAndSetByPost
       tags: [keys]
       summary: The same as PUT
       requestBody: {$ref: '#/components/requestBodies/TestAndSet'}
-      responses: *keyWritten
+      responses:
+        '200': {$ref: '#/components/responses/Changed'}
+        '404': {$ref: '#/components/responses/NotFound'}
+        '409': {$ref: '#/components/responses/Conflict'}
+        '410': {$ref: '#/components/responses/Gone'}
+        '412': {$ref: '#/components/responses/PreconditionFailed'}
+        '504': {$ref: '#/components/responses/OutcomeUnknown'}
+        '507': {$ref: '#/components/responses/NoSpace'}
+        default: {$ref: '#/components/responses/Error'}
 
   /v1/list/{key}:
     get:
@@ -227,7 +397,15 @@ paths:
       responses:
         '200':
           description: The children, sorted by name. The schema is that of one child.
-          headers: *read
+          headers:
+            X-Etcd-Index: {$ref: '#/components/headers/X-Etcd-Index'}
+            X-Etcd-Time: {$ref: '#/components/headers/X-Etcd-Time'}
+            X-Etcd-Cluster-Id: {$ref: '#/components/headers/X-Etcd-Cluster-Id'}
+            X-Raft-Index: {$ref: '#/components/headers/X-Raft-Index'}
+            X-Raft-Term: {$ref: '#/components/headers/X-Raft-Term'}
+            X-Etcd-Ignored: {$ref: '#/components/headers/X-Etcd-Ignored'}
+            X-Etcd-Event: {$ref: '#/components/headers/X-Etcd-Event'}
+            X-Etcd-Next: {$ref: '#/components/headers/X-Etcd-Next'}
           content:
             application/json: {schema: {$ref: '#/components/schemas/Child'}}
         '404': {$ref: '#/components/responses/NotFound'}
@@ -241,8 +419,9 @@ paths:
       - $ref: '#/components/parameters/prefix'
       - name: after
         in: query
-        description: Start after this event number. 0 is the beginning of the history.
+        description: Start after this event number. 0 is the beginning of the history. One beyond the newest event gets 410.
         schema: {$ref: '#/components/schemas/Count'}
+      - $ref: '#/components/parameters/cluster'
       - name: index
         in: query
         description: Start at this command. 0 means now. `after` takes precedence.
@@ -251,6 +430,7 @@ paths:
       - $ref: '#/components/parameters/action'
       - {name: stream, in: query, schema: {type: boolean}, description: 'Send every event, as JSON lines.'}
       - $ref: '#/components/parameters/bookmarks'
+      - $ref: '#/components/parameters/caught_up'
       - name: timeout
         in: query
         description: Seconds after which the watch ends. By default, it does not.
@@ -263,27 +443,20 @@ paths:
       description: |
         To miss no event, send `X-Etcd-Event` of each response as `after` of the next request.
         With `Accept: text/event-stream`, the response is a stream of server-sent events.
-      responses: &watched
-        '200':
-          description: One event, or a stream.
-          headers: *read
-          content:
-            application/x-ndjson:
-              schema:
-                anyOf:
-                  - $ref: '#/components/schemas/Event'
-                  - $ref: '#/components/schemas/Bookmark'
-                  - $ref: '#/components/schemas/StreamError'
-            application/json: {schema: {$ref: '#/components/schemas/Change'}}
-            text/event-stream: {schema: {$ref: '#/components/schemas/ServerSentEvents'}}
-        '204': {description: 'Nothing has happened within the timeout, or the machine stops.', headers: *read}
-        '410': {$ref: '#/components/responses/Gone'}
+      responses:
+        '200': {$ref: '#/components/responses/Watched'}
+        '204': {$ref: '#/components/responses/NoEvent'}
+        '410': {$ref: '#/components/responses/WatchGone'}
         default: {$ref: '#/components/responses/Error'}
     post:
       operationId: watchByPost
       tags: [watches]
       summary: The same as GET
-      responses: *watched
+      responses:
+        '200': {$ref: '#/components/responses/Watched'}
+        '204': {$ref: '#/components/responses/NoEvent'}
+        '410': {$ref: '#/components/responses/WatchGone'}
+        default: {$ref: '#/components/responses/Error'}
 
   /v1/commits:
     get:
@@ -299,9 +472,19 @@ paths:
       responses:
         '200':
           description: JSON lines.
-          headers: *read
+          headers:
+            X-Etcd-Index: {$ref: '#/components/headers/X-Etcd-Index'}
+            X-Etcd-Time: {$ref: '#/components/headers/X-Etcd-Time'}
+            X-Etcd-Cluster-Id: {$ref: '#/components/headers/X-Etcd-Cluster-Id'}
+            X-Raft-Index: {$ref: '#/components/headers/X-Raft-Index'}
+            X-Raft-Term: {$ref: '#/components/headers/X-Raft-Term'}
+            X-Etcd-Ignored: {$ref: '#/components/headers/X-Etcd-Ignored'}
+            X-Etcd-Event: {$ref: '#/components/headers/X-Etcd-Event'}
+            X-Accel-Buffering: {$ref: '#/components/headers/X-Accel-Buffering'}
           content:
-            application/x-ndjson: {schema: {$ref: '#/components/schemas/CommitLine'}}
+            application/x-ndjson:
+              schema: {$ref: '#/components/schemas/JsonLines'}
+              x-itemSchema: {$ref: '#/components/schemas/CommitLine'}
         '410': {$ref: '#/components/responses/Gone'}
         default: {$ref: '#/components/responses/Error'}
 
@@ -319,10 +502,19 @@ paths:
       responses:
         '200':
           description: JSON lines.
-          headers: *read
+          headers:
+            X-Etcd-Index: {$ref: '#/components/headers/X-Etcd-Index'}
+            X-Etcd-Time: {$ref: '#/components/headers/X-Etcd-Time'}
+            X-Etcd-Cluster-Id: {$ref: '#/components/headers/X-Etcd-Cluster-Id'}
+            X-Raft-Index: {$ref: '#/components/headers/X-Raft-Index'}
+            X-Raft-Term: {$ref: '#/components/headers/X-Raft-Term'}
+            X-Etcd-Ignored: {$ref: '#/components/headers/X-Etcd-Ignored'}
+            X-Etcd-Event: {$ref: '#/components/headers/X-Etcd-Event'}
+            X-Accel-Buffering: {$ref: '#/components/headers/X-Accel-Buffering'}
           content:
             application/x-ndjson:
-              schema:
+              schema: {$ref: '#/components/schemas/JsonLines'}
+              x-itemSchema:
                 anyOf:
                   - $ref: '#/components/schemas/FeedLine'
                   - $ref: '#/components/schemas/Entry'
@@ -343,10 +535,19 @@ paths:
       responses:
         '200':
           description: 'JSON lines, or server-sent events for `Accept: text/event-stream`.'
-          headers: *read
+          headers:
+            X-Etcd-Index: {$ref: '#/components/headers/X-Etcd-Index'}
+            X-Etcd-Time: {$ref: '#/components/headers/X-Etcd-Time'}
+            X-Etcd-Cluster-Id: {$ref: '#/components/headers/X-Etcd-Cluster-Id'}
+            X-Raft-Index: {$ref: '#/components/headers/X-Raft-Index'}
+            X-Raft-Term: {$ref: '#/components/headers/X-Raft-Term'}
+            X-Etcd-Ignored: {$ref: '#/components/headers/X-Etcd-Ignored'}
+            X-Etcd-Event: {$ref: '#/components/headers/X-Etcd-Event'}
+            X-Accel-Buffering: {$ref: '#/components/headers/X-Accel-Buffering'}
           content:
             application/x-ndjson:
-              schema:
+              schema: {$ref: '#/components/schemas/JsonLines'}
+              x-itemSchema:
                 anyOf:
                   - $ref: '#/components/schemas/Pulse'
                   - $ref: '#/components/schemas/StreamError'
@@ -388,12 +589,14 @@ paths:
             X-Etcd-Cluster-Id: {$ref: '#/components/headers/X-Etcd-Cluster-Id'}
             X-Raft-Index: {$ref: '#/components/headers/X-Raft-Index'}
             X-Raft-Term: {$ref: '#/components/headers/X-Raft-Term'}
-            X-Etcd-Prefix: {$ref: '#/components/headers/X-Etcd-Prefix'}
             X-Etcd-Ignored: {$ref: '#/components/headers/X-Etcd-Ignored'}
+            X-Etcd-Event: {$ref: '#/components/headers/X-Etcd-Event'}
+            X-Etcd-Prefix: {$ref: '#/components/headers/X-Etcd-Prefix'}
             X-Etcd-Oldest: {schema: {type: integer}, description: 'Without `from`, the oldest command, if earlier ones are deleted.'}
           content:
             application/x-ndjson:
-              schema:
+              schema: {$ref: '#/components/schemas/JsonLines'}
+              x-itemSchema:
                 anyOf:
                   - $ref: '#/components/schemas/Event'
                   - $ref: '#/components/schemas/Gap'
@@ -422,9 +625,19 @@ paths:
       responses:
         '200':
           description: JSON lines, one for each key that differs.
-          headers: *read
+          headers:
+            X-Etcd-Index: {$ref: '#/components/headers/X-Etcd-Index'}
+            X-Etcd-Time: {$ref: '#/components/headers/X-Etcd-Time'}
+            X-Etcd-Cluster-Id: {$ref: '#/components/headers/X-Etcd-Cluster-Id'}
+            X-Raft-Index: {$ref: '#/components/headers/X-Raft-Index'}
+            X-Raft-Term: {$ref: '#/components/headers/X-Raft-Term'}
+            X-Etcd-Ignored: {$ref: '#/components/headers/X-Etcd-Ignored'}
+            X-Etcd-Event: {$ref: '#/components/headers/X-Etcd-Event'}
+            X-Etcd-Prefix: {$ref: '#/components/headers/X-Etcd-Prefix'}
           content:
-            application/x-ndjson: {schema: {$ref: '#/components/schemas/Difference'}}
+            application/x-ndjson:
+              schema: {$ref: '#/components/schemas/JsonLines'}
+              x-itemSchema: {$ref: '#/components/schemas/Difference'}
         '410': {$ref: '#/components/responses/Gone'}
         default: {$ref: '#/components/responses/Error'}
 
@@ -446,9 +659,18 @@ paths:
       responses:
         '200':
           description: JSON lines, one for the end of each part.
-          headers: *read
+          headers:
+            X-Etcd-Index: {$ref: '#/components/headers/X-Etcd-Index'}
+            X-Etcd-Time: {$ref: '#/components/headers/X-Etcd-Time'}
+            X-Etcd-Cluster-Id: {$ref: '#/components/headers/X-Etcd-Cluster-Id'}
+            X-Raft-Index: {$ref: '#/components/headers/X-Raft-Index'}
+            X-Raft-Term: {$ref: '#/components/headers/X-Raft-Term'}
+            X-Etcd-Ignored: {$ref: '#/components/headers/X-Etcd-Ignored'}
+            X-Etcd-Event: {$ref: '#/components/headers/X-Etcd-Event'}
           content:
-            application/x-ndjson: {schema: {$ref: '#/components/schemas/TimelinePart'}}
+            application/x-ndjson:
+              schema: {$ref: '#/components/schemas/JsonLines'}
+              x-itemSchema: {$ref: '#/components/schemas/TimelinePart'}
         default: {$ref: '#/components/responses/Error'}
 
   /v1/top/{key}:
@@ -487,7 +709,15 @@ paths:
       responses:
         '200':
           description: The report.
-          headers: *read
+          headers:
+            X-Etcd-Index: {$ref: '#/components/headers/X-Etcd-Index'}
+            X-Etcd-Time: {$ref: '#/components/headers/X-Etcd-Time'}
+            X-Etcd-Cluster-Id: {$ref: '#/components/headers/X-Etcd-Cluster-Id'}
+            X-Raft-Index: {$ref: '#/components/headers/X-Raft-Index'}
+            X-Raft-Term: {$ref: '#/components/headers/X-Raft-Term'}
+            X-Etcd-Ignored: {$ref: '#/components/headers/X-Etcd-Ignored'}
+            X-Etcd-Event: {$ref: '#/components/headers/X-Etcd-Event'}
+            X-Etcd-Prefix: {$ref: '#/components/headers/X-Etcd-Prefix'}
           content:
             application/json: {schema: {$ref: '#/components/schemas/Top'}}
         '410': {$ref: '#/components/responses/Gone'}
@@ -507,9 +737,18 @@ paths:
       responses:
         '200':
           description: JSON lines, a header and then the items of a checkpoint.
-          headers: *read
+          headers:
+            X-Etcd-Index: {$ref: '#/components/headers/X-Etcd-Index'}
+            X-Etcd-Time: {$ref: '#/components/headers/X-Etcd-Time'}
+            X-Etcd-Cluster-Id: {$ref: '#/components/headers/X-Etcd-Cluster-Id'}
+            X-Raft-Index: {$ref: '#/components/headers/X-Raft-Index'}
+            X-Raft-Term: {$ref: '#/components/headers/X-Raft-Term'}
+            X-Etcd-Ignored: {$ref: '#/components/headers/X-Etcd-Ignored'}
+            X-Etcd-Event: {$ref: '#/components/headers/X-Etcd-Event'}
           content:
-            application/x-ndjson: {schema: {type: object, description: The format may change with any version.}}
+            application/x-ndjson:
+              schema: {$ref: '#/components/schemas/JsonLines'}
+              x-itemSchema: {type: object, description: The format may change with any version.}
         '410': {$ref: '#/components/responses/Gone'}
         default: {$ref: '#/components/responses/Error'}
 
@@ -530,11 +769,17 @@ paths:
                 value: {$ref: '#/components/schemas/Value'}
                 from: {$ref: '#/components/schemas/Value'}
                 to: {$ref: '#/components/schemas/Value'}
-                show_secrets: {type: boolean, description: Do not mask secrets. Only `true` or `false`.}
+                show_secrets: {type: boolean, description: Do not mask secrets.}
       responses:
         '200':
           description: The lines.
-          headers: *read
+          headers:
+            X-Etcd-Index: {$ref: '#/components/headers/X-Etcd-Index'}
+            X-Etcd-Time: {$ref: '#/components/headers/X-Etcd-Time'}
+            X-Etcd-Cluster-Id: {$ref: '#/components/headers/X-Etcd-Cluster-Id'}
+            X-Raft-Index: {$ref: '#/components/headers/X-Raft-Index'}
+            X-Raft-Term: {$ref: '#/components/headers/X-Raft-Term'}
+            X-Etcd-Ignored: {$ref: '#/components/headers/X-Etcd-Ignored'}
           content:
             application/json: {schema: {$ref: '#/components/schemas/Decoded'}}
         default: {$ref: '#/components/responses/Error'}
@@ -547,7 +792,7 @@ paths:
       description: |
         Select the changes with `at`, `from` or `lost`. Send the request with `dry_run` to get a plan.
         Then send it again with `plan` in place of `dry_run`.
-      parameters: &revertParameters
+      parameters:
         - $ref: '#/components/parameters/key'
         - $ref: '#/components/parameters/Idempotency-Key'
       requestBody:
@@ -559,7 +804,7 @@ paths:
                 - $ref: '#/components/schemas/Selection'
                 - type: object
                   properties:
-                    skip: {$ref: '#/components/schemas/Patterns', description: Not these keys or those below them.}
+                    skip: {type: array, items: {type: string}, description: Not the keys with these patterns or those below them.}
                     lost:
                       type: boolean
                       description: On a mirror, select what a restored etcd has lost. `at` may only be `rev:N`.
@@ -571,7 +816,7 @@ paths:
                     within:
                       type: string
                       description: In a dry run, leave alone the keys that have changed since this plan.
-      responses: &reverted
+      responses:
         '200': {$ref: '#/components/responses/Reverted'}
         '404': {$ref: '#/components/responses/NotFound'}
         '409': {$ref: '#/components/responses/Conflict'}
@@ -586,7 +831,9 @@ paths:
       tags: [undo]
       summary: Undo changes in one step, without a plan
       description: Select the changes with `at` or `from`.
-      parameters: *revertParameters
+      parameters:
+        - $ref: '#/components/parameters/key'
+        - $ref: '#/components/parameters/Idempotency-Key'
       requestBody:
         required: true
         content:
@@ -602,7 +849,14 @@ paths:
                       enum: [rest, keep, drop]
                       default: rest
                     for_source: {type: boolean, description: 'In a dry run on a mirror, list the writes for its etcd.'}
-      responses: *reverted
+      responses:
+        '200': {$ref: '#/components/responses/Reverted'}
+        '404': {$ref: '#/components/responses/NotFound'}
+        '409': {$ref: '#/components/responses/Conflict'}
+        '410': {$ref: '#/components/responses/Gone'}
+        '504': {$ref: '#/components/responses/OutcomeUnknown'}
+        '507': {$ref: '#/components/responses/NoSpace'}
+        default: {$ref: '#/components/responses/Error'}
 
   /v1/erase/{key}:
     post:
@@ -620,13 +874,25 @@ paths:
               properties:
                 exact: {type: string, description: 'In place of the path, a key as it is written.'}
                 prefix: {type: string, description: 'In place of a key, all keys that begin with these bytes.'}
-                before: {$ref: '#/components/schemas/PointInTime', description: Only values replaced by then.}
+                before:
+                  type: string
+                  description: 'Only values replaced by this point in time.'
+                  pattern: '^([0-9]+|rev:[0-9]+|[0-9]{4}-.+|-([0-9]+[smhdw])+)$'
+                  examples: ['41', '-1h30m']
                 dry_run: {type: boolean, description: Only count the values.}
                 timeout: {$ref: '#/components/schemas/Timeout'}
       responses:
         '200':
           description: The erasure, or the counts of a dry run.
-          headers: *read
+          headers:
+            X-Etcd-Index: {$ref: '#/components/headers/X-Etcd-Index'}
+            X-Etcd-Time: {$ref: '#/components/headers/X-Etcd-Time'}
+            X-Etcd-Cluster-Id: {$ref: '#/components/headers/X-Etcd-Cluster-Id'}
+            X-Raft-Index: {$ref: '#/components/headers/X-Raft-Index'}
+            X-Raft-Term: {$ref: '#/components/headers/X-Raft-Term'}
+            X-Etcd-Ignored: {$ref: '#/components/headers/X-Etcd-Ignored'}
+            X-Etcd-Event: {$ref: '#/components/headers/X-Etcd-Event'}
+            X-Etcd-Prefix: {$ref: '#/components/headers/X-Etcd-Prefix'}
           content:
             application/json:
               schema:
@@ -649,21 +915,26 @@ paths:
       responses:
         '200':
           description: JSON lines, or one empty line if there are no settings.
-          headers: *read
+          headers:
+            X-Etcd-Index: {$ref: '#/components/headers/X-Etcd-Index'}
+            X-Etcd-Time: {$ref: '#/components/headers/X-Etcd-Time'}
+            X-Etcd-Cluster-Id: {$ref: '#/components/headers/X-Etcd-Cluster-Id'}
+            X-Raft-Index: {$ref: '#/components/headers/X-Raft-Index'}
+            X-Raft-Term: {$ref: '#/components/headers/X-Raft-Term'}
+            X-Etcd-Ignored: {$ref: '#/components/headers/X-Etcd-Ignored'}
+            X-Etcd-Event: {$ref: '#/components/headers/X-Etcd-Event'}
           content:
-            application/x-ndjson: {schema: {$ref: '#/components/schemas/Retention'}}
+            application/x-ndjson:
+              schema: {$ref: '#/components/schemas/JsonLines'}
+              x-itemSchema: {$ref: '#/components/schemas/Retention'}
         default: {$ref: '#/components/responses/Error'}
     put:
       operationId: setRetention
       tags: [erasing]
       summary: Erase the earlier values of a prefix automatically
       requestBody: {$ref: '#/components/requestBodies/Retention'}
-      responses: &retentionChanged
-        '200':
-          description: The setting.
-          headers: *read
-          content:
-            application/json: {schema: {$ref: '#/components/schemas/Retention'}}
+      responses:
+        '200': {$ref: '#/components/responses/RetentionChanged'}
         '404': {$ref: '#/components/responses/NotFound'}
         '409': {$ref: '#/components/responses/Conflict'}
         '504': {$ref: '#/components/responses/OutcomeUnknown'}
@@ -674,14 +945,26 @@ paths:
       tags: [erasing]
       summary: The same as PUT
       requestBody: {$ref: '#/components/requestBodies/Retention'}
-      responses: *retentionChanged
+      responses:
+        '200': {$ref: '#/components/responses/RetentionChanged'}
+        '404': {$ref: '#/components/responses/NotFound'}
+        '409': {$ref: '#/components/responses/Conflict'}
+        '504': {$ref: '#/components/responses/OutcomeUnknown'}
+        '507': {$ref: '#/components/responses/NoSpace'}
+        default: {$ref: '#/components/responses/Error'}
     delete:
       operationId: removeRetention
       tags: [erasing]
       summary: Remove a retention setting
       parameters:
         - {name: prefix, in: query, required: true, schema: {type: string, minLength: 1}, description: Its prefix.}
-      responses: *retentionChanged
+      responses:
+        '200': {$ref: '#/components/responses/RetentionChanged'}
+        '404': {$ref: '#/components/responses/NotFound'}
+        '409': {$ref: '#/components/responses/Conflict'}
+        '504': {$ref: '#/components/responses/OutcomeUnknown'}
+        '507': {$ref: '#/components/responses/NoSpace'}
+        default: {$ref: '#/components/responses/Error'}
 
   /v1/quotas/{key}:
     parameters:
@@ -697,19 +980,26 @@ paths:
       responses:
         '200':
           description: JSON lines, or one empty line if there are no quotas.
-          headers: *read
+          headers:
+            X-Etcd-Index: {$ref: '#/components/headers/X-Etcd-Index'}
+            X-Etcd-Time: {$ref: '#/components/headers/X-Etcd-Time'}
+            X-Etcd-Cluster-Id: {$ref: '#/components/headers/X-Etcd-Cluster-Id'}
+            X-Raft-Index: {$ref: '#/components/headers/X-Raft-Index'}
+            X-Raft-Term: {$ref: '#/components/headers/X-Raft-Term'}
+            X-Etcd-Ignored: {$ref: '#/components/headers/X-Etcd-Ignored'}
+            X-Etcd-Event: {$ref: '#/components/headers/X-Etcd-Event'}
           content:
-            application/x-ndjson: {schema: {$ref: '#/components/schemas/Quota'}}
+            application/x-ndjson:
+              schema: {$ref: '#/components/schemas/JsonLines'}
+              x-itemSchema: {$ref: '#/components/schemas/Quota'}
         default: {$ref: '#/components/responses/Error'}
     put:
       operationId: setQuota
       tags: [quotas]
       summary: Limit the size of the keys and values of a subtree
       requestBody: {$ref: '#/components/requestBodies/Quota'}
-      responses: &settingChanged
-        '200':
-          $ref: '#/components/responses/Changed'
-          description: The change of the key below `/_etcd` that stores the setting.
+      responses:
+        '200': {$ref: '#/components/responses/SettingChanged'}
         '404': {$ref: '#/components/responses/NotFound'}
         '409': {$ref: '#/components/responses/Conflict'}
         '504': {$ref: '#/components/responses/OutcomeUnknown'}
@@ -720,12 +1010,24 @@ paths:
       tags: [quotas]
       summary: The same as PUT
       requestBody: {$ref: '#/components/requestBodies/Quota'}
-      responses: *settingChanged
+      responses:
+        '200': {$ref: '#/components/responses/SettingChanged'}
+        '404': {$ref: '#/components/responses/NotFound'}
+        '409': {$ref: '#/components/responses/Conflict'}
+        '504': {$ref: '#/components/responses/OutcomeUnknown'}
+        '507': {$ref: '#/components/responses/NoSpace'}
+        default: {$ref: '#/components/responses/Error'}
     delete:
       operationId: removeQuota
       tags: [quotas]
       summary: Remove a quota
-      responses: *settingChanged
+      responses:
+        '200': {$ref: '#/components/responses/SettingChanged'}
+        '404': {$ref: '#/components/responses/NotFound'}
+        '409': {$ref: '#/components/responses/Conflict'}
+        '504': {$ref: '#/components/responses/OutcomeUnknown'}
+        '507': {$ref: '#/components/responses/NoSpace'}
+        default: {$ref: '#/components/responses/Error'}
 
   /v1/auth:
     parameters:
@@ -736,13 +1038,25 @@ paths:
       summary: Enable or disable authentication
       description: To enable it, the user `root` must have a password.
       requestBody: {$ref: '#/components/requestBodies/Authentication'}
-      responses: *settingChanged
+      responses:
+        '200': {$ref: '#/components/responses/SettingChanged'}
+        '404': {$ref: '#/components/responses/NotFound'}
+        '409': {$ref: '#/components/responses/Conflict'}
+        '504': {$ref: '#/components/responses/OutcomeUnknown'}
+        '507': {$ref: '#/components/responses/NoSpace'}
+        default: {$ref: '#/components/responses/Error'}
     post:
       operationId: setAuthenticationByPost
       tags: [accounts]
       summary: The same as PUT
       requestBody: {$ref: '#/components/requestBodies/Authentication'}
-      responses: *settingChanged
+      responses:
+        '200': {$ref: '#/components/responses/SettingChanged'}
+        '404': {$ref: '#/components/responses/NotFound'}
+        '409': {$ref: '#/components/responses/Conflict'}
+        '504': {$ref: '#/components/responses/OutcomeUnknown'}
+        '507': {$ref: '#/components/responses/NoSpace'}
+        default: {$ref: '#/components/responses/Error'}
 
   /v1/auth/whoami:
     get:
@@ -752,7 +1066,13 @@ paths:
       responses:
         '200':
           description: The account.
-          headers: *read
+          headers:
+            X-Etcd-Index: {$ref: '#/components/headers/X-Etcd-Index'}
+            X-Etcd-Time: {$ref: '#/components/headers/X-Etcd-Time'}
+            X-Etcd-Cluster-Id: {$ref: '#/components/headers/X-Etcd-Cluster-Id'}
+            X-Raft-Index: {$ref: '#/components/headers/X-Raft-Index'}
+            X-Raft-Term: {$ref: '#/components/headers/X-Raft-Term'}
+            X-Etcd-Ignored: {$ref: '#/components/headers/X-Etcd-Ignored'}
           content:
             application/json: {schema: {$ref: '#/components/schemas/Account'}}
         default: {$ref: '#/components/responses/Error'}
@@ -772,7 +1092,13 @@ paths:
               type: object
               properties:
                 password: {$ref: '#/components/schemas/Password'}
-      responses: *settingChanged
+      responses:
+        '200': {$ref: '#/components/responses/SettingChanged'}
+        '404': {$ref: '#/components/responses/NotFound'}
+        '409': {$ref: '#/components/responses/Conflict'}
+        '504': {$ref: '#/components/responses/OutcomeUnknown'}
+        '507': {$ref: '#/components/responses/NoSpace'}
+        default: {$ref: '#/components/responses/Error'}
     put:
       operationId: setPassword
       tags: [accounts]
@@ -786,29 +1112,101 @@ paths:
               required: [password]
               properties:
                 password: {$ref: '#/components/schemas/Password'}
-      responses: *settingChanged
+      responses:
+        '200': {$ref: '#/components/responses/SettingChanged'}
+        '404': {$ref: '#/components/responses/NotFound'}
+        '409': {$ref: '#/components/responses/Conflict'}
+        '504': {$ref: '#/components/responses/OutcomeUnknown'}
+        '507': {$ref: '#/components/responses/NoSpace'}
+        default: {$ref: '#/components/responses/Error'}
     delete:
       operationId: removeUser
       tags: [accounts]
       summary: Remove a user
-      responses: *settingChanged
+      responses:
+        '200': {$ref: '#/components/responses/SettingChanged'}
+        '404': {$ref: '#/components/responses/NotFound'}
+        '409': {$ref: '#/components/responses/Conflict'}
+        '504': {$ref: '#/components/responses/OutcomeUnknown'}
+        '507': {$ref: '#/components/responses/NoSpace'}
+        default: {$ref: '#/components/responses/Error'}
 
   /v1/auth/users/{user}/roles/{role}:
     parameters:
       - $ref: '#/components/parameters/user'
       - $ref: '#/components/parameters/role'
       - $ref: '#/components/parameters/timeout'
-    put: {operationId: grantRole, tags: [accounts], summary: Grant a role to a user, responses: *settingChanged}
-    post: {operationId: grantRoleByPost, tags: [accounts], summary: The same as PUT, responses: *settingChanged}
-    delete: {operationId: revokeRole, tags: [accounts], summary: Revoke a role, responses: *settingChanged}
+    put:
+      operationId: grantRole
+      tags: [accounts]
+      summary: Grant a role to a user
+      responses:
+        '200': {$ref: '#/components/responses/SettingChanged'}
+        '404': {$ref: '#/components/responses/NotFound'}
+        '409': {$ref: '#/components/responses/Conflict'}
+        '504': {$ref: '#/components/responses/OutcomeUnknown'}
+        '507': {$ref: '#/components/responses/NoSpace'}
+        default: {$ref: '#/components/responses/Error'}
+    post:
+      operationId: grantRoleByPost
+      tags: [accounts]
+      summary: The same as PUT
+      responses:
+        '200': {$ref: '#/components/responses/SettingChanged'}
+        '404': {$ref: '#/components/responses/NotFound'}
+        '409': {$ref: '#/components/responses/Conflict'}
+        '504': {$ref: '#/components/responses/OutcomeUnknown'}
+        '507': {$ref: '#/components/responses/NoSpace'}
+        default: {$ref: '#/components/responses/Error'}
+    delete:
+      operationId: revokeRole
+      tags: [accounts]
+      summary: Revoke a role
+      responses:
+        '200': {$ref: '#/components/responses/SettingChanged'}
+        '404': {$ref: '#/components/responses/NotFound'}
+        '409': {$ref: '#/components/responses/Conflict'}
+        '504': {$ref: '#/components/responses/OutcomeUnknown'}
+        '507': {$ref: '#/components/responses/NoSpace'}
+        default: {$ref: '#/components/responses/Error'}
 
   /v1/auth/roles/{role}:
     parameters:
       - $ref: '#/components/parameters/role'
       - $ref: '#/components/parameters/timeout'
-    put: {operationId: addRole, tags: [accounts], summary: Add a role, responses: *settingChanged}
-    post: {operationId: addRoleByPost, tags: [accounts], summary: The same as PUT, responses: *settingChanged}
-    delete: {operationId: removeRole, tags: [accounts], summary: Remove a role, responses: *settingChanged}
+    put:
+      operationId: addRole
+      tags: [accounts]
+      summary: Add a role
+      responses:
+        '200': {$ref: '#/components/responses/SettingChanged'}
+        '404': {$ref: '#/components/responses/NotFound'}
+        '409': {$ref: '#/components/responses/Conflict'}
+        '504': {$ref: '#/components/responses/OutcomeUnknown'}
+        '507': {$ref: '#/components/responses/NoSpace'}
+        default: {$ref: '#/components/responses/Error'}
+    post:
+      operationId: addRoleByPost
+      tags: [accounts]
+      summary: The same as PUT
+      responses:
+        '200': {$ref: '#/components/responses/SettingChanged'}
+        '404': {$ref: '#/components/responses/NotFound'}
+        '409': {$ref: '#/components/responses/Conflict'}
+        '504': {$ref: '#/components/responses/OutcomeUnknown'}
+        '507': {$ref: '#/components/responses/NoSpace'}
+        default: {$ref: '#/components/responses/Error'}
+    delete:
+      operationId: removeRole
+      tags: [accounts]
+      summary: Remove a role
+      responses:
+        '200': {$ref: '#/components/responses/SettingChanged'}
+        '404': {$ref: '#/components/responses/NotFound'}
+        '409': {$ref: '#/components/responses/Conflict'}
+        '504': {$ref: '#/components/responses/OutcomeUnknown'}
+        '507': {$ref: '#/components/responses/NoSpace'}
+        default: {$ref: '#/components/responses/Error'}
 
   /v1/auth/roles/{role}/grants:
     parameters:
@@ -819,13 +1217,25 @@ paths:
       tags: [accounts]
       summary: Grant a role access to keys
       requestBody: {$ref: '#/components/requestBodies/Grant'}
-      responses: *settingChanged
+      responses:
+        '200': {$ref: '#/components/responses/SettingChanged'}
+        '404': {$ref: '#/components/responses/NotFound'}
+        '409': {$ref: '#/components/responses/Conflict'}
+        '504': {$ref: '#/components/responses/OutcomeUnknown'}
+        '507': {$ref: '#/components/responses/NoSpace'}
+        default: {$ref: '#/components/responses/Error'}
     post:
       operationId: grantPermissionByPost
       tags: [accounts]
       summary: The same as PUT
       requestBody: {$ref: '#/components/requestBodies/Grant'}
-      responses: *settingChanged
+      responses:
+        '200': {$ref: '#/components/responses/SettingChanged'}
+        '404': {$ref: '#/components/responses/NotFound'}
+        '409': {$ref: '#/components/responses/Conflict'}
+        '504': {$ref: '#/components/responses/OutcomeUnknown'}
+        '507': {$ref: '#/components/responses/NoSpace'}
+        default: {$ref: '#/components/responses/Error'}
     delete:
       operationId: revokePermission
       tags: [accounts]
@@ -836,7 +1246,13 @@ paths:
         - {name: exact, in: query, schema: {type: string}, description: The same for a key as it is written.}
         - {name: range, in: query, schema: {type: string}, description: 'The keys of the range `START,END`.'}
         - {name: all, in: query, schema: {type: boolean}, description: All keys.}
-      responses: *settingChanged
+      responses:
+        '200': {$ref: '#/components/responses/SettingChanged'}
+        '404': {$ref: '#/components/responses/NotFound'}
+        '409': {$ref: '#/components/responses/Conflict'}
+        '504': {$ref: '#/components/responses/OutcomeUnknown'}
+        '507': {$ref: '#/components/responses/NoSpace'}
+        default: {$ref: '#/components/responses/Error'}
 
   /v1/auth/tokens:
     post:
@@ -858,7 +1274,14 @@ paths:
       responses:
         '200':
           description: The token, which cannot be read again.
-          headers: *read
+          headers:
+            X-Etcd-Index: {$ref: '#/components/headers/X-Etcd-Index'}
+            X-Etcd-Time: {$ref: '#/components/headers/X-Etcd-Time'}
+            X-Etcd-Cluster-Id: {$ref: '#/components/headers/X-Etcd-Cluster-Id'}
+            X-Raft-Index: {$ref: '#/components/headers/X-Raft-Index'}
+            X-Raft-Term: {$ref: '#/components/headers/X-Raft-Term'}
+            X-Etcd-Ignored: {$ref: '#/components/headers/X-Etcd-Ignored'}
+            X-Etcd-Event: {$ref: '#/components/headers/X-Etcd-Event'}
           content:
             application/json: {schema: {$ref: '#/components/schemas/Token'}}
         '404': {$ref: '#/components/responses/NotFound'}
@@ -875,7 +1298,13 @@ paths:
       parameters:
         - {name: id, in: path, required: true, schema: {type: string}, description: The last part of its `key`.}
         - $ref: '#/components/parameters/timeout'
-      responses: *settingChanged
+      responses:
+        '200': {$ref: '#/components/responses/SettingChanged'}
+        '404': {$ref: '#/components/responses/NotFound'}
+        '409': {$ref: '#/components/responses/Conflict'}
+        '504': {$ref: '#/components/responses/OutcomeUnknown'}
+        '507': {$ref: '#/components/responses/NoSpace'}
+        default: {$ref: '#/components/responses/Error'}
 
   /v1/machines:
     get:
@@ -889,22 +1318,28 @@ paths:
       responses:
         '200':
           description: The machines.
-          headers: *read
+          headers:
+            X-Etcd-Index: {$ref: '#/components/headers/X-Etcd-Index'}
+            X-Etcd-Time: {$ref: '#/components/headers/X-Etcd-Time'}
+            X-Etcd-Cluster-Id: {$ref: '#/components/headers/X-Etcd-Cluster-Id'}
+            X-Raft-Index: {$ref: '#/components/headers/X-Raft-Index'}
+            X-Raft-Term: {$ref: '#/components/headers/X-Raft-Term'}
+            X-Etcd-Ignored: {$ref: '#/components/headers/X-Etcd-Ignored'}
           content:
             text/plain: {schema: {type: string, description: 'The client URLs, with a comma and a space between them.'}}
             application/json: {schema: {type: array, items: {$ref: '#/components/schemas/Machine'}}}
         default: {$ref: '#/components/responses/Error'}
 
   /v1/machines/{name}:
-    parameters: &machineParameters
-      - {name: name, in: path, required: true, schema: {type: string}, description: The name of the machine.}
+    parameters:
+      - $ref: '#/components/parameters/machine'
       - $ref: '#/components/parameters/timeout'
     delete:
       operationId: removeMachine
       tags: [cluster]
       summary: Remove a machine from the cluster
-      responses: &machineChanged
-        '204': {description: The change is made., headers: *read}
+      responses:
+        '204': {$ref: '#/components/responses/Done'}
         '404': {$ref: '#/components/responses/NotFound'}
         '409': {$ref: '#/components/responses/Conflict'}
         '504': {$ref: '#/components/responses/OutcomeUnknown'}
@@ -912,28 +1347,54 @@ paths:
         default: {$ref: '#/components/responses/Error'}
 
   /v1/machines/{name}/lead:
-    parameters: *machineParameters
-    post: {operationId: moveLeader, tags: [cluster], summary: Make a machine the leader, responses: *machineChanged}
+    parameters:
+      - $ref: '#/components/parameters/machine'
+      - $ref: '#/components/parameters/timeout'
+    post:
+      operationId: moveLeader
+      tags: [cluster]
+      summary: Make a machine the leader
+      responses:
+        '204': {$ref: '#/components/responses/Done'}
+        '404': {$ref: '#/components/responses/NotFound'}
+        '409': {$ref: '#/components/responses/Conflict'}
+        '504': {$ref: '#/components/responses/OutcomeUnknown'}
+        '507': {$ref: '#/components/responses/NoSpace'}
+        default: {$ref: '#/components/responses/Error'}
 
   /v1/machines/{name}/promote:
-    parameters: *machineParameters
+    parameters:
+      - $ref: '#/components/parameters/machine'
+      - $ref: '#/components/parameters/timeout'
     post:
       operationId: promoteMachine
       tags: [cluster]
       summary: Give a learner or a replica a vote
-      responses: *machineChanged
+      responses:
+        '204': {$ref: '#/components/responses/Done'}
+        '404': {$ref: '#/components/responses/NotFound'}
+        '409': {$ref: '#/components/responses/Conflict'}
+        '504': {$ref: '#/components/responses/OutcomeUnknown'}
+        '507': {$ref: '#/components/responses/NoSpace'}
+        default: {$ref: '#/components/responses/Error'}
 
   /v1/leader:
     get:
       operationId: getLeader
       tags: [cluster]
       summary: Show the peer URL of the leader
-      responses: &text
+      responses:
         '200': {$ref: '#/components/responses/Text'}
         default: {$ref: '#/components/responses/Error'}
 
   /leader:
-    get: {operationId: getLeaderUnversioned, tags: [cluster], summary: The same as `/v1/leader`, responses: *text}
+    get:
+      operationId: getLeaderUnversioned
+      tags: [cluster]
+      summary: The same as `/v1/leader`
+      responses:
+        '200': {$ref: '#/components/responses/Text'}
+        default: {$ref: '#/components/responses/Error'}
 
   /version:
     get:
@@ -942,7 +1403,9 @@ paths:
       summary: Show the version of this machine
       description: The text is like `etcd 0.9.0`. The port for clients of etcd v3 responds with the JSON of etcd.
       security: []
-      responses: *text
+      responses:
+        '200': {$ref: '#/components/responses/Text'}
+        default: {$ref: '#/components/responses/Error'}
 
   /v1/openapi.yaml:
     get:
@@ -953,7 +1416,13 @@ paths:
       responses:
         '200':
           description: The description of the API that this machine serves.
-          headers: *read
+          headers:
+            X-Etcd-Index: {$ref: '#/components/headers/X-Etcd-Index'}
+            X-Etcd-Time: {$ref: '#/components/headers/X-Etcd-Time'}
+            X-Etcd-Cluster-Id: {$ref: '#/components/headers/X-Etcd-Cluster-Id'}
+            X-Raft-Index: {$ref: '#/components/headers/X-Raft-Index'}
+            X-Raft-Term: {$ref: '#/components/headers/X-Raft-Term'}
+            X-Etcd-Ignored: {$ref: '#/components/headers/X-Etcd-Ignored'}
           content:
             application/yaml: {}
         default: {$ref: '#/components/responses/Error'}
@@ -968,7 +1437,13 @@ paths:
       responses:
         '200':
           description: The state.
-          headers: *read
+          headers:
+            X-Etcd-Index: {$ref: '#/components/headers/X-Etcd-Index'}
+            X-Etcd-Time: {$ref: '#/components/headers/X-Etcd-Time'}
+            X-Etcd-Cluster-Id: {$ref: '#/components/headers/X-Etcd-Cluster-Id'}
+            X-Raft-Index: {$ref: '#/components/headers/X-Raft-Index'}
+            X-Raft-Term: {$ref: '#/components/headers/X-Raft-Term'}
+            X-Etcd-Ignored: {$ref: '#/components/headers/X-Etcd-Ignored'}
           content:
             application/json: {schema: {$ref: '#/components/schemas/Mirror'}}
         '404': {$ref: '#/components/responses/NotFound', description: The cluster is not a mirror.}
@@ -985,7 +1460,13 @@ paths:
       responses:
         '200':
           description: The comparison.
-          headers: *read
+          headers:
+            X-Etcd-Index: {$ref: '#/components/headers/X-Etcd-Index'}
+            X-Etcd-Time: {$ref: '#/components/headers/X-Etcd-Time'}
+            X-Etcd-Cluster-Id: {$ref: '#/components/headers/X-Etcd-Cluster-Id'}
+            X-Raft-Index: {$ref: '#/components/headers/X-Raft-Index'}
+            X-Raft-Term: {$ref: '#/components/headers/X-Raft-Term'}
+            X-Etcd-Ignored: {$ref: '#/components/headers/X-Etcd-Ignored'}
           content:
             application/json: {schema: {$ref: '#/components/schemas/Comparison'}}
         '404': {$ref: '#/components/responses/NotFound', description: The cluster is not a mirror.}
@@ -1013,27 +1494,32 @@ paths:
       responses:
         '200':
           description: It does.
-          headers: *read
-          content: &health
+          headers:
+            X-Etcd-Index: {$ref: '#/components/headers/X-Etcd-Index'}
+            X-Etcd-Time: {$ref: '#/components/headers/X-Etcd-Time'}
+            X-Etcd-Cluster-Id: {$ref: '#/components/headers/X-Etcd-Cluster-Id'}
+            X-Raft-Index: {$ref: '#/components/headers/X-Raft-Index'}
+            X-Raft-Term: {$ref: '#/components/headers/X-Raft-Term'}
+            X-Etcd-Ignored: {$ref: '#/components/headers/X-Etcd-Ignored'}
+          content:
             application/json: {schema: {$ref: '#/components/schemas/Health'}}
         default:
           description: 503 if it does not. All errors of this path are JSON.
-          headers: &error
+          headers:
             X-Etcd-Error: {$ref: '#/components/headers/X-Etcd-Error'}
+            X-Etcd-Hint: {$ref: '#/components/headers/X-Etcd-Hint'}
             X-Etcd-Condition: {$ref: '#/components/headers/X-Etcd-Condition'}
-            X-Etcd-Gap: {$ref: '#/components/headers/X-Etcd-Gap'}
-            X-Etcd-Replayed: {$ref: '#/components/headers/X-Etcd-Replayed'}
-            X-Etcd-Prefix: {$ref: '#/components/headers/X-Etcd-Prefix'}
             X-Etcd-Ignored: {$ref: '#/components/headers/X-Etcd-Ignored'}
             X-Etcd-Index: {$ref: '#/components/headers/X-Etcd-Index'}
             X-Etcd-Time: {$ref: '#/components/headers/X-Etcd-Time'}
             X-Etcd-Cluster-Id: {$ref: '#/components/headers/X-Etcd-Cluster-Id'}
             X-Raft-Index: {$ref: '#/components/headers/X-Raft-Index'}
             X-Raft-Term: {$ref: '#/components/headers/X-Raft-Term'}
-            Retry-After: {schema: {type: integer}, description: 'Seconds to wait, with 429 and most of 503.'}
-            Allow: {schema: {type: string}, description: 'The methods of the path, with 405.'}
-            WWW-Authenticate: {schema: {type: string}, description: 'The schemes, with 401.'}
-          content: *health
+            Retry-After: {$ref: '#/components/headers/Retry-After'}
+            Allow: {$ref: '#/components/headers/Allow'}
+            WWW-Authenticate: {$ref: '#/components/headers/WWW-Authenticate'}
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/Health'}}
 
   /readyz:
     get:
@@ -1042,11 +1528,13 @@ paths:
       summary: Run all checks of readiness
       description: If one fails, the status is 503, with a line for each check. Unknown fields are refused.
       security: []
-      parameters: &readyParameters
-        - {name: exclude, in: query, schema: {type: string}, description: 'Checks to skip, with commas between them.'}
-        - {name: verbose, in: query, schema: {type: boolean}, description: List the checks.}
+      parameters:
+        - $ref: '#/components/parameters/skippedChecks'
+        - $ref: '#/components/parameters/listChecks'
         - $ref: '#/components/parameters/probeTimeout'
-      responses: *text
+      responses:
+        '200': {$ref: '#/components/responses/Text'}
+        default: {$ref: '#/components/responses/Error'}
 
   /readyz/{check}:
     parameters:
@@ -1064,7 +1552,10 @@ paths:
       summary: Run one check of readiness
       description: '`exclude` has no effect here.'
       security: []
-      parameters: *readyParameters
+      parameters:
+        - $ref: '#/components/parameters/skippedChecks'
+        - $ref: '#/components/parameters/listChecks'
+        - $ref: '#/components/parameters/probeTimeout'
       responses:
         '200': {$ref: '#/components/responses/Text'}
         '404': {$ref: '#/components/responses/NotFound'}
@@ -1076,7 +1567,9 @@ paths:
       tags: [monitoring]
       summary: Check that the process responds
       security: []
-      responses: *text
+      responses:
+        '200': {$ref: '#/components/responses/Text'}
+        default: {$ref: '#/components/responses/Error'}
 
   /livez/serializable_read:
     get:
@@ -1084,14 +1577,18 @@ paths:
       tags: [monitoring]
       summary: The same as `/livez`
       security: []
-      responses: *text
+      responses:
+        '200': {$ref: '#/components/responses/Text'}
+        default: {$ref: '#/components/responses/Error'}
 
   /metrics:
     get:
       operationId: getMetrics
       tags: [monitoring]
       summary: Get the metrics, in the text format of Prometheus
-      responses: *text
+      responses:
+        '200': {$ref: '#/components/responses/Text'}
+        default: {$ref: '#/components/responses/Error'}
 
   /v1/backup:
     post:
@@ -1113,7 +1610,13 @@ paths:
       responses:
         '200':
           description: How far the backup reaches.
-          headers: *read
+          headers:
+            X-Etcd-Index: {$ref: '#/components/headers/X-Etcd-Index'}
+            X-Etcd-Time: {$ref: '#/components/headers/X-Etcd-Time'}
+            X-Etcd-Cluster-Id: {$ref: '#/components/headers/X-Etcd-Cluster-Id'}
+            X-Raft-Index: {$ref: '#/components/headers/X-Raft-Index'}
+            X-Raft-Term: {$ref: '#/components/headers/X-Raft-Term'}
+            X-Etcd-Ignored: {$ref: '#/components/headers/X-Etcd-Ignored'}
           content:
             application/json: {schema: {$ref: '#/components/schemas/Backup'}}
         default: {$ref: '#/components/responses/Error'}
@@ -1126,7 +1629,13 @@ paths:
       responses:
         '200':
           description: The file, and the end of that history.
-          headers: *read
+          headers:
+            X-Etcd-Index: {$ref: '#/components/headers/X-Etcd-Index'}
+            X-Etcd-Time: {$ref: '#/components/headers/X-Etcd-Time'}
+            X-Etcd-Cluster-Id: {$ref: '#/components/headers/X-Etcd-Cluster-Id'}
+            X-Raft-Index: {$ref: '#/components/headers/X-Raft-Index'}
+            X-Raft-Term: {$ref: '#/components/headers/X-Raft-Term'}
+            X-Etcd-Ignored: {$ref: '#/components/headers/X-Etcd-Ignored'}
           content:
             application/json: {schema: {$ref: '#/components/schemas/Damage'}}
         '409': {$ref: '#/components/responses/Conflict', description: 'There is no damage, or it cannot be deleted.'}
@@ -1143,10 +1652,10 @@ paths:
               type: object
               required: [to]
               properties:
-                to: {$ref: '#/components/schemas/Count', description: 'Its `lastIndex`, as a confirmation.'}
+                to: {type: integer, format: int64, minimum: 0, description: 'Its `lastIndex`, as a confirmation.'}
                 timeout: {$ref: '#/components/schemas/Timeout'}
       responses:
-        '204': {description: The history is deleted., headers: *read}
+        '204': {$ref: '#/components/responses/Done'}
         '409': {$ref: '#/components/responses/Conflict'}
         default: {$ref: '#/components/responses/Error'}
 
@@ -1160,7 +1669,13 @@ paths:
       responses:
         '200':
           description: The names of the machines.
-          headers: *read
+          headers:
+            X-Etcd-Index: {$ref: '#/components/headers/X-Etcd-Index'}
+            X-Etcd-Time: {$ref: '#/components/headers/X-Etcd-Time'}
+            X-Etcd-Cluster-Id: {$ref: '#/components/headers/X-Etcd-Cluster-Id'}
+            X-Raft-Index: {$ref: '#/components/headers/X-Raft-Index'}
+            X-Raft-Term: {$ref: '#/components/headers/X-Raft-Term'}
+            X-Etcd-Ignored: {$ref: '#/components/headers/X-Etcd-Ignored'}
           content:
             application/json: {schema: {type: array, items: {type: string}}}
         '409': {$ref: '#/components/responses/Conflict'}
@@ -1171,7 +1686,9 @@ paths:
       operationId: getDebugState
       tags: [admin socket]
       summary: Show the internal state, for bug reports (admin socket only)
-      responses: *text
+      responses:
+        '200': {$ref: '#/components/responses/Text'}
+        default: {$ref: '#/components/responses/Error'}
 
 components:
   securitySchemes:
@@ -1198,6 +1715,7 @@ components:
       schema: {type: string, examples: [app/port]}
     user: {name: user, in: path, required: true, schema: {$ref: '#/components/schemas/Name'}}
     role: {name: role, in: path, required: true, schema: {$ref: '#/components/schemas/Name'}}
+    machine: {name: name, in: path, required: true, schema: {type: string}, description: The name of the machine.}
     exact:
       name: exact
       in: query
@@ -1205,6 +1723,12 @@ components:
         A key as it is written, for those of etcd v3 that no path names, like `service/web`. The path must be the root.
         In a read, the empty text stands for all keys.
       schema: {type: string}
+    exactKey:
+      name: exact
+      in: query
+      required: true
+      description: A key as it is written, like `service/web`.
+      schema: {type: string, minLength: 1}
     prefix:
       name: prefix
       in: query
@@ -1216,6 +1740,24 @@ components:
     ttl: {name: ttl, in: query, schema: {$ref: '#/components/schemas/Ttl'}}
     prevValue: {name: prevValue, in: query, schema: {$ref: '#/components/schemas/PrevValue'}}
     prevExist: {name: prevExist, in: query, schema: {$ref: '#/components/schemas/PrevExist'}}
+    rawPrevValue: {name: raw, in: query, schema: {type: boolean}, description: Allow an empty or binary `prevValue`.}
+    deleteDirectory: {name: dir, in: query, schema: {type: boolean}, description: Delete an empty directory.}
+    deleteSubtree:
+      name: recursive
+      in: query
+      description: Delete a directory and everything below it, atomically. Not for the root.
+      schema: {type: boolean}
+    match:
+      name: match
+      in: query
+      description: In a subtree, only keys whose path or value contains this text.
+      schema: {type: string}
+    ignore_case: {name: ignore_case, in: query, schema: {type: boolean}, description: Ignore case in `match`.}
+    leases:
+      name: leases
+      in: query
+      description: In a subtree, show the `expiration` of keys that have a lease.
+      schema: {type: boolean}
     limit:
       name: limit
       in: query
@@ -1245,13 +1787,26 @@ components:
     action:
       name: action
       in: query
-      description: Only these kinds of events. By default, all but `refresh`.
-      explode: false
-      schema: {type: array, minItems: 1, items: {type: string, enum: [set, delete, expire, refresh]}}
+      description: Only these kinds of events, with commas between them. By default, all but `refresh`.
+      # Not an array: openapi-python-client would repeat the field, and a read uses only the first.
+      schema:
+        type: string
+        pattern: '^(set|delete|expire|refresh)(,(set|delete|expire|refresh))*$'
+        examples: ['set,delete']
     bookmarks:
       name: bookmarks
       in: query
       description: In a stream, send a bookmark after 15 s of silence and at the end.
+      schema: {type: boolean}
+    cluster:
+      name: cluster
+      in: query
+      description: The `X-Etcd-Cluster-Id` that came with the position. A machine of another cluster responds with 410.
+      schema: {type: string}
+    caught_up:
+      name: caught_up
+      in: query
+      description: In a stream, send one line `CAUGHT_UP` where the past ends.
       schema: {type: boolean}
     timeout: {name: timeout, in: query, schema: {$ref: '#/components/schemas/Timeout'}}
     probeTimeout:
@@ -1259,6 +1814,8 @@ components:
       in: query
       description: Seconds to wait. More than 5 count as 5.
       schema: {type: number, minimum: 0, default: 0.9}
+    skippedChecks: {name: exclude, in: query, schema: {type: string}, description: 'Checks to skip, with commas between them.'}
+    listChecks: {name: verbose, in: query, schema: {type: boolean}, description: List the checks.}
     Idempotency-Key:
       name: Idempotency-Key
       in: header
@@ -1288,12 +1845,15 @@ components:
           schema:
             type: object
             properties:
-              value: {$ref: '#/components/schemas/Value', minLength: 1, description: Required except in a refresh.}
+              value:
+                type: string
+                minLength: 1
+                description: Required except in a refresh. Write a binary value as `data:;base64,` and its Base64.
               ttl: {$ref: '#/components/schemas/Ttl'}
               prevValue: {$ref: '#/components/schemas/PrevValue'}
               prevExist: {$ref: '#/components/schemas/PrevExist'}
               refresh: {type: boolean, description: Only give the key a new `ttl`. This makes no event.}
-        application/octet-stream: {schema: {description: 'The value, with `raw`.'}}
+        application/octet-stream: {schema: {type: string, format: binary, description: 'The value, with `raw`.'}}
     TestAndSet:
       required: true
       content:
@@ -1302,10 +1862,10 @@ components:
             type: object
             required: [value, prevValue]
             properties:
-              value: {$ref: '#/components/schemas/Value', minLength: 1}
+              value: {type: string, minLength: 1, description: 'Write a binary value as `data:;base64,` and its Base64.'}
               prevValue: {$ref: '#/components/schemas/PrevValue'}
               ttl: {$ref: '#/components/schemas/Ttl'}
-        application/octet-stream: {schema: {description: 'The value, with `raw`.'}}
+        application/octet-stream: {schema: {type: string, format: binary, description: 'The value, with `raw`.'}}
     Retention:
       required: true
       content:
@@ -1315,7 +1875,7 @@ components:
             required: [prefix, seconds]
             properties:
               prefix: {type: string, minLength: 1, description: All keys that begin with these bytes.}
-              seconds: {$ref: '#/components/schemas/Count', description: How long a replaced value is kept.}
+              seconds: {type: integer, format: int64, minimum: 0, description: How long a replaced value is kept.}
     Quota:
       required: true
       content:
@@ -1360,7 +1920,11 @@ components:
     X-Raft-Index: {schema: {$ref: '#/components/schemas/Count'}, description: The last Raft entry of that state.}
     X-Raft-Term: {schema: {$ref: '#/components/schemas/Count'}, description: The term of that entry.}
     X-Etcd-Event:
-      description: The `after` for a following watch. Sent after a write of one key, a long poll or a subtree.
+      description: |
+        The `after` for a following watch, which then gets every later change. Every response about keys has it, if a
+        state has decided that response: a get, a listing, a history, a long poll and a write, and also a 304, a 404, a
+        412 and a refused write. In a stream, it is the event after which the changes begin.
+        A watch that still waits for its `index` lacks it, and so does the response to an invalid request.
       schema: {$ref: '#/components/schemas/Count'}
     X-Etcd-Next: {schema: {type: string}, description: The `start` of the next page. It is already percent-encoded.}
     X-Etcd-Prefix: {schema: {type: boolean}, description: Confirms that `prefix` has selected the keys.}
@@ -1370,8 +1934,13 @@ components:
       description: The code of the error. Codes never change; treat an unknown one like its status.
       required: true
       schema: {type: string, examples: [key-not-found]}
+    X-Etcd-Hint: {schema: {type: string}, description: 'A sentence on what to do next, for people.'}
     X-Etcd-Condition: {schema: {type: string}, description: The condition for which `/health` fails.}
     X-Etcd-Gap: {schema: {$ref: '#/components/schemas/GapCause'}, description: The cause of a gap that a read meets.}
+    X-Accel-Buffering: {schema: {type: string, enum: ['no']}, description: 'Sent with a stream, so that a proxy does not buffer it.'}
+    Retry-After: {schema: {type: integer}, description: 'Seconds to wait, with 429 and most of 503.'}
+    Allow: {schema: {type: string}, description: 'The methods of the path, with 405.'}
+    WWW-Authenticate: {schema: {type: string}, description: 'The schemes, with 401.'}
 
   responses:
     Changed:
@@ -1396,22 +1965,95 @@ components:
         X-Etcd-Cluster-Id: {$ref: '#/components/headers/X-Etcd-Cluster-Id'}
         X-Raft-Index: {$ref: '#/components/headers/X-Raft-Index'}
         X-Raft-Term: {$ref: '#/components/headers/X-Raft-Term'}
+        X-Etcd-Event: {$ref: '#/components/headers/X-Etcd-Event'}
         X-Etcd-Replayed: {$ref: '#/components/headers/X-Etcd-Replayed'}
         X-Etcd-Hazards: {schema: {type: string}, description: 'The changed keys with each hazard: `lease=2,orphan=1`.'}
         X-Etcd-Steps: {schema: {type: string}, description: 'What to do first outside the store, for people.'}
         X-Etcd-Permanent: {schema: {type: integer}, description: 'In a dry run, the keys that would lose their lease.'}
       content:
+        application/json: {schema: {$ref: '#/components/schemas/Revert'}}
         application/x-ndjson:
-          schema:
+          schema: {$ref: '#/components/schemas/JsonLines'}
+          x-itemSchema:
             anyOf:
               - $ref: '#/components/schemas/Plan'
               - $ref: '#/components/schemas/Source'
               - $ref: '#/components/schemas/Conflict'
               - $ref: '#/components/schemas/Difference'
-        application/json: {schema: {$ref: '#/components/schemas/Revert'}}
+    Watched:
+      description: One event, or a stream.
+      headers:
+        X-Etcd-Index: {$ref: '#/components/headers/X-Etcd-Index'}
+        X-Etcd-Time: {$ref: '#/components/headers/X-Etcd-Time'}
+        X-Etcd-Cluster-Id: {$ref: '#/components/headers/X-Etcd-Cluster-Id'}
+        X-Raft-Index: {$ref: '#/components/headers/X-Raft-Index'}
+        X-Raft-Term: {$ref: '#/components/headers/X-Raft-Term'}
+        X-Etcd-Ignored: {$ref: '#/components/headers/X-Etcd-Ignored'}
+        X-Etcd-Event: {$ref: '#/components/headers/X-Etcd-Event'}
+        X-Etcd-Prefix: {$ref: '#/components/headers/X-Etcd-Prefix'}
+        X-Accel-Buffering: {$ref: '#/components/headers/X-Accel-Buffering'}
+      content:
+        application/json: {schema: {$ref: '#/components/schemas/Change'}}
+        application/x-ndjson:
+          schema: {$ref: '#/components/schemas/JsonLines'}
+          x-itemSchema:
+            anyOf:
+              - $ref: '#/components/schemas/Event'
+              - $ref: '#/components/schemas/Bookmark'
+              - $ref: '#/components/schemas/CaughtUp'
+              - $ref: '#/components/schemas/StreamError'
+        text/event-stream: {schema: {$ref: '#/components/schemas/ServerSentEvents'}}
+    NoEvent:
+      description: Nothing has happened within the timeout, or the machine stops.
+      headers:
+        X-Etcd-Index: {$ref: '#/components/headers/X-Etcd-Index'}
+        X-Etcd-Time: {$ref: '#/components/headers/X-Etcd-Time'}
+        X-Etcd-Cluster-Id: {$ref: '#/components/headers/X-Etcd-Cluster-Id'}
+        X-Raft-Index: {$ref: '#/components/headers/X-Raft-Index'}
+        X-Raft-Term: {$ref: '#/components/headers/X-Raft-Term'}
+        X-Etcd-Ignored: {$ref: '#/components/headers/X-Etcd-Ignored'}
+        X-Etcd-Event: {$ref: '#/components/headers/X-Etcd-Event'}
+        X-Etcd-Prefix: {$ref: '#/components/headers/X-Etcd-Prefix'}
+    RetentionChanged:
+      description: The setting.
+      headers:
+        X-Etcd-Index: {$ref: '#/components/headers/X-Etcd-Index'}
+        X-Etcd-Time: {$ref: '#/components/headers/X-Etcd-Time'}
+        X-Etcd-Cluster-Id: {$ref: '#/components/headers/X-Etcd-Cluster-Id'}
+        X-Raft-Index: {$ref: '#/components/headers/X-Raft-Index'}
+        X-Raft-Term: {$ref: '#/components/headers/X-Raft-Term'}
+        X-Etcd-Event: {$ref: '#/components/headers/X-Etcd-Event'}
+      content:
+        application/json: {schema: {$ref: '#/components/schemas/Retention'}}
+    Done:
+      description: The change is made.
+      headers:
+        X-Etcd-Index: {$ref: '#/components/headers/X-Etcd-Index'}
+        X-Etcd-Time: {$ref: '#/components/headers/X-Etcd-Time'}
+        X-Etcd-Cluster-Id: {$ref: '#/components/headers/X-Etcd-Cluster-Id'}
+        X-Raft-Index: {$ref: '#/components/headers/X-Raft-Index'}
+        X-Raft-Term: {$ref: '#/components/headers/X-Raft-Term'}
+    SettingChanged:
+      description: The change of the key below `/_etcd` that stores the setting.
+      headers:
+        X-Etcd-Index: {$ref: '#/components/headers/X-Etcd-Index'}
+        X-Etcd-Time: {$ref: '#/components/headers/X-Etcd-Time'}
+        X-Etcd-Cluster-Id: {$ref: '#/components/headers/X-Etcd-Cluster-Id'}
+        X-Raft-Index: {$ref: '#/components/headers/X-Raft-Index'}
+        X-Raft-Term: {$ref: '#/components/headers/X-Raft-Term'}
+        X-Etcd-Event: {$ref: '#/components/headers/X-Etcd-Event'}
+        X-Etcd-Replayed: {$ref: '#/components/headers/X-Etcd-Replayed'}
+      content:
+        application/json: {schema: {$ref: '#/components/schemas/Change'}}
     Text:
       description: Plain text.
-      headers: *read
+      headers:
+        X-Etcd-Index: {$ref: '#/components/headers/X-Etcd-Index'}
+        X-Etcd-Time: {$ref: '#/components/headers/X-Etcd-Time'}
+        X-Etcd-Cluster-Id: {$ref: '#/components/headers/X-Etcd-Cluster-Id'}
+        X-Raft-Index: {$ref: '#/components/headers/X-Raft-Index'}
+        X-Raft-Term: {$ref: '#/components/headers/X-Raft-Term'}
+        X-Etcd-Ignored: {$ref: '#/components/headers/X-Etcd-Ignored'}
       content:
         text/plain: {schema: {type: string}}
     Error:
@@ -1429,27 +2071,153 @@ components:
         * 431: the request line and the headers exceed 16 KiB or 100 fields
         * 500: the machine cannot use its files
         * 503: the machine or the cluster cannot serve the request now
-      headers: *error
+      headers:
+        X-Etcd-Error: {$ref: '#/components/headers/X-Etcd-Error'}
+        X-Etcd-Hint: {$ref: '#/components/headers/X-Etcd-Hint'}
+        X-Etcd-Condition: {$ref: '#/components/headers/X-Etcd-Condition'}
+        X-Etcd-Gap: {$ref: '#/components/headers/X-Etcd-Gap'}
+        X-Etcd-Replayed: {$ref: '#/components/headers/X-Etcd-Replayed'}
+        X-Etcd-Prefix: {$ref: '#/components/headers/X-Etcd-Prefix'}
+        X-Etcd-Ignored: {$ref: '#/components/headers/X-Etcd-Ignored'}
+        X-Etcd-Event: {$ref: '#/components/headers/X-Etcd-Event'}
+        X-Etcd-Index: {$ref: '#/components/headers/X-Etcd-Index'}
+        X-Etcd-Time: {$ref: '#/components/headers/X-Etcd-Time'}
+        X-Etcd-Cluster-Id: {$ref: '#/components/headers/X-Etcd-Cluster-Id'}
+        X-Raft-Index: {$ref: '#/components/headers/X-Raft-Index'}
+        X-Raft-Term: {$ref: '#/components/headers/X-Raft-Term'}
+        Retry-After: {$ref: '#/components/headers/Retry-After'}
+        Allow: {$ref: '#/components/headers/Allow'}
+        WWW-Authenticate: {$ref: '#/components/headers/WWW-Authenticate'}
       content:
         text/plain: {schema: {type: string}}
     NotFound:
-      $ref: '#/components/responses/Error'
       description: The key, name or path does not exist. `X-Etcd-Error` says which.
+      headers:
+        X-Etcd-Error: {$ref: '#/components/headers/X-Etcd-Error'}
+        X-Etcd-Hint: {$ref: '#/components/headers/X-Etcd-Hint'}
+        X-Etcd-Condition: {$ref: '#/components/headers/X-Etcd-Condition'}
+        X-Etcd-Gap: {$ref: '#/components/headers/X-Etcd-Gap'}
+        X-Etcd-Replayed: {$ref: '#/components/headers/X-Etcd-Replayed'}
+        X-Etcd-Prefix: {$ref: '#/components/headers/X-Etcd-Prefix'}
+        X-Etcd-Ignored: {$ref: '#/components/headers/X-Etcd-Ignored'}
+        X-Etcd-Event: {$ref: '#/components/headers/X-Etcd-Event'}
+        X-Etcd-Index: {$ref: '#/components/headers/X-Etcd-Index'}
+        X-Etcd-Time: {$ref: '#/components/headers/X-Etcd-Time'}
+        X-Etcd-Cluster-Id: {$ref: '#/components/headers/X-Etcd-Cluster-Id'}
+        X-Raft-Index: {$ref: '#/components/headers/X-Raft-Index'}
+        X-Raft-Term: {$ref: '#/components/headers/X-Raft-Term'}
+      content:
+        text/plain: {schema: {type: string}}
     Conflict:
-      $ref: '#/components/responses/Error'
       description: The state of the keys or the cluster prevents the change, or a plan is outdated.
+      headers:
+        X-Etcd-Error: {$ref: '#/components/headers/X-Etcd-Error'}
+        X-Etcd-Hint: {$ref: '#/components/headers/X-Etcd-Hint'}
+        X-Etcd-Condition: {$ref: '#/components/headers/X-Etcd-Condition'}
+        X-Etcd-Gap: {$ref: '#/components/headers/X-Etcd-Gap'}
+        X-Etcd-Replayed: {$ref: '#/components/headers/X-Etcd-Replayed'}
+        X-Etcd-Prefix: {$ref: '#/components/headers/X-Etcd-Prefix'}
+        X-Etcd-Ignored: {$ref: '#/components/headers/X-Etcd-Ignored'}
+        X-Etcd-Event: {$ref: '#/components/headers/X-Etcd-Event'}
+        X-Etcd-Index: {$ref: '#/components/headers/X-Etcd-Index'}
+        X-Etcd-Time: {$ref: '#/components/headers/X-Etcd-Time'}
+        X-Etcd-Cluster-Id: {$ref: '#/components/headers/X-Etcd-Cluster-Id'}
+        X-Raft-Index: {$ref: '#/components/headers/X-Raft-Index'}
+        X-Raft-Term: {$ref: '#/components/headers/X-Raft-Term'}
+      content:
+        text/plain: {schema: {type: string}}
     Gone:
-      $ref: '#/components/responses/Error'
       description: That history is no longer kept, is erased, or is in a gap of a mirror.
+      headers:
+        X-Etcd-Error: {$ref: '#/components/headers/X-Etcd-Error'}
+        X-Etcd-Hint: {$ref: '#/components/headers/X-Etcd-Hint'}
+        X-Etcd-Condition: {$ref: '#/components/headers/X-Etcd-Condition'}
+        X-Etcd-Gap: {$ref: '#/components/headers/X-Etcd-Gap'}
+        X-Etcd-Replayed: {$ref: '#/components/headers/X-Etcd-Replayed'}
+        X-Etcd-Prefix: {$ref: '#/components/headers/X-Etcd-Prefix'}
+        X-Etcd-Ignored: {$ref: '#/components/headers/X-Etcd-Ignored'}
+        X-Etcd-Event: {$ref: '#/components/headers/X-Etcd-Event'}
+        X-Etcd-Index: {$ref: '#/components/headers/X-Etcd-Index'}
+        X-Etcd-Time: {$ref: '#/components/headers/X-Etcd-Time'}
+        X-Etcd-Cluster-Id: {$ref: '#/components/headers/X-Etcd-Cluster-Id'}
+        X-Raft-Index: {$ref: '#/components/headers/X-Raft-Index'}
+        X-Raft-Term: {$ref: '#/components/headers/X-Raft-Term'}
+      content:
+        text/plain: {schema: {type: string}}
     PreconditionFailed:
-      $ref: '#/components/responses/Error'
       description: '`If-Match` or `If-None-Match` does not hold.'
+      headers:
+        X-Etcd-Error: {$ref: '#/components/headers/X-Etcd-Error'}
+        X-Etcd-Hint: {$ref: '#/components/headers/X-Etcd-Hint'}
+        X-Etcd-Condition: {$ref: '#/components/headers/X-Etcd-Condition'}
+        X-Etcd-Gap: {$ref: '#/components/headers/X-Etcd-Gap'}
+        X-Etcd-Replayed: {$ref: '#/components/headers/X-Etcd-Replayed'}
+        X-Etcd-Prefix: {$ref: '#/components/headers/X-Etcd-Prefix'}
+        X-Etcd-Ignored: {$ref: '#/components/headers/X-Etcd-Ignored'}
+        X-Etcd-Event: {$ref: '#/components/headers/X-Etcd-Event'}
+        X-Etcd-Index: {$ref: '#/components/headers/X-Etcd-Index'}
+        X-Etcd-Time: {$ref: '#/components/headers/X-Etcd-Time'}
+        X-Etcd-Cluster-Id: {$ref: '#/components/headers/X-Etcd-Cluster-Id'}
+        X-Raft-Index: {$ref: '#/components/headers/X-Raft-Index'}
+        X-Raft-Term: {$ref: '#/components/headers/X-Raft-Term'}
+      content:
+        text/plain: {schema: {type: string}}
     OutcomeUnknown:
-      $ref: '#/components/responses/Error'
       description: The write may or may not have happened.
+      headers:
+        X-Etcd-Error: {$ref: '#/components/headers/X-Etcd-Error'}
+        X-Etcd-Hint: {$ref: '#/components/headers/X-Etcd-Hint'}
+        X-Etcd-Condition: {$ref: '#/components/headers/X-Etcd-Condition'}
+        X-Etcd-Gap: {$ref: '#/components/headers/X-Etcd-Gap'}
+        X-Etcd-Replayed: {$ref: '#/components/headers/X-Etcd-Replayed'}
+        X-Etcd-Prefix: {$ref: '#/components/headers/X-Etcd-Prefix'}
+        X-Etcd-Ignored: {$ref: '#/components/headers/X-Etcd-Ignored'}
+        X-Etcd-Event: {$ref: '#/components/headers/X-Etcd-Event'}
+        X-Etcd-Index: {$ref: '#/components/headers/X-Etcd-Index'}
+        X-Etcd-Time: {$ref: '#/components/headers/X-Etcd-Time'}
+        X-Etcd-Cluster-Id: {$ref: '#/components/headers/X-Etcd-Cluster-Id'}
+        X-Raft-Index: {$ref: '#/components/headers/X-Raft-Index'}
+        X-Raft-Term: {$ref: '#/components/headers/X-Raft-Term'}
+      content:
+        text/plain: {schema: {type: string}}
+    WatchGone:
+      description: |
+        The watch cannot start there: that history is no longer kept, `after` is beyond the newest event, or `cluster`
+        names another cluster. Read the keys again, and watch from that response.
+      headers:
+        X-Etcd-Error: {$ref: '#/components/headers/X-Etcd-Error'}
+        X-Etcd-Hint: {$ref: '#/components/headers/X-Etcd-Hint'}
+        X-Etcd-Condition: {$ref: '#/components/headers/X-Etcd-Condition'}
+        X-Etcd-Gap: {$ref: '#/components/headers/X-Etcd-Gap'}
+        X-Etcd-Replayed: {$ref: '#/components/headers/X-Etcd-Replayed'}
+        X-Etcd-Prefix: {$ref: '#/components/headers/X-Etcd-Prefix'}
+        X-Etcd-Ignored: {$ref: '#/components/headers/X-Etcd-Ignored'}
+        X-Etcd-Event: {$ref: '#/components/headers/X-Etcd-Event'}
+        X-Etcd-Index: {$ref: '#/components/headers/X-Etcd-Index'}
+        X-Etcd-Time: {$ref: '#/components/headers/X-Etcd-Time'}
+        X-Etcd-Cluster-Id: {$ref: '#/components/headers/X-Etcd-Cluster-Id'}
+        X-Raft-Index: {$ref: '#/components/headers/X-Raft-Index'}
+        X-Raft-Term: {$ref: '#/components/headers/X-Raft-Term'}
+      content:
+        text/plain: {schema: {type: string}}
     NoSpace:
-      $ref: '#/components/responses/Error'
       description: The disk is nearly full, the data limit is reached, or a quota would be exceeded.
+      headers:
+        X-Etcd-Error: {$ref: '#/components/headers/X-Etcd-Error'}
+        X-Etcd-Hint: {$ref: '#/components/headers/X-Etcd-Hint'}
+        X-Etcd-Condition: {$ref: '#/components/headers/X-Etcd-Condition'}
+        X-Etcd-Gap: {$ref: '#/components/headers/X-Etcd-Gap'}
+        X-Etcd-Replayed: {$ref: '#/components/headers/X-Etcd-Replayed'}
+        X-Etcd-Prefix: {$ref: '#/components/headers/X-Etcd-Prefix'}
+        X-Etcd-Ignored: {$ref: '#/components/headers/X-Etcd-Ignored'}
+        X-Etcd-Event: {$ref: '#/components/headers/X-Etcd-Event'}
+        X-Etcd-Index: {$ref: '#/components/headers/X-Etcd-Index'}
+        X-Etcd-Time: {$ref: '#/components/headers/X-Etcd-Time'}
+        X-Etcd-Cluster-Id: {$ref: '#/components/headers/X-Etcd-Cluster-Id'}
+        X-Raft-Index: {$ref: '#/components/headers/X-Raft-Index'}
+        X-Raft-Term: {$ref: '#/components/headers/X-Raft-Term'}
+      content:
+        text/plain: {schema: {type: string}}
 
   schemas:
     Count: {type: integer, format: int64, minimum: 0}
@@ -1475,6 +2243,7 @@ components:
       type: array
       description: '`*` is any text within one part of a key, and `**` any parts.'
       items: {type: string, examples: ['/app/*/port']}
+    JsonLines: {type: string, format: binary, description: One JSON object on each line.}
     ServerSentEvents:
       type: string
       description: Each `data` is one of the JSON lines, and each `id` an event number.
@@ -1492,6 +2261,17 @@ components:
         ttl: {type: integer, description: The whole seconds until it expires.}
         index: {$ref: '#/components/schemas/Count', description: The last command of the state that is shown.}
         erased: {$ref: '#/components/schemas/Erased'}
+    KeyOrDirectory:
+      description: A key, or the children of a directory.
+      oneOf:
+        - $ref: '#/components/schemas/Entry'
+        - {type: array, items: {$ref: '#/components/schemas/DirectoryEntry'}}
+    # OpenAPI Generator would import `Entry` twice for `KeyOrDirectory`, which does not compile.
+    DirectoryEntry:
+      description: A child of a directory.
+      allOf:
+        - $ref: '#/components/schemas/Entry'
+        - {type: object}
     Child:
       type: object
       required: [Key, Value, Type]
@@ -1556,6 +2336,15 @@ components:
       properties:
         action: {type: string, enum: [BOOKMARK, STATE]}
         key: {$ref: '#/components/schemas/Key'}
+        index: {$ref: '#/components/schemas/Count'}
+        event: {$ref: '#/components/schemas/Count', description: Absent while the watch waits for its `index`.}
+        time: {$ref: '#/components/schemas/Time'}
+    CaughtUp:
+      type: object
+      description: The end of the past in a stream with `caught_up`. The stream can resume from its position.
+      required: [action]
+      properties:
+        action: {type: string, enum: [CAUGHT_UP]}
         index: {$ref: '#/components/schemas/Count'}
         event: {$ref: '#/components/schemas/Count', description: Absent while the watch waits for its `index`.}
         time: {$ref: '#/components/schemas/Time'}
@@ -1701,7 +2490,7 @@ components:
             type: object
             required: [sign, text]
             properties:
-              sign: {type: string, enum: ['-', '+', ' ']}
+              sign: {type: string, pattern: '^[-+ ]$', description: 'A minus, a plus or a space.'}
               text: {type: string}
         masked: {type: boolean, description: Secrets were masked.}
 
@@ -1713,13 +2502,25 @@ components:
         exact: {type: array, items: {type: string}, description: The same for keys as they are written.}
         match: {$ref: '#/components/schemas/Patterns'}
         all: {type: boolean, description: 'All keys, also those without a leading slash.'}
-        at: {$ref: '#/components/schemas/PointInTime', description: Undo everything after it.}
-        from: {$ref: '#/components/schemas/PointInTime', description: Undo the commands from here on.}
-        to: {$ref: '#/components/schemas/PointInTime', description: 'With `from`, the last of them.'}
-        by: {$ref: '#/components/schemas/Name', description: 'With `from`, only those of this user.'}
+        at:
+          type: string
+          description: 'Undo everything after this point in time.'
+          pattern: '^([0-9]+|rev:[0-9]+|[0-9]{4}-.+|-([0-9]+[smhdw])+)$'
+          examples: ['41', '-1h30m']
+        from:
+          type: string
+          description: 'Undo the commands from this point in time on.'
+          pattern: '^([0-9]+|rev:[0-9]+|[0-9]{4}-.+|-([0-9]+[smhdw])+)$'
+          examples: ['41', '-1h30m']
+        to:
+          type: string
+          description: 'With `from`, the point in time of the last of them.'
+          pattern: '^([0-9]+|rev:[0-9]+|[0-9]{4}-.+|-([0-9]+[smhdw])+)$'
+          examples: ['41', '-1h30m']
+        by: {type: string, minLength: 1, description: 'With `from`, only those of this user.'}
         deleted: {type: boolean, description: Only bring back deleted keys.}
         leases: {type: boolean, description: Give keys their leases back.}
-        if_index: {$ref: '#/components/schemas/Count', description: Refuse if a key has changed after this command.}
+        if_index: {type: integer, format: int64, minimum: 0, description: Refuse if a key has changed after this command.}
         dry_run: {type: boolean, description: Only list the changes and the conflicts.}
         timeout: {type: number, minimum: 0, default: 60, description: Seconds to wait.}
     Revert:

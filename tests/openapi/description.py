@@ -60,7 +60,8 @@ class Operation:
             assert not response.body, "the response must have no body"
             return
         assert response.content_type in described["content"], f"type {response.content_type} is not described"
-        schema = described["content"][response.content_type].get("schema", {})
+        content = described["content"][response.content_type]
+        schema = content["x-itemSchema"] if response.content_type == NDJSON else content.get("schema", {})
         for document in self.parse(response):
             validate(schema, document)
 
@@ -80,7 +81,9 @@ def load() -> Node:
 
     An object may have no other fields than its own, and `default` is replaced by the statuses that it lists.
     """
-    root = yaml.safe_load(FILE.read_text())
+    text = FILE.read_text()
+    assert not any(isinstance(it, yaml.AliasToken) for it in yaml.scan(text)), "OpenAPI Generator refuses many aliases"
+    root = yaml.safe_load(text)
     description = expand(root, root)
     common = re.findall(r"^\* (\d{3}):", root["components"]["responses"]["Error"]["description"], re.MULTILINE)
     for _, _, operation in each_operation(description):
@@ -146,7 +149,7 @@ def check_headers(described: dict[str, Node], headers: dict[str, str]) -> None:
             schema = described[name]["schema"]
             validate(schema, text if schema["type"] == "string" else json.loads(text))
         else:
-            assert not name.startswith(("x-etcd-", "x-raft-")), f"header {name} is not described"
+            assert not name.startswith(("x-etcd-", "x-raft-", "x-accel-")), f"header {name} is not described"
 
 
 def validate(schema: Node, document: Node) -> None:

@@ -20,6 +20,11 @@ def before_call(_context: object, case: Any, _options: object) -> None:
     if "key" in (case.path_parameters or {}) and choices.random() < SIMPLIFIED_SHARE:
         simplify(case, choices)
 
+    # Without a prefix, the request is one of getKey, for the root.
+    prefix = (case.query or {}).get("prefix")
+    if (case.method.upper(), case.path) == ("GET", "/v1/keys") and not (isinstance(prefix, str) and prefix):
+        case.query = (case.query or {}) | {"prefix": "/"}
+
     # These requests may wait for an event or an index.
     query = case.query or {}
     if case.path.startswith("/v1/watch/") or "stream" in query or "min_index" in query:

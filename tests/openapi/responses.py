@@ -11,7 +11,7 @@ import json
 import socket
 import tempfile
 from pathlib import Path
-from urllib.parse import quote, urlencode
+from urllib.parse import quote, unquote, urlencode
 
 from description import NDJSON, Node, Response, operations
 from machine import TIMEOUT_SECONDS, Machine, running, wait_for
@@ -88,6 +88,7 @@ def main() -> None:
             write_keys(client)
             read_keys(client)
             watch_keys(client)
+            resume_streams(client)
             read_history(client)
             undo_changes(client)
             erase_values(client)
@@ -134,9 +135,14 @@ def write_keys(client: Client) -> None:
 
     client.call("setKey", "old/c", value="1")
     client.call("deleteKey", "old/a/b", prevValue="1")
+    assert "x-etcd-hint" in client.call("deleteKey", "old/a", status=400).headers
     client.call("deleteKey", "old/a", dir=True)
     client.call("deleteKey", "old", recursive=True)
     client.call("deleteKey", "old", status=404)
+
+    client.call("setExactKey", exact="service/web", value="1")
+    client.call("setExactKeyByPost", exact="service/web", value="2", prevValue="1")
+    client.call("deleteExactKey", exact="service/web")
 
 
 def read_keys(client: Client) -> None:
@@ -146,12 +152,16 @@ def read_keys(client: Client) -> None:
     client.call("getKey", "app/port", raw=True)
     client.call("getKey", "app/logo", raw=True)
     client.call("getKey", "app", recursive=True, match="PORT", ignore_case=True, leases=True)
-    client.call("getKey", "app", recursive=True, children=True)
+    client.call("getKey", "app", recursive="True", children=True)
     client.call("getKey", "", prefix="/app/", unknown="1")
     client.call("getKey", "none", status=404)
     client.call("getKey", "", prefix="/app/", min_index=10**9, timeout=0.01, status=503)
     client.with_headers({"If-None-Match": "*"}).call("getKey", "app/port", status=304)
     client.with_headers({"If-Match": '"a"'}).call("getKey", "app/port", status=412)
+
+    client.call("listKeys", prefix="/app/", match="PORT", ignore_case=True, leases=True, stale=True, timeout=5)
+    page = client.call("listKeys", prefix="/app/", limit=1, min_index=1)
+    client.call("listKeys", prefix="/app/", start=unquote(page.headers["x-etcd-next"]), at=page.headers["x-etcd-index"])
 
     client.call("listDirectory", "app", stale=True, timeout=5)
     client.call("listDirectory", "/", exact="/app", limit=1, start="db", at="-0s", min_index=1)
@@ -177,6 +187,19 @@ def watch_keys(client: Client) -> None:
     client.call("streamFeed", after="", start="3", prefix="/", timeout=5)
     client.call("streamPulse", prefix="/app", timeout=5)
     client.with_headers(SERVER_SENT_EVENTS).call("streamPulse", exact="")
+
+
+def resume_streams(client: Client) -> None:
+    cluster = client.call("getKey", "app").headers["x-etcd-cluster-id"]
+    for name, own in (("watch", {}), ("getKey", {"recursive": True})):
+        fields: dict[str, Node] = {**own, "stream": True, "timeout": 1}
+        stream = client.call(name, "app", after=0, cluster=cluster, caught_up=True, **fields)
+        assert stream.documents()[-1]["action"] == "CAUGHT_UP"
+        client.call(name, "app", after=0, cluster="other", status=410, **fields)
+        client.call(name, "app", after=10**9, status=410, **fields)
+
+    client.call("watch", "app", index=10**9, stream=True, caught_up=True, timeout=0.1)
+    assert "x-etcd-event" not in client.call("watch", "app", index=10**9, timeout=0, status=204).headers
 
 
 def read_history(client: Client) -> None:
