@@ -9,7 +9,7 @@
 //! ```
 //!
 //! That is format 2. From log format 9 on, a checkpoint has format 3: after the first line, each item is
-//! [packed](etcd_log::pack), and follows its length, four bytes in little-endian order.
+//! [packed](crate::pack), and follows its length, four bytes in little-endian order.
 //!
 //! The hash covers the compressed lines, and the `preamble` that some files have before them.
 //! It is stored in a frame that zstd skips, so `zstd -dc`
