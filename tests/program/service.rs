@@ -4,6 +4,7 @@
 use std::fs;
 use std::io::{BufRead as _, BufReader};
 use std::os::unix::process::ExitStatusExt as _;
+use std::path::Path;
 use std::process::{Command, Stdio};
 
 use tempfile::TempDir;
@@ -130,6 +131,18 @@ fn image_and_package_have_ca_certificates() {
     let manifest: toml::Table = toml::from_str(include_str!("../../Cargo.toml")).unwrap();
     let depends = manifest["package"]["metadata"]["deb"]["depends"].as_str().unwrap();
     assert!(depends.split(", ").any(|package| package == "ca-certificates"), "{depends}");
+}
+
+/// If an operator has edited such a file, and the new package has another one than the old package, dpkg stops
+/// the upgrade with a question. So describe new settings in the manual, and not in these files.
+#[test]
+fn configuration_files_of_the_packages_never_change() {
+    // The files of 0.8.0, with their CRC-32C.
+    let released = [("ops/etcd.toml", 0xb220_cd49), ("ops/etcd-mirror.env", 0xf242_d51f)];
+    for (file, checksum) in released {
+        let bytes = fs::read(Path::new(env!("CARGO_MANIFEST_DIR")).join(file)).unwrap();
+        assert_eq!(crc32c::crc32c(&bytes), checksum, "{file} differs from that of 0.8.0");
+    }
 }
 
 /// Checked by systemd itself. Older versions do not know the newest settings.
