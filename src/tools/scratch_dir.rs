@@ -14,6 +14,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::util::files::if_found;
 use crate::util::lock::lock;
+use crate::util::os::is_signal_ignored;
 
 /// The signals that ask a program to end.
 const SIGNALS: [SignalKind; 4] =
@@ -76,7 +77,7 @@ impl Drop for ScratchDir {
 fn handle_signals() -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
     let mut signals = Vec::new();
-    for kind in SIGNALS.into_iter().filter(|kind| !is_ignored(*kind)) {
+    for kind in SIGNALS.into_iter().filter(|kind| !is_signal_ignored(*kind)) {
         let _entered = runtime.enter();
         signals.push((kind, signal(kind)?));
     }
@@ -86,14 +87,6 @@ fn handle_signals() -> io::Result<()> {
         kind.map_or(Poll::Pending, Poll::Ready)
     });
     thread::Builder::new().spawn(move || remove_all_and_exit(runtime.block_on(received))).map(drop)
-}
-
-/// Returns whether the program was started to ignore a signal, as by `nohup`. Only Linux tells that.
-fn is_ignored(kind: SignalKind) -> bool {
-    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
-    mask.is_some_and(|mask| mask & (1 << (kind.as_raw_value() - 1)) != 0)
 }
 
 #[expect(clippy::exit, reason = "the command may be blocked in a read")]

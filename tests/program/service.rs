@@ -10,7 +10,7 @@ use std::process::{Command, Stdio};
 use tempfile::TempDir;
 
 use crate::support::require::{Tool, probe, require};
-use crate::support::{Server, etcd, eventually};
+use crate::support::{Server, etcd, eventually, program, signal};
 
 const UNIT: &str = include_str!("../../ops/etcd.service");
 
@@ -96,6 +96,41 @@ fn hangup_stops_a_tool() {
     }
     let expected = if is_ignored { 15 } else { 1 };
     assert_eq!(tool.wait().unwrap().signal(), Some(expected));
+}
+
+/// The current program with these arguments, started by `nohup`.
+fn nohup(args: &[&str]) -> Command {
+    program(Path::new("nohup"), &[&[env!("CARGO_BIN_EXE_etcd")][..], args].concat())
+}
+
+#[test]
+fn nohup_protects_a_holder_and_its_command() {
+    let dir = TempDir::new().unwrap();
+    let server = Server::start(dir.path());
+    for args in [&["lock", "/lock"][..], &["register", "/service", "x"]] {
+        let mut command = nohup(args);
+        command.args(["-u", &server.url, "--", "sh", "-c", "echo $$; cat; exit 3"]);
+        let mut holder = command.stdin(Stdio::piped()).spawn().unwrap();
+        let line = BufReader::new(holder.stdout.as_mut().unwrap()).lines().next();
+        let shell: u32 = line.unwrap().unwrap().parse().unwrap();
+
+        for process in [holder.id(), shell] {
+            assert!(has_hangup(process, "SigIgn"), "{args:?}");
+            signal(process, "-HUP");
+        }
+        // Waiting closes the input, which ends the command.
+        assert_eq!(holder.wait().unwrap().code(), Some(3), "{args:?}");
+    }
+}
+
+#[test]
+fn machine_reloads_in_spite_of_nohup() {
+    let dir = TempDir::new().unwrap();
+    let server = Server::start_command(nohup(&["-c", "0", "-s", "0", "-d"]).arg(dir.path()));
+    eventually("the machine has logged the signal", || {
+        server.signal("-HUP");
+        server.new_log_lines().iter().any(|line| line.contains("received SIGHUP"))
+    });
 }
 
 /// Returns the values of a setting in a section of the unit.

@@ -17,7 +17,7 @@ use tokio::signal::unix::{self, SignalKind, signal};
 use tokio::time::{Instant, sleep};
 
 use super::error::KeyError;
-use crate::util::os::children_of;
+use crate::util::os::{children_of, is_signal_ignored};
 
 /// The interval at which the end of child processes is checked.
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
@@ -180,17 +180,21 @@ pub(super) struct Signals(Vec<(Signal, unix::Signal)>);
 
 impl Signals {
     /// Starts to receive signals, which no longer end this program.
+    ///
+    /// An ignored HUP stays ignored, so that commands inherit that from `nohup`. The same is not done for INT and
+    /// QUIT: a script ignores them in each background job, and may still send them to stop this program.
     pub(super) fn receive() -> io::Result<Self> {
-        let all = [
-            (Signal::HUP, SignalKind::hangup()),
-            (Signal::INT, SignalKind::interrupt()),
-            (Signal::QUIT, SignalKind::quit()),
-            (Signal::TERM, SignalKind::terminate()),
-            (Signal::USR1, SignalKind::user_defined1()),
-            (Signal::USR2, SignalKind::user_defined2()),
+        let mut all = vec![
+            (Signal::INT, signal(SignalKind::interrupt())?),
+            (Signal::QUIT, signal(SignalKind::quit())?),
+            (Signal::TERM, signal(SignalKind::terminate())?),
+            (Signal::USR1, signal(SignalKind::user_defined1())?),
+            (Signal::USR2, signal(SignalKind::user_defined2())?),
         ];
-        let all = all.into_iter().map(|(name, kind)| Ok((name, signal(kind)?)));
-        all.collect::<io::Result<_>>().map(Self)
+        if !is_signal_ignored(SignalKind::hangup()) {
+            all.push((Signal::HUP, signal(SignalKind::hangup())?));
+        }
+        Ok(Self(all))
     }
 
     /// Waits for the next signal. Cancelling this call loses none.

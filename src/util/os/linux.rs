@@ -16,6 +16,7 @@ use socket2::SockRef;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::net::TcpStream;
+use tokio::signal::unix::SignalKind;
 use tokio::time::Instant;
 
 use super::FileSystemKind;
@@ -42,6 +43,14 @@ pub(crate) fn total_memory() -> Option<u64> {
 pub(crate) fn children_of(id: Pid) -> Vec<Pid> {
     let children = fs::read_to_string(format!("/proc/{id}/task/{id}/children")).unwrap_or_default();
     children.split_whitespace().filter_map(|id| Pid::from_raw(id.parse().ok()?)).collect()
+}
+
+/// Returns whether this process ignores a signal, as after `nohup`. A handler ends that for good.
+pub(crate) fn is_signal_ignored(kind: SignalKind) -> bool {
+    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
+    mask.is_some_and(|mask| mask & (1 << (kind.as_raw_value() - 1)) != 0)
 }
 
 /// Creates a file without a name. It is in memory.

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use rustix::process::Pid;
 use tokio::net::TcpStream;
+use tokio::signal::unix::SignalKind;
 use tokio::time::{Instant, sleep_until};
 
 use super::FileSystemKind;
@@ -29,6 +30,14 @@ pub(crate) fn total_memory() -> Option<u64> {
 pub(crate) fn children_of(id: Pid) -> Vec<Pid> {
     let children = output_of("/usr/bin/pgrep", &["-P", &id.to_string()]);
     children.split_whitespace().filter_map(|id| Pid::from_raw(id.parse().ok()?)).collect()
+}
+
+/// Returns whether this process ignores a signal, as after `nohup`. A handler ends that for good.
+pub(crate) fn is_signal_ignored(kind: SignalKind) -> bool {
+    // A shell inherits that, and then cannot trap the signal.
+    let number = kind.as_raw_value();
+    let script = format!("trap exit {number}; kill -{number} $$; echo ignored");
+    output_of("/bin/sh", &["-c", &script]) == "ignored"
 }
 
 /// Creates a file without a name. It is in the temporary directory.

@@ -12,13 +12,15 @@ mod macos;
 pub(crate) use file_system::FileSystemKind;
 #[cfg(target_os = "linux")]
 pub(crate) use linux::{
-    Timer, children_of, file_system_kind, host_name, limit_unsent_bytes, lower_thread_priority,
-    own_program, set_send_timeout, start_writeback, sync_file_system, total_memory, unnamed_file,
+    Timer, children_of, file_system_kind, host_name, is_signal_ignored, limit_unsent_bytes,
+    lower_thread_priority, own_program, set_send_timeout, start_writeback, sync_file_system,
+    total_memory, unnamed_file,
 };
 #[cfg(not(target_os = "linux"))]
 pub(crate) use macos::{
-    Timer, children_of, file_system_kind, host_name, limit_unsent_bytes, lower_thread_priority,
-    own_program, set_send_timeout, start_writeback, sync_file_system, total_memory, unnamed_file,
+    Timer, children_of, file_system_kind, host_name, is_signal_ignored, limit_unsent_bytes,
+    lower_thread_priority, own_program, set_send_timeout, start_writeback, sync_file_system,
+    total_memory, unnamed_file,
 };
 
 #[cfg(test)]
