@@ -1,15 +1,18 @@
 //! `etcd lock`: it runs a command while it holds a key, and ends the command if the lock is lost.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use std::fs;
+use std::fs::{self, File};
+use std::io::{BufRead as _, BufReader, Write as _};
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output};
+use std::process::{Child, Command, Output, Stdio};
 
 use tempfile::TempDir;
 
 use crate::support::cluster::Cluster;
-use crate::support::{Server, etcd, eventually, signal};
+use crate::support::process::process_number;
+use crate::support::require::{Tool, probe, require};
+use crate::support::{Server, etcd, eventually, program, signal};
 
 /// Starts a lock of `/lock` with a shell command.
 fn start(server: &Server, args: &[&str], script: &str) -> Child {
@@ -216,5 +219,186 @@ fn lock_outlasts_its_ttl_and_signals_reach_the_command() {
     assert_eq!(server.get("/v1/keys/lock").status, 200);
     signal(lock.id(), "-TERM");
     assert_eq!(lock.wait().unwrap().code(), Some(9));
+    assert_eq!(server.get("/v1/keys/lock").status, 404);
+}
+
+/// A lock whose command has started processes that a signal for its process group does not reach.
+struct Scattered {
+    server: Server,
+    holder: Child,
+    /// A process in a group of its own, and an orphan in another one, which ignores TERM.
+    descendants: [PathBuf; 2],
+    _dir: TempDir,
+}
+
+impl Scattered {
+    fn start(input: Stdio, ttl: &str) -> Self {
+        let dir = TempDir::new().unwrap();
+        let server = Server::start(&dir.path().join("data"));
+        let files = ["grouped", "orphan"].map(|name| dir.path().join(name));
+        let script = format!(
+            "(timeout 1000 sh -c 'trap \"\" TERM; {}' &); timeout 1000 sh -c '{}'; true",
+            endless(&files[1]),
+            endless(&files[0])
+        );
+        let args = ["lock", "/lock", "--ttl", ttl, "-u", &server.url, "--", "sh", "-c", &script];
+        let holder = etcd(&args).stdin(input).process_group(0).spawn().unwrap();
+        let descendants = files.map(|file| process_of(&file));
+        Self { server, holder, descendants, _dir: dir }
+    }
+
+    /// Checks that nothing is left when the holder reports the loss of its lock.
+    fn assert_ends_with_the_lock(mut self) {
+        self.server.delete("/v1/keys/lock");
+        assert_eq!(self.holder.wait().unwrap().code(), Some(7));
+        for process in &self.descendants {
+            assert!(!process.exists(), "{}", process.display());
+        }
+    }
+
+    /// Checks that all end after the process group of the holder was killed.
+    fn assert_ends_with_the_group_of_its_holder(mut self) {
+        let index = || self.server.get("/v1/keys/lock").number("x-etcd-index");
+        let first = index();
+        eventually("the holder has finished its start, and renews the lock", || index() > first);
+
+        let group = format!("-{}", self.holder.id());
+        assert!(Command::new("kill").args(["-KILL", "--", &group]).status().unwrap().success());
+        self.holder.wait().unwrap();
+        self.wait_for_descendants();
+    }
+
+    fn wait_for_descendants(&self) {
+        for process in &self.descendants {
+            until_ended(process);
+        }
+    }
+}
+
+/// Returns an input that is a terminal: the master of a new pseudoterminal.
+fn terminal() -> Stdio {
+    File::open("/dev/ptmx").unwrap().into()
+}
+
+/// Returns the id of a process from its directory.
+fn id_of(process: &Path) -> u32 {
+    process.file_name().unwrap().to_str().unwrap().parse().unwrap()
+}
+
+#[test]
+fn all_descendants_end_with_the_lock_without_a_terminal() {
+    Scattered::start(Stdio::null(), "6").assert_ends_with_the_lock();
+}
+
+#[test]
+fn all_descendants_end_with_the_lock_on_a_terminal() {
+    Scattered::start(terminal(), "6").assert_ends_with_the_lock();
+}
+
+#[test]
+fn all_descendants_end_with_a_killed_holder_without_a_terminal() {
+    Scattered::start(Stdio::null(), "4").assert_ends_with_the_group_of_its_holder();
+}
+
+/// The signal kills the command too, and so orphans all other processes.
+#[test]
+fn all_descendants_end_with_a_killed_holder_on_a_terminal() {
+    Scattered::start(terminal(), "4").assert_ends_with_the_group_of_its_holder();
+}
+
+#[test]
+fn all_descendants_end_if_the_holder_is_stopped() {
+    let mut job = Scattered::start(Stdio::null(), "4");
+    signal(job.holder.id(), "-STOP");
+    job.wait_for_descendants();
+    signal(job.holder.id(), "-CONT");
+    assert_eq!(job.holder.wait().unwrap().code(), Some(7));
+}
+
+/// A shell starts it, and then becomes the holder. So it is a child of the holder, and in its process group.
+#[test]
+fn process_beside_the_command_survives_the_lock() {
+    let dir = TempDir::new().unwrap();
+    let server = Server::start(&dir.path().join("data"));
+    let files = ["beside", "command"].map(|name| dir.path().join(name));
+    let script = format!("sh -c '{}' & exec \"$0\" \"$@\"", endless(&files[0]));
+    let mut shell = program(Path::new("sh"), &["-c", &script, env!("CARGO_BIN_EXE_etcd")]);
+    shell.args(["lock", "/lock", "--ttl", "6", "-u", &server.url, "--", "sh", "-c"]);
+    let mut holder = shell.arg(endless(&files[1])).stdin(terminal()).spawn().unwrap();
+    let [beside, command] = files.map(|file| process_of(&file));
+
+    server.delete("/v1/keys/lock");
+    assert_eq!(holder.wait().unwrap().code(), Some(7));
+    assert!(!command.exists());
+    assert!(!fs::read(beside.join("cmdline")).unwrap().is_empty());
+    signal(id_of(&beside), "-KILL");
+}
+
+#[test]
+fn orphans_are_reaped_and_may_outlast_a_command_that_exits() {
+    let dir = TempDir::new().unwrap();
+    let server = Server::start(&dir.path().join("data"));
+    let files = ["short", "long"].map(|name| dir.path().join(name));
+    let script =
+        format!("(sh -c '{}' & sh -c '{}' &); cat; exit 3", endless(&files[0]), endless(&files[1]));
+    let mut command = etcd(&["lock", "/lock", "-u", &server.url, "--", "sh", "-c", &script]);
+    let mut holder = command.stdin(Stdio::piped()).spawn().unwrap();
+    let [short, long] = files.map(|file| process_of(&file));
+
+    signal(id_of(&short), "-KILL");
+    eventually("no zombie is left", || !short.exists());
+    // Waiting closes the input, which ends the command.
+    assert_eq!(holder.wait().unwrap().code(), Some(3));
+    assert!(!fs::read(long.join("cmdline")).unwrap().is_empty());
+    signal(id_of(&long), "-KILL");
+}
+
+#[test]
+fn command_ends_if_its_guard_is_killed() {
+    let dir = TempDir::new().unwrap();
+    let server = Server::start(&dir.path().join("data"));
+    let file = dir.path().join("id");
+    // A signal that is passed on shows that the holder has finished its start.
+    let script = format!(
+        "trap '{}' USR1; echo > {}.begun; while :; do sleep 0.01; done",
+        endless(&file),
+        file.display()
+    );
+    let holder = start(&server, &[], &script);
+    eventually("the command runs", || file.with_extension("begun").exists());
+    signal(holder.id(), "-USR1");
+    let process = process_of(&file);
+
+    let guard = process_number(id_of(&process), "status", "PPid:");
+    signal(u32::try_from(guard).unwrap(), "-KILL");
+    until_ended(&process);
+    let ended = holder.wait_with_output().unwrap();
+    let error = String::from_utf8(ended.stderr).unwrap();
+    assert_eq!(ended.status.code(), Some(1), "{error}");
+    assert!(error.contains("the process that guards the command was killed"), "{error}");
+    assert_eq!(server.get("/v1/keys/lock").status, 404);
+}
+
+#[test]
+#[ignore = "slow_machine: needs script of util-linux"]
+fn command_reads_its_terminal_and_ends_with_ctrl_c() {
+    static SCRIPT: Tool<()> = Tool::new("script of util-linux", || probe("script --version"));
+    require(&SCRIPT);
+    let dir = TempDir::new().unwrap();
+    let server = Server::start(dir.path());
+    let line = format!(
+        "exec '{}' lock /lock -u {} -- sh -c 'read it; exec sh -c \"echo got $it; exec cat\"'",
+        env!("CARGO_BIN_EXE_etcd"),
+        server.url
+    );
+    let mut command = program(Path::new("script"), &["-qec", &line, "/dev/null"]);
+    let mut session = command.env("SHELL", "/bin/sh").stdin(Stdio::piped()).spawn().unwrap();
+    let mut keyboard = session.stdin.take().unwrap();
+    let mut screen = BufReader::new(session.stdout.take().unwrap()).lines();
+
+    keyboard.write_all(b"hello\n").unwrap();
+    assert!(screen.any(|shown| shown.unwrap().contains("got hello")));
+    keyboard.write_all(b"\x03").unwrap();
+    assert_eq!(session.wait().unwrap().code(), Some(130));
     assert_eq!(server.get("/v1/keys/lock").status, 404);
 }

@@ -121,6 +121,11 @@ pub enum KeyError {
     /// The second process cannot be started.
     #[error("cannot start the process that ends the command if this one is killed")]
     Guard(#[source] io::Error),
+    /// The second process was killed while the command ran.
+    #[error(
+        "the process that guards the command was killed, so the command was ended; check for processes that it has left"
+    )]
+    GuardKilled,
     /// Reading the history failed.
     #[error(transparent)]
     History(ToolError),

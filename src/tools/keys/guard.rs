@@ -1,70 +1,158 @@
-//! The guard of a job: a second process that ends the job if its holder cannot.
+//! The guard of a job: a second process that starts the command, and ends it with all its descendants.
 //!
 //! ```text
-//! holder ── pipe: the job, then each new deadline ──▶ guard
-//!   │                                                   ├─ the pipe closes: the holder was killed ─▶ TERM, KILL
-//!   └─▶ job                                             └─ the deadline passes: the holder is stopped ─▶ KILL
+//! holder ◀── channel ──▶ guard ─▶ command ─▶ its descendants
+//!                          ├─ the holder orders it: the lock is lost
+//!                          ├─ the channel closes: the holder was killed     ─▶ TERM, and then KILL
+//!                          └─ the deadline passes: the holder is stopped
 //! ```
 //!
-//! The guard has a process group of its own, so a signal for the group of the holder does not reach it. A holder
-//! that has seen the end of its job kills the guard before the pipe closes.
+//! The guard has no other child, and adopts each process of the job whose parent ends. So the job is exactly the
+//! descendants of the guard, whatever their process groups and sessions. The holder could not take that role: it
+//! may be killed, and may have inherited child processes from a shell.
 //!
-//! *Limit*: a job survives if both processes are killed.
+//! The guard is not in the process group of the holder, so a signal for that group does not reach it. A holder that
+//! has seen its command exit kills the guard before the channel closes. What the command has left running then stays.
+//!
+//! This file is the holder's side, and `program` is the guard's.
+//!
+//! # Limits
+//!
+//! * If the guard is killed, the holder kills the command and its descendants, but cannot find orphans. A job
+//!   survives if both processes are killed.
+//! * A process of another user cannot be signalled.
+//! * macOS has no adoption, so orphans survive there.
+//! * Without `/proc`, only the command is signalled, with its process group if it has one of its own.
+
+mod channel;
+mod job;
+mod program;
 
 use std::ffi::OsString;
-use std::io::{self, BufRead as _, Write as _};
+use std::io;
 use std::os::unix::process::CommandExt as _;
-use std::process::{Child, Command, Stdio};
-use std::thread;
+use std::process::{Child, Command};
 use std::time::Duration;
 
-use rustix::process::Signal;
-use serde::{Deserialize, Serialize};
-use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep};
+use rustix::process::{Pid, Signal, kill_process};
+use tokio::time::Instant;
 
-use super::process::{Job, Signals};
+use self::channel::{Channel, Order, Report, Start};
+use self::job::Identity;
+use self::program::ARGUMENT;
+pub use self::program::{is_guard, run_guard};
+use super::error::KeyError;
+use super::process::spawn;
 use crate::util::os::own_program;
-use crate::util::task;
 
-/// The only argument of a guard.
-const ARGUMENT: &str = "guard-job";
-
-/// What a holder tells its guard, as a line of JSON. Each order replaces the one before.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-struct Order {
-    job: Job,
-    /// The time between TERM and KILL.
-    grace: Duration,
-    /// The time from now by which the job must have ended; `None` if it may run as long as its holder exists.
-    left: Option<Duration>,
+/// A command for a guard to run.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Guarded<'a> {
+    /// The program and its arguments.
+    pub(super) words: &'a [OsString],
+    /// Its additional variables.
+    pub(super) variables: &'a [(&'a str, &'a str)],
+    /// The time between TERM and KILL if the holder is killed.
+    pub(super) grace: Duration,
+    /// When the job is killed, unless that is moved; `None` if it may run as long as its holder exists.
+    pub(super) deadline: Option<Instant>,
 }
 
-/// The holder's end of a guard. Dropping it ends the guard, and not the job.
+/// How a job has ended.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Outcome {
+    /// The command has exited with this status, as shells report it.
+    Exited(u8),
+    /// The guard has ended the job.
+    Ended,
+}
+
+/// The holder's end of a guard. Dropping it ends the guard, and not the job, so wait for an [`Outcome`] first.
 #[derive(Debug)]
 pub(super) struct Guard {
     process: Child,
-    grace: Duration,
+    channel: Channel,
+    /// The process of the command, if it can be recognised.
+    command: Option<Identity>,
 }
 
 impl Guard {
-    /// Starts a guard. Do so before the job, which must not run without one.
-    pub(super) fn start(grace: Duration) -> io::Result<Self> {
-        let mut command = Command::new(own_program()?);
-        command.arg0("etcd").arg(ARGUMENT).process_group(0);
-        // It must keep no pipe of the holder open.
-        command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
-        Ok(Self { process: command.spawn()?, grace })
+    /// Starts a guard, and waits until it has started a command.
+    pub(super) async fn start(guarded: Guarded<'_>) -> Result<Self, KeyError> {
+        let mut guard = Self::start_process(guarded.variables).map_err(KeyError::Guard)?;
+        // As arguments, the words would let `pkill -f` take the guard for the command.
+        let start = Start {
+            words: guarded.words.to_vec(),
+            grace: guarded.grace,
+            time_left: guarded.deadline.map(time_until),
+        };
+        guard.channel.send(&start).await;
+
+        match guard.channel.receive::<Report>().await {
+            Some(Report::Started(command)) => {
+                guard.command = command;
+                Ok(guard)
+            }
+            Some(Report::NotStarted { os_error }) => {
+                let program = guarded.words.first().cloned().unwrap_or_default();
+                let command = program.to_string_lossy().into_owned();
+                Err(KeyError::Command { command, source: io::Error::from_raw_os_error(os_error) })
+            }
+            _ => Err(KeyError::Guard(io::Error::other("it has exited"))),
+        }
     }
 
-    /// Lets the guard watch a job, and kill it at a deadline unless a later call moves that.
-    pub(super) fn watch(&mut self, job: Job, deadline: Option<Instant>) {
-        let left = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
-        let order = Order { job, grace: self.grace, left };
-        let line = serde_json::to_string(&order).expect("an order is plain data") + "\n";
-        let pipe = self.process.stdin.as_mut().expect("the guard was started with a pipe");
-        // If the guard was killed, the holder still ends the job itself.
-        let _sent = pipe.write_all(line.as_bytes());
+    /// Moves the time at which the guard kills the job.
+    pub(super) async fn move_deadline(&mut self, deadline: Instant) {
+        self.send(Order::Deadline { time_left: time_until(deadline) }).await;
+    }
+
+    /// Passes a signal on that the holder has received.
+    pub(super) async fn pass_on(&mut self, signal: Signal) {
+        self.send(Order::PassOn { signal: signal.as_raw() }).await;
+    }
+
+    /// Ends the command and its descendants: with TERM, and at this time with KILL.
+    pub(super) async fn end(&mut self, kill_at: Instant) -> Result<(), KeyError> {
+        self.send(Order::End { grace: time_until(kill_at) }).await;
+        // The command may have exited just before the order arrived.
+        while let Outcome::Exited(_) = self.wait().await? {}
+        Ok(())
+    }
+
+    /// Waits until the command has exited, or the guard has ended the job. Cancelling this call loses nothing.
+    pub(super) async fn wait(&mut self) -> Result<Outcome, KeyError> {
+        match self.channel.receive::<Report>().await {
+            Some(Report::Exited { status }) => Ok(Outcome::Exited(status)),
+            Some(Report::Ended { has_survivors }) => {
+                if has_survivors {
+                    tracing::warn!(
+                        "cannot end all processes of the command; some may belong to another user"
+                    );
+                }
+                Ok(Outcome::Ended)
+            }
+            _ => {
+                if let Some(command) = &self.command {
+                    command.kill_with_descendants();
+                }
+                Err(KeyError::GuardKilled)
+            }
+        }
+    }
+
+    fn start_process(variables: &[(&str, &str)]) -> io::Result<Self> {
+        let (channel, other_end) = Channel::open()?;
+        let mut command = Command::new(own_program()?);
+        command.arg0("etcd").arg(ARGUMENT).envs(variables.iter().copied()).stdin(other_end);
+        let (process, _) = spawn(&mut command)?;
+        Ok(Self { process, channel, command: None })
+    }
+
+    async fn send(&mut self, order: Order) {
+        // A guard that was stopped would carry out no order.
+        let _continued = kill_process(Pid::from_child(&self.process), Signal::CONT);
+        self.channel.send(&order).await;
     }
 }
 
@@ -75,53 +163,6 @@ impl Drop for Guard {
     }
 }
 
-/// Returns whether a command line is that of a guard.
-pub fn is_guard(line: impl Iterator<Item = OsString>) -> bool {
-    line.skip(1).eq([ARGUMENT])
-}
-
-/// Runs a guard, which reads its orders from standard input.
-///
-/// # Errors
-///
-/// If the operating system refuses a timer or signals.
-pub fn run_guard() -> io::Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    task::block_on(&runtime, guard())
-}
-
-async fn guard() -> io::Result<()> {
-    // A service manager signals all processes at once. The holder passes that on, and may still be killed.
-    let _ignored = Signals::receive()?;
-    let mut orders = read_orders();
-    let Some(mut order) = orders.recv().await else { return Ok(()) };
-    loop {
-        let received = Instant::now();
-        let left = order.left.unwrap_or(Duration::MAX);
-        tokio::select! {
-            biased;
-            next = orders.recv() => {
-                let Some(next) = next else {
-                    let grace = order.grace.min(left.saturating_sub(received.elapsed()));
-                    order.job.end(Instant::now() + grace, || {}).await;
-                    return Ok(());
-                };
-                order = next;
-            }
-            () = sleep(left) => {
-                order.job.signal_all(Signal::KILL);
-                return Ok(());
-            }
-        }
-    }
-}
-
-fn read_orders() -> mpsc::Receiver<Order> {
-    let (sender, orders) = mpsc::channel(1);
-    thread::spawn(move || {
-        let lines = io::stdin().lock().lines().map_while(Result::ok);
-        let mut orders = lines.map_while(|line| serde_json::from_str(&line).ok());
-        orders.try_for_each(|order| sender.blocking_send(order)).is_ok()
-    });
-    orders
+fn time_until(time: Instant) -> Duration {
+    time.saturating_duration_since(Instant::now())
 }

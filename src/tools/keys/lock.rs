@@ -8,8 +8,8 @@
 //! ```
 //!
 //! The lock is held from the creation of the key until its TTL has passed since the last renewal was
-//! *sent*: it expires later, if at all. The command is ended before that, with its child processes. If this
-//! process is killed or stopped, its `guard` does that.
+//! *sent*: it expires later, if at all. Its `guard` ends the command and all its descendants before that, also
+//! if this process is killed or stopped.
 //!
 //! While it holds the key, it is also the first in the `queue` in which clients of etcd v3 wait for a
 //! lock of the same name.
@@ -25,7 +25,6 @@ mod queue;
 
 use std::cell::Cell;
 use std::ffi::OsString;
-use std::os::unix::process::ExitStatusExt as _;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -36,8 +35,8 @@ use tokio::time::{Instant, sleep_until};
 
 use self::acquire::acquire;
 use super::error::KeyError;
-use super::guard::Guard;
-use super::process::{Running, Signals, command, status_after, status_of};
+use super::guard::{Guard, Guarded, Outcome};
+use super::process::{Signals, status_after};
 use crate::util::error_chain::ErrorChain;
 use crate::util::lock_holder::holder;
 use crate::util::printable::Printable;
@@ -75,6 +74,12 @@ impl Lock {
     /// Returns how long before the end of its lifetime the command is asked to end.
     fn grace(&self) -> Duration {
         self.lifetime() / 4
+    }
+
+    /// Returns when the guard kills the command without an order, if the lock is held `until` a time. That is
+    /// after this process would have had it killed.
+    fn deadline(&self, until: Instant) -> Instant {
+        until - self.grace() / 10
     }
 
     /// Returns the names of its queues.
@@ -140,38 +145,35 @@ pub async fn lock(client: &mut Client, lock: &Lock) -> Result<u8, KeyError> {
 /// Runs the command, and renews the lock until it ends.
 async fn run(client: &mut Client, held: &Held<'_>, signals: &mut Signals) -> Result<u8, KeyError> {
     let lock = held.claim.lock;
-    let mut command = command(&lock.command);
-    command.env("ETCD_LOCK_KEY", lock.key.as_str());
-    command.env("ETCD_LOCK_TOKEN", held.token.to_string());
+    let token = held.token.to_string();
+    let variables = [("ETCD_LOCK_KEY", lock.key.as_str()), ("ETCD_LOCK_TOKEN", token.as_str())];
     let grace = lock.grace();
-    let mut guard = Guard::start(grace).map_err(KeyError::Guard)?;
-    let mut running = Running::start(command)?;
+    let deadline = Some(lock.deadline(*held.until.borrow()));
+    let guarded = Guarded { words: &lock.command, variables: &variables, grace, deadline };
+    let mut guard = Guard::start(guarded).await?;
+
+    let lost = |why| KeyError::LockLost { key: lock.key.clone(), why };
     let mut renewals = held.until.subscribe();
     let mut renewing = pin!(renew(client, held));
     let why = loop {
         let until = *renewals.borrow_and_update();
-        // After this process would have killed the command.
-        let guarded_until = until - grace / 10;
-        guard.watch(running.job(), Some(guarded_until));
+        guard.move_deadline(lock.deadline(until)).await;
         tokio::select! {
             biased;
             _ = renewals.changed() => {}
-            status = running.wait() => {
-                let status = status?;
-                if status.signal().is_none() || Instant::now() < guarded_until {
-                    return Ok(status_of(status));
-                }
-                break NOT_RENEWED.to_owned();
-            }
-            signal = signals.next() => running.pass_on(signal),
+            outcome = guard.wait() => match outcome? {
+                Outcome::Exited(status) => return Ok(status),
+                Outcome::Ended => return Err(lost(NOT_RENEWED.to_owned())),
+            },
+            signal = signals.next() => guard.pass_on(signal).await,
             () = sleep_until(until - grace) => break NOT_RENEWED.to_owned(),
             why = &mut renewing => break why,
         }
     };
     // If the key belongs to another client already, each moment counts.
     let kill_at = (*held.until.borrow() - grace / 5).min(Instant::now() + grace);
-    running.end(kill_at).await?;
-    Err(KeyError::LockLost { key: lock.key.clone(), why })
+    guard.end(kill_at).await?;
+    Err(lost(why))
 }
 
 /// Renews the lock for as long as it is held. Returns why it is lost. Logs the first of a series of failures.

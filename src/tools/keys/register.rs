@@ -26,8 +26,8 @@ use etcd_log::{KeyPath, encode_value};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::error::KeyError;
-use super::guard::Guard;
-use super::process::{Running, Signals, command, status_after, status_of};
+use super::guard::{Guard, Guarded, Outcome};
+use super::process::{Running, Signals, status_after};
 use super::write::{Condition, Report, delete, put, refresh_request};
 use crate::util::error_chain::ErrorChain;
 use crate::util::printable::Printable;
@@ -139,14 +139,17 @@ impl Registration {
         work: impl Future<Output = Infallible>,
         signals: &mut Signals,
     ) -> Result<u8, KeyError> {
-        let mut guard = Guard::start(self.interval()).map_err(KeyError::Guard)?;
-        let mut running = Running::start(command(&self.command))?;
-        guard.watch(running.job(), None);
+        let grace = self.interval();
+        let guarded = Guarded { words: &self.command, variables: &[], grace, deadline: None };
+        let mut guard = Guard::start(guarded).await?;
         let mut work = pin!(work);
         loop {
             tokio::select! {
-                status = running.wait() => return Ok(status_of(status?)),
-                signal = signals.next() => running.pass_on(signal),
+                outcome = guard.wait() => match outcome? {
+                    Outcome::Exited(status) => return Ok(status),
+                    Outcome::Ended => unreachable!("the job has no deadline, and no order ends it"),
+                },
+                signal = signals.next() => guard.pass_on(signal).await,
                 never = &mut work => match never {},
             }
         }

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use rustix::fs::{Advice, MemfdFlags, fadvise, memfd_create};
-use rustix::process::Pid;
+use rustix::process::{Pid, getpid, set_child_subreaper};
 use rustix::time::{
     Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create,
     timerfd_settime,
@@ -39,10 +39,40 @@ pub(crate) fn total_memory() -> Option<u64> {
     Some(kilobytes << 10)
 }
 
-/// Returns the processes that a process has started; none if it has ended.
+/// Makes this process the parent of each descendant whose parent ends, unless an emulator refuses that.
+pub(crate) fn adopt_orphans() {
+    let _unchanged = set_child_subreaper(Some(getpid()));
+}
+
+/// Returns the child processes of a process; none if it has ended.
 pub(crate) fn children_of(id: Pid) -> Vec<Pid> {
-    let children = fs::read_to_string(format!("/proc/{id}/task/{id}/children")).unwrap_or_default();
-    children.split_whitespace().filter_map(|id| Pid::from_raw(id.parse().ok()?)).collect()
+    let Some(dir) = process_dir(id) else { return Vec::new() };
+    let Ok(threads) = fs::read_dir(dir.join("task")) else { return Vec::new() };
+    let mut children = Vec::new();
+    // Each thread lists only those that it has started.
+    for thread in threads.flatten() {
+        let listed = fs::read_to_string(thread.path().join("children")).unwrap_or_default();
+        children.extend(listed.split_whitespace().filter_map(|id| Pid::from_raw(id.parse().ok()?)));
+    }
+    children
+}
+
+/// Returns when a process has started, as a text to compare; `None` if it does not exist.
+pub(crate) fn start_time_of(id: Pid) -> Option<String> {
+    let stat = fs::read(process_dir(id)?.join("stat")).ok()?;
+    let stat = String::from_utf8_lossy(&stat);
+    // It is field 22. Field 2 is the name in parentheses, which may contain any byte.
+    let (_, from_third) = stat.rsplit_once(") ")?;
+    from_third.split(' ').nth(22 - 3).map(str::to_owned)
+}
+
+/// Returns the directory of a process; `None` if `/proc` is missing, or has the ids of another namespace.
+fn process_dir(id: Pid) -> Option<PathBuf> {
+    let own_id = fs::read_link("/proc/self").ok()?;
+    if own_id.to_str()? != getpid().to_string() {
+        return None;
+    }
+    Some(PathBuf::from(format!("/proc/{id}")))
 }
 
 /// Returns whether this process ignores a signal, as after `nohup`. A handler ends that for good.

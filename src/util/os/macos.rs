@@ -26,10 +26,19 @@ pub(crate) fn total_memory() -> Option<u64> {
     output_of("/usr/sbin/sysctl", &["-n", "hw.memsize"]).parse().ok()
 }
 
-/// Returns the processes that a process has started; none if it has ended.
+/// Does nothing: only the first process adopts orphans.
+pub(crate) fn adopt_orphans() {}
+
+/// Returns the child processes of a process; none if it has ended.
 pub(crate) fn children_of(id: Pid) -> Vec<Pid> {
     let children = output_of("/usr/bin/pgrep", &["-P", &id.to_string()]);
     children.split_whitespace().filter_map(|id| Pid::from_raw(id.parse().ok()?)).collect()
+}
+
+/// Returns when a process has started, as a text to compare; `None` if it does not exist.
+pub(crate) fn start_time_of(id: Pid) -> Option<String> {
+    let time = output_of("/bin/ps", &["-o", "lstart=", "-p", &id.to_string()]);
+    if time.is_empty() { None } else { Some(time) }
 }
 
 /// Returns whether this process ignores a signal, as after `nohup`. A handler ends that for good.

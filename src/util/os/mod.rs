@@ -12,22 +12,24 @@ mod macos;
 pub(crate) use file_system::FileSystemKind;
 #[cfg(target_os = "linux")]
 pub(crate) use linux::{
-    Timer, children_of, file_system_kind, host_name, is_signal_ignored, limit_unsent_bytes,
-    lower_thread_priority, own_program, set_send_timeout, start_writeback, sync_file_system,
-    total_memory, unnamed_file,
+    Timer, adopt_orphans, children_of, file_system_kind, host_name, is_signal_ignored,
+    limit_unsent_bytes, lower_thread_priority, own_program, set_send_timeout, start_time_of,
+    start_writeback, sync_file_system, total_memory, unnamed_file,
 };
 #[cfg(not(target_os = "linux"))]
 pub(crate) use macos::{
-    Timer, children_of, file_system_kind, host_name, is_signal_ignored, limit_unsent_bytes,
-    lower_thread_priority, own_program, set_send_timeout, start_writeback, sync_file_system,
-    total_memory, unnamed_file,
+    Timer, adopt_orphans, children_of, file_system_kind, host_name, is_signal_ignored,
+    limit_unsent_bytes, lower_thread_priority, own_program, set_send_timeout, start_time_of,
+    start_writeback, sync_file_system, total_memory, unnamed_file,
 };
 
 #[cfg(test)]
 mod tests {
     use std::io::{Read as _, Seek as _, Write as _};
+    use std::process::{Command, Stdio};
     use std::time::Duration;
 
+    use rustix::process::{Pid, getpid};
     use tokio::time::Instant;
 
     use super::*;
@@ -45,6 +47,19 @@ mod tests {
         file.write_all(b"value").and_then(|()| file.rewind()).unwrap();
         file.read_to_string(&mut text).unwrap();
         assert_eq!(text, "value");
+    }
+
+    #[test]
+    fn child_process_of_any_thread_is_listed() {
+        let thread = std::thread::spawn(|| {
+            let mut cat = Command::new("cat").stdin(Stdio::piped()).spawn().unwrap();
+            let id = Pid::from_child(&cat);
+            // The list may have a gap while another test reaps a process.
+            let is_listed = (0..100).any(|_| children_of(getpid()).contains(&id));
+            cat.wait().unwrap();
+            is_listed
+        });
+        assert!(thread.join().unwrap());
     }
 
     #[tokio::test]
