@@ -21,7 +21,7 @@
 //! * If the guard is killed, the holder kills the command and its descendants, but cannot find orphans. A job
 //!   survives if both processes are killed.
 //! * A process of another user cannot be signalled.
-//! * macOS has no adoption, so orphans survive there.
+//! * macOS has no adoption, so a process survives there if it is an orphan before the job is ended.
 //! * Without `/proc`, only the command is signalled, with its process group if it has one of its own.
 
 mod channel;

@@ -1,9 +1,10 @@
 //! The processes of a job: a command, and all that descend from it.
 //!
 //! They are the descendants of the guard, which adopts orphans. So the job has ended once the guard has no child.
+//! Where there is no adoption, TERM orphans the children of a shell, so those that it was sent to are remembered.
 //!
-//! The id of a process that has ended may soon belong to another one. So the descendants are listed again for
-//! each signal, and the one id that the holder keeps comes with its start time.
+//! The id of a process that has ended may soon belong to another one. So remembered ids are checked at short
+//! intervals, and the one id that the holder keeps comes with its start time.
 
 use std::ffi::OsString;
 use std::io;
@@ -11,7 +12,10 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, WaitOptions, getpid, kill_process, wait, waitpgid};
+use itertools::Itertools as _;
+use rustix::process::{
+    Pid, Signal, WaitOptions, getpid, kill_process, test_kill_process, wait, waitpgid,
+};
 use serde::{Deserialize, Serialize};
 use tokio::signal::unix::{self, SignalKind};
 use tokio::time::{Instant, sleep};
@@ -35,6 +39,8 @@ pub(super) struct Job {
     status: Option<ExitStatus>,
     /// Child processes that have ended.
     ended: unix::Signal,
+    /// The processes that were signalled to end, and have not yet.
+    signalled: Vec<Pid>,
 }
 
 /// What tells a process from a later one with the same id.
@@ -51,7 +57,13 @@ impl Job {
         // Before the command starts, since it may end at once.
         let ended = unix::signal(SignalKind::child())?;
         let (_child, recipient) = spawn(&mut command(words))?;
-        Ok(Self { command: recipient, is_reaped: false, status: None, ended })
+        Ok(Self {
+            command: recipient,
+            is_reaped: false,
+            status: None,
+            ended,
+            signalled: Vec::new(),
+        })
     }
 
     /// Returns the identity of the command, if the operating system tells it. Call this before `wait`.
@@ -81,12 +93,12 @@ impl Job {
     /// Ends all processes: with TERM, and at this time with KILL.
     pub(super) async fn end(&mut self, kill_at: Instant) {
         self.signal_all(Signal::TERM);
-        while self.reap() && Instant::now() < kill_at {
+        while self.exists() && Instant::now() < kill_at {
             sleep(CHECK_INTERVAL).await;
         }
 
         for _ in 0..MAX_KILLS {
-            if !self.reap() {
+            if !self.exists() {
                 return;
             }
             self.signal_all(Signal::KILL);
@@ -94,8 +106,15 @@ impl Job {
         }
     }
 
+    /// Returns whether any process is left.
+    pub(super) fn exists(&mut self) -> bool {
+        let has_children = self.reap();
+        self.signalled.retain(|id| test_kill_process(*id).is_ok());
+        has_children || !self.signalled.is_empty()
+    }
+
     /// Reaps the child processes that have ended. Returns whether others remain.
-    pub(super) fn reap(&mut self) -> bool {
+    fn reap(&mut self) -> bool {
         loop {
             match wait(WaitOptions::NOHANG) {
                 Ok(Some((id, status))) => {
@@ -110,9 +129,10 @@ impl Job {
         }
     }
 
-    fn signal_all(&self, signal: Signal) {
+    fn signal_all(&mut self, signal: Signal) {
         let descendants = descendants_of(getpid());
-        send_to_all(&descendants, signal);
+        self.signalled = descendants.iter().chain(&self.signalled).copied().unique().collect();
+        send_to_all(&self.signalled, signal);
 
         // Without /proc, none is listed. The id of the command stays reserved while a child is in its group.
         if descendants.is_empty()

@@ -46,7 +46,7 @@ async fn guard() -> io::Result<()> {
             channel.send(&Report::Started(job.identity())).await;
             let kill_at = watch(&mut job, &mut channel, start.grace, deadline).await;
             job.end(kill_at).await;
-            Report::Ended { has_survivors: job.reap() }
+            Report::Ended { has_survivors: job.exists() }
         }
         Err(error) => {
             let os_error = error.raw_os_error().unwrap_or(Errno::INVAL.raw_os_error());
