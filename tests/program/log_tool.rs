@@ -9,12 +9,13 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use etcd::storage::checkpoint::{Checkpoint, CheckpointStore};
 use etcd::storage::data_dir::Identity;
 use etcd::tools::log::{self, Import, LogPath};
 use etcd::util::error_chain::ErrorChain;
 use etcd_log::{
-    Batch, Check, Digest, Entry, Index, LogId, LogStorage as _, Payload, RaftIndex, Recording, Wal,
-    WalOptions, Write,
+    Batch, Check, Command, Digest, Entry, Index, KeyPath, LogId, LogStorage as _, Membership,
+    NodeId, Payload, RaftIndex, Recording, Wal, WalOptions, Write,
 };
 use etcd_projections::{Position, State};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -183,6 +184,11 @@ fn refused(args: &[&str], dir: &Path) -> String {
 
 /// Appends a batch to the log of a stopped machine.
 fn append(dir: &Path, batch: impl FnOnce(&State) -> Batch) {
+    append_entry(dir, |state| Payload::Batch(Arc::new(batch(state))));
+}
+
+/// Appends an entry, without recording it as committed. Returns its id, and the state before it.
+fn append_entry(dir: &Path, payload: impl FnOnce(&State) -> Payload) -> (LogId, State) {
     let identity: Identity =
         serde_json::from_slice(&fs::read(dir.join("node.json")).unwrap()).unwrap();
     let on_fatal = Arc::new(|error| panic!("the log failed: {error}"));
@@ -197,9 +203,42 @@ fn append(dir: &Path, batch: impl FnOnce(&State) -> Batch) {
         entry.batch().into_iter().for_each(|batch| drop(state.commit(batch)));
     }
     let id = LogId { index: last.index.next(), ..last };
-    let entry = Entry { id, payload: Payload::Batch(Arc::new(batch(&state))) };
+    let entry = Entry { id, payload: payload(&state) };
     wal.write_and_wait(Write::Append(vec![Arc::new(entry)]), Duration::MAX).unwrap();
     wal.close().unwrap();
+    (id, state)
+}
+
+/// A member of a cluster that is killed may not have recorded that its last entries are committed.
+#[test]
+fn checkpoint_proves_that_its_entries_are_committed() {
+    let dir = stopped();
+    let nodes = [NodeId(1), NodeId(2)];
+    let members = Membership {
+        voters: vec![nodes.into()],
+        nodes: nodes.map(|node| (node, Arc::from("127.0.0.1:7001"))).into(),
+    };
+    let (joined, before) = append_entry(dir.path(), |_| Payload::Membership(members.clone()));
+    let key = KeyPath::clean("/late").unwrap();
+    let set = Command::Set { key, value: "x".into(), ttl: None };
+    let batch = Arc::new(Batch::new(before.position().time, vec![set]));
+    let (last, mut state) = append_entry(dir.path(), |_| Payload::Batch(Arc::clone(&batch)));
+    let verified = tool(&["verify"], dir.path());
+    assert!(verified.contains("the last command is #8 "), "{verified}");
+
+    drop(state.commit(&batch));
+    let store = CheckpointStore::new(dir.path().join("checkpoints"), 1);
+    let checkpoint = Checkpoint { applied: Some(last), membership: (Some(joined), members), state };
+    store.write(&checkpoint).unwrap();
+    let verified = tool(&["verify"], dir.path());
+    assert!(verified.contains("the last command is #9 "), "{verified}");
+    assert!(tool(&["show"], dir.path()).contains("set /late"));
+
+    // An entry that a checkpoint has and the log lacks is lost.
+    let lost = LogId { index: last.index.next(), ..last };
+    store.write(&Checkpoint { applied: Some(lost), ..checkpoint }).unwrap();
+    let error = refused(&["log", "verify"], dir.path());
+    assert!(error.contains(&format!("but the log ends before {}", lost.index)), "{error}");
 }
 
 #[test]

@@ -98,7 +98,7 @@ impl Opened {
         archive: &Path,
         dir: Option<DataDir>,
     ) -> Result<Self, ToolError> {
-        Ok(Self::new(path, LogReader::open_settled(wal, archive)?, dir))
+        Ok(Self::new(path, LogReader::open_settled(wal, archive)?, checkpoints_in(path), dir))
     }
 
     fn read_live(path: &Path) -> Result<Self, ToolError> {
@@ -108,22 +108,31 @@ impl Opened {
         let limit = rlimit::increase_nofile_limit(u64::MAX).unwrap_or_default();
         let max_open_files = usize::try_from(limit / 4).unwrap_or(usize::MAX);
         let log = LogReader::open_live(&path.join("wal"), &path.join("archive"), max_open_files)?;
-        Ok(Self { is_live: true, checkpoints, ..Self::new(path, log, None) })
+        Ok(Self { is_live: true, ..Self::new(path, log, checkpoints, None) })
     }
 
     fn new(
         path: &Path,
-        (log, recovered, settled): (LogReader, Recovered, Range<RaftIndex>),
+        (log, recovered, mut settled): (LogReader, Recovered, Range<RaftIndex>),
+        checkpoints: CheckpointStore,
         dir: Option<DataDir>,
     ) -> Self {
-        let unsettled = log.end(log.state().last).0.saturating_sub(settled.end.0);
-        let (checkpoints, path) = (checkpoints_in(path), path.to_owned());
+        // The log records its commit point late, so a kill can leave that behind a checkpoint, which
+        // contains only committed entries. If the checkpoints cannot be listed, their readers say so.
+        let end = log.end(log.state().last);
+        for file in checkpoints.list().unwrap_or_default() {
+            if file.raft_index < end {
+                settled.end = settled.end.max(file.raft_index.next());
+            }
+        }
+
+        let unsettled = end.0.saturating_sub(settled.end.0);
         Self {
             log,
             recovered,
             settled,
             unsettled,
-            path,
+            path: path.to_owned(),
             is_live: false,
             checkpoints,
             warning: Once::new(),

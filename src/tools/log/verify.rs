@@ -131,7 +131,8 @@ fn verify_checkpoints(opened: &Opened, walk: &mut Walk) -> Result<CheckpointCoun
         let is_before = file.raft_index < opened.settled.end;
         if !is_before && opened.has_segments() && !opened.is_live {
             let (path, raft_index) = (file.path.clone(), file.raft_index);
-            return Err(ToolError::Ahead { path, raft_index, end: opened.settled.end });
+            let end = opened.log.end(opened.log.state().last);
+            return Err(ToolError::Ahead { path, raft_index, end });
         }
         store.read(&file.path)?;
         *(if is_before { &mut found.before } else { &mut found.behind }) += 1;
