@@ -190,7 +190,7 @@ tests:
     promql_expr_test:
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 13m, exp_samples: []}
 
-  - name: frequent leader changes
+  - name: frequent leader changes on a machine of release 0.8.0
     interval: 1m
     input_series:
       - {series: 'up{job="etcd", instance="a"}', values: '1x60'}
@@ -205,6 +205,21 @@ tests:
         eval_time: 1h
         exp_samples:
           - {labels: 'ALERTS{alertname="EtcdLeaderChanges", alertstate="firing", instance="a", severity="ticket"}', value: 1}
+
+  - name: planned handovers are no leader changes, also while a machine restarts
+    interval: 1m
+    input_series:
+      - {series: 'etcd_server_leader_changes_seen_total{instance="planned"}', values: '1+1x60'}
+      - {series: 'etcd_unplanned_leader_changes_total{instance="planned"}', values: '0x60'}
+      - {series: 'etcd_server_leader_changes_seen_total{instance="restarting"}', values: '1+1x58 stale'}
+      - {series: 'etcd_unplanned_leader_changes_total{instance="restarting"}', values: '0x58 stale'}
+      - {series: 'etcd_server_leader_changes_seen_total{instance="failing"}', values: '1+1x60'}
+      - {series: 'etcd_unplanned_leader_changes_total{instance="failing"}', values: '0+1x60'}
+    promql_expr_test:
+      - expr: 'ALERTS{alertstate="firing"}'
+        eval_time: 1h
+        exp_samples:
+          - {labels: 'ALERTS{alertname="EtcdLeaderChanges", alertstate="firing", instance="failing", severity="ticket"}', value: 1}
 
   - name: a slow disk
     interval: 1m

@@ -280,10 +280,14 @@ groups:
       # Rates.
 
       - alert: EtcdLeaderChanges
-        expr: increase(etcd_server_leader_changes_seen_total[15m]) >= 4
+        # The second part is for machines up to 0.8.0, which cannot leave out planned handovers.
+        expr: >-
+          increase(etcd_unplanned_leader_changes_total[15m]) >= 4
+          or (increase(etcd_server_leader_changes_seen_total[15m]) >= 4
+              unless count_over_time(etcd_unplanned_leader_changes_total[15m]))
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.instance }} has seen {{ $value | humanize }} leader changes in 15 minutes"
+          summary: "{{ $labels.instance }} has seen {{ $value | humanize }} unplanned leader changes in 15 minutes"
           todo: "Look for a slow disk or an unstable link."
           runbook: docs/runbooks.md#the-leader-keeps-changing
 

@@ -15,7 +15,8 @@
 //! elect a leader after their timeout.
 //!
 //! A leader hands over when it is asked to, when it is stopped or removed, and when its disk is nearly full or slow.
-//! Each step takes a round trip and a sync of the disk.
+//! Each step takes a round trip and a sync of the disk. The messages do not carry the reason, so only the former
+//! leader knows whether a fault has caused a handover. The other voters take each one for planned.
 
 use std::time::Duration;
 
@@ -73,6 +74,11 @@ impl Consensus {
     /// Returns whether a handover waits for the batches in flight.
     pub(crate) fn is_handing_over(&self) -> bool {
         self.proposing.try_read().is_err()
+    }
+
+    /// Returns whether a leader that is new now comes from a planned handover. Only voters take part in one.
+    pub(crate) fn follows_planned_handover(&self) -> bool {
+        self.liveness.had_planned_handover(self.timing.election.1)
     }
 
     /// Keeps this machine from becoming the leader, since it is about to stop.
@@ -183,6 +189,9 @@ impl Consensus {
             paused
         });
         let _paused = pausing.await.map_err(|_| HandoverError::Behind)?;
+        if !self.disk.is_low() {
+            self.liveness.note_planned_handover();
+        }
         self.ask_to_take_over(node, vote).await?;
         self.liveness.step_down(vote.term);
         if self.next_leader(vote).await == Some(node) {
@@ -249,6 +258,7 @@ impl Consensus {
         if !(has_applied && is_current && self.is_voter(self.me)) {
             return Err(PeerRefusal::NotReady);
         }
+        self.liveness.note_planned_handover();
         self.campaign_as_successor(vote, last).await
     }
 

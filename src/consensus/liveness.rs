@@ -57,6 +57,8 @@ struct Contacts {
     cooldown_until: Option<Instant>,
     /// The term of the last candidate that this machine has refused.
     refused_in: Term,
+    /// When this machine last took part in a handover that it takes for planned.
+    planned_handover: Option<Instant>,
 }
 
 impl Liveness {
@@ -219,6 +221,16 @@ impl Liveness {
     /// Returns the term of the last candidate that this machine has refused.
     pub(super) fn refused_in(&self) -> Term {
         lock(&self.heard).refused_in
+    }
+
+    /// Notes that a handover begins, for which this machine knows of no fault.
+    pub(super) fn note_planned_handover(&self) {
+        lock(&self.heard).planned_handover = Some(Instant::now());
+    }
+
+    /// Returns whether that was noted within this time.
+    pub(super) fn had_planned_handover(&self, within: Duration) -> bool {
+        lock(&self.heard).planned_handover.is_some_and(|at| at.elapsed() < within)
     }
 
     /// Keeps this machine from standing for election for a while.

@@ -226,6 +226,10 @@ impl Consensus {
     ) -> Result<Response, PeerRefusal> {
         self.check_vote(from, vote, false)?;
         check_last_entry(vote, last).map_err(|refusal| self.validator.refused(from, refusal))?;
+        // The former leader knows itself whether it has planned this.
+        if succeeds.is_some_and(|leader| leader.node != self.me) {
+            self.liveness.note_planned_handover();
+        }
         let mut request = VoteRequest::new(from_vote(vote), last.map(from_log_id));
         request.leadership_transfer_from = succeeds.map(from_vote);
         let response = self.raft.vote(request).boxed().await.map_err(stopped)?;

@@ -11,6 +11,7 @@ use super::{Raised, Registry, counted, counted_by, gauged, registered, timed, ti
 /// The metrics of Raft.
 #[derive(Debug)]
 pub(crate) struct RaftMetrics {
+    pub(crate) unplanned_leader_changes: IntCounter,
     pub(crate) late_heartbeats: IntCounter,
     pub(crate) failed_barriers: IntCounter,
     pub(crate) slow_barriers: IntCounter,
@@ -28,6 +29,10 @@ impl RaftMetrics {
     pub(super) fn new(all: &Registry) -> Self {
         let count = |name, help| counted(all, name, help);
         Self {
+            unplanned_leader_changes: count(
+                "etcd_unplanned_leader_changes_total",
+                "Leader changes that this voter has seen, without planned handovers.",
+            ),
             late_heartbeats: count(
                 "etcd_server_heartbeat_send_failures_total",
                 "Times that the leader was over an interval late for its heartbeats.",

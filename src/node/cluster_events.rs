@@ -13,6 +13,8 @@ use super::handle::{Inner, Node};
 #[derive(Default)]
 struct Noted {
     leader: Option<NodeId>,
+    /// Whether this process has seen a leader. Its first one is no sign of a fault.
+    has_seen_leader: bool,
     /// Since when no leader is heard.
     leaderless: Option<Instant>,
     /// Since when each silent member has not responded, and whether that was counted.
@@ -52,6 +54,13 @@ impl Node {
         }
         noted.leader = Some(leader);
         metrics.leader_changed();
+        // A machine without a vote cannot tell a handover from an election.
+        let is_voter = consensus.is_voter(consensus.me());
+        if noted.has_seen_leader && is_voter && !consensus.follows_planned_handover() {
+            metrics.raft.unplanned_leader_changes.inc();
+        }
+        noted.has_seen_leader = true;
+
         let term = consensus.term().0;
         if leader == consensus.me() {
             tracing::info!("became leader in term {term}");

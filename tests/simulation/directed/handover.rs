@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use etcd::metrics::Readings;
 use etcd::node::{Client, MemberAction};
 
 use super::{LONG, TIMEOUT};
@@ -24,6 +25,15 @@ impl Simulation {
             client.manage_member(node, MemberAction::Lead, TIMEOUT).await
         };
         self.call(name, lead).unwrap();
+    }
+
+    /// Returns how many leader changes a machine has counted as unplanned.
+    fn unplanned_changes(&self, name: &str) -> u64 {
+        let (node, _) = self.world.machine(name);
+        let text = node.metrics().text(Readings::default());
+        let mut lines = text.lines();
+        let count = lines.find_map(|it| it.strip_prefix("etcd_unplanned_leader_changes_total "));
+        count.unwrap().parse().unwrap()
     }
 
     fn unknown_outcomes(&self) -> usize {
@@ -107,6 +117,45 @@ fn commands_that_cross_in_a_handover_have_known_outcomes() {
         simulation.world.quiet();
         simulation.run_for(LONG / 5);
         assert_eq!(simulation.unknown_outcomes(), 0);
+        simulation.finish_and_check();
+    });
+}
+
+#[test]
+fn loss_of_the_leader_counts_as_unplanned_and_a_requested_handover_does_not() {
+    in_own_process(|| {
+        let mut simulation = Simulation::at_rest();
+        let names = simulation.names.clone();
+        let counts = |simulation: &Simulation| -> Vec<u64> {
+            names.iter().map(|name| simulation.unplanned_changes(name)).collect()
+        };
+        simulation.run_for(LONG / 40);
+        let before = counts(&simulation);
+        for _ in 0..4 {
+            let (_, successor) = simulation.leader_and_follower();
+            simulation.hand_over_to(&successor);
+            simulation.run_for(LONG / 40);
+        }
+        assert_eq!(counts(&simulation), before);
+
+        simulation.run_for(LONG / 20);
+        let (leader, follower) = simulation.leader_and_follower();
+        let before = simulation.unplanned_changes(&follower);
+        simulation.for_some_time(Fault::Crash(vec![leader]), LONG / 5);
+        assert!(simulation.unplanned_changes(&follower) > before);
+        simulation.finish_and_check();
+    });
+}
+
+#[test]
+#[ignore = "slow_computing"]
+fn handover_for_a_slow_disk_counts_as_unplanned() {
+    in_own_process(|| {
+        let mut simulation = Simulation::at_rest();
+        let (leader, _) = simulation.leader_and_follower();
+        let before = simulation.unplanned_changes(&leader);
+        simulation.for_some_time(Fault::SlowDisk(leader.clone(), VERY_SLOW), LONG);
+        simulation.run_until("it is counted", |this| this.unplanned_changes(&leader) > before);
         simulation.finish_and_check();
     });
 }
