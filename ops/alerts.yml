@@ -161,8 +161,8 @@ groups:
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: "over 90 % of the quota is used on {{ $labels.instance }}"
-          todo: "Delete keys, or raise the quota: etcd quota set SIZE -d DIR, on a machine."
+          summary: "over 90 % of a quota is used on {{ $labels.instance }}"
+          todo: "Delete keys, or raise the quota: etcd quota set SIZE -d DIR, on a machine. If etcd status names a prefix, put that before the size."
           runbook: docs/runbooks.md#database-space-exceeded
 
       - alert: EtcdDataLimitNear

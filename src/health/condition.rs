@@ -172,7 +172,7 @@ codes! {
         noticed "at once",
         see "operate/upgrades.md";
 
-    /// 90 % of the quota of all keys is used.
+    /// 90 % of the quota of all keys, or of a prefix, is used.
     QuotaNear = "quota-near", Warning,
         noticed "at once",
         see "runbooks.md#database-space-exceeded";

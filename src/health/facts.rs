@@ -52,6 +52,8 @@ pub(crate) struct Facts {
     pub(crate) absent_limit: Option<AbsentLimit>,
     /// The quota of all keys.
     pub(crate) root_quota: Option<Limit>,
+    /// The fullest quota of a prefix.
+    pub(crate) prefix_quota: Option<Limit>,
 
     /// When the certificate of each port with TLS expires.
     pub(crate) certificates: BTreeMap<String, DateTime<Utc>>,

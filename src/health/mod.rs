@@ -23,4 +23,4 @@ mod verdict;
 pub use condition::{Code, Condition, Documentation, Severity};
 pub(crate) use facts::{AbsentLimit, DiskForData, Facts, Member, MemberFault, MirrorFacts, Usage};
 pub use facts::{BackupFacts, Limit, LimitKind};
-pub(crate) use verdict::{conditions, duration_text};
+pub(crate) use verdict::{advise_without_majority, conditions, duration_text};

@@ -118,6 +118,25 @@ fn remedy_names_the_limit_that_binds() {
 }
 
 #[test]
+fn quota_of_a_prefix_is_a_warning_like_that_of_all_keys() {
+    let quota = |used_bytes| Some(Limit { kind: LimitKind::Quota, used_bytes, max_bytes: 100 });
+    let using = |all, prefix| {
+        let facts =
+            Facts { root_quota: quota(all), prefix_quota: quota(prefix), ..Facts::default() };
+        conditions(&facts).into_iter().map(|condition| condition.facts).collect::<Vec<_>>()
+    };
+    assert_eq!(using(90, 90), [""; 0]);
+    assert_eq!(using(90, 91), ["quota of a prefix nearly reached: 91 B of 100 B used"]);
+    assert_eq!(
+        using(91, 100),
+        [
+            "quota nearly reached: 91 B of 100 B used",
+            "quota of a prefix reached: 100 B of 100 B used"
+        ]
+    );
+}
+
+#[test]
 fn logged_time_may_be_a_minute_ahead() {
     let ahead =
         |seconds| texts(&Facts { log_ahead: Duration::from_secs(seconds), ..Facts::default() });

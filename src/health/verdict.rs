@@ -90,6 +90,15 @@ fn of_member(Member { name, peer_url, fault }: &Member) -> Condition {
     }
 }
 
+/// Takes the removal of a member out of a remedy, for a cluster that has no majority to commit it.
+pub(crate) fn advise_without_majority(condition: &mut Condition) {
+    if condition.is_any(&[Code::MachineUnreachable]) {
+        "start it".clone_into(&mut condition.remedy);
+    } else if condition.is_any(&[Code::MachineSetBack]) {
+        "stop it, and replace it once the others have a majority".clone_into(&mut condition.remedy);
+    }
+}
+
 /// The conditions that were found so far.
 struct Verdict<'f> {
     facts: &'f Facts,
@@ -111,7 +120,7 @@ impl Verdict<'_> {
             self.add(
                 Code::NoLeader,
                 "reaches no leader with a majority; writes fail",
-                "start the machines that are down, and check the network between them",
+                "start the machines that are down, and check the network between them; if a majority cannot return, stop the survivor with the newest data, and run etcd recover --force-new-cluster -d DIR",
             );
         } else if facts.is_founding {
             self.add(
@@ -263,12 +272,15 @@ impl Verdict<'_> {
             let found = of_data_limit(*used_bytes, *max_bytes, true);
             self.found.extend(found.map(|(code, text)| code.of(machine, text, remedy)));
         }
-        if let Some(quota) = self.facts.root_quota
-            && quota.used_bytes > quota.max_bytes - quota.max_bytes / 10
-        {
-            let facts =
-                format!("quota nearly reached: {}", sizes(quota.used_bytes, quota.max_bytes));
-            self.add(Code::QuotaNear, facts, remedy(quota.kind));
+        if let Some(usage) = facts.root_quota.and_then(of_quota) {
+            self.add(Code::QuotaNear, format!("quota {usage}"), remedy(LimitKind::Quota));
+        }
+        if let Some(usage) = facts.prefix_quota.and_then(of_quota) {
+            self.add(
+                Code::QuotaNear,
+                format!("quota of a prefix {usage}"),
+                "find it with etcd quota list; delete keys there, or raise it with etcd quota set KEY SIZE",
+            );
         }
     }
 
@@ -432,6 +444,17 @@ fn of_data_limit(used: u64, max: u64, has_vote: bool) -> Option<(Code, String)> 
             let facts = format!("data limit reached: {sizes}, writes that add data are refused");
             Some((Code::DataLimitReached, facts))
         }
+    }
+}
+
+/// Describes the use of a quota; `None` unless it is over 90 %.
+fn of_quota(Limit { used_bytes, max_bytes, .. }: Limit) -> Option<String> {
+    if used_bytes >= max_bytes {
+        Some(format!("reached: {}", sizes(used_bytes, max_bytes)))
+    } else if used_bytes > max_bytes - max_bytes / 10 {
+        Some(format!("nearly reached: {}", sizes(used_bytes, max_bytes)))
+    } else {
+        None
     }
 }
 

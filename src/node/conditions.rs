@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::SystemTime;
 
 use chrono::{DateTime, Utc};
-use etcd_log::{SecretHash, UserName};
+use etcd_log::{KeyPath, SecretHash, UserName};
 use etcd_projections::Access;
 
 use super::Node;
@@ -58,7 +58,8 @@ impl Node {
             backup: self.backup_facts(),
             data_limit: Some(inner.data_limits.binding(self.memory().plan())),
             absent_limit: self.absent_limit(),
-            root_quota: self.root_quota(),
+            root_quota: self.fullest_quota(KeyPath::is_root),
+            prefix_quota: self.fullest_quota(|prefix| !prefix.is_root()),
             certificates: dates(inner.metrics.certificate_expiries()),
             authorities: dates(inner.metrics.authority_expiries()),
             log_ahead: inner.log_clock.ahead_of_wall(inner.published.logged()),
@@ -110,10 +111,16 @@ impl Node {
         Some(AbsentLimit { machine, used_bytes: lowest.used, max_bytes: lowest.max })
     }
 
-    fn root_quota(&self) -> Option<Limit> {
+    /// Returns the fullest of the quotas whose prefix `counts`.
+    fn fullest_quota(&self, counts: fn(&KeyPath) -> bool) -> Option<Limit> {
         let now = self.current();
-        let quota = now.state.quotas().iter().find(|quota| quota.prefix.is_root())?;
-        Some(Limit { kind: LimitKind::Quota, used_bytes: quota.used, max_bytes: quota.most })
+        let quotas = now.state.quotas().iter().filter(|quota| counts(&quota.prefix));
+        let limits = quotas.map(|quota| Limit {
+            kind: LimitKind::Quota,
+            used_bytes: quota.used,
+            max_bytes: quota.most,
+        });
+        limits.reduce(Limit::fuller)
     }
 
     fn passwords_without_bcrypt(&self, access: &Access) -> (usize, bool) {

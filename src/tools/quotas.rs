@@ -23,6 +23,13 @@ struct QuotaLine {
     used: u64,
 }
 
+impl QuotaLine {
+    /// Returns the part of the quota that is used, in millionths.
+    fn used_millionths(&self) -> u128 {
+        u128::from(self.used) * 1_000_000 / u128::from(self.bytes.max(1))
+    }
+}
+
 /// Sets the quota of a subtree; `None` removes it.
 ///
 /// # Errors
@@ -51,9 +58,26 @@ pub async fn set(
 ///
 /// If the request fails or the output cannot be written.
 pub async fn list(client: &mut Client, out: &mut impl Write) -> Result<(), AccountError> {
-    let lines = parse_lines(&ask_for(client, Request::new(Method::GET, "/v1/quotas/")).await?)?;
+    let lines = read(client, "/v1/quotas/").await?;
     let rows = lines.into_iter().map(|QuotaLine { prefix, bytes, used }| {
         [prefix.to_string(), ByteSize(bytes).to_string(), ByteSize(used).to_string()]
     });
     Ok(table::write(out, ["KEY", "QUOTA", "USED"], rows)?)
+}
+
+/// Describes the fullest quota of a prefix; `None` if there is none, or the user may not list them.
+pub(super) async fn describe_fullest(client: &mut Client) -> Option<String> {
+    let mut quotas = read(client, "/v1/quotas/?stale=true").await.ok()?;
+    quotas.retain(|quota| !quota.prefix.is_root());
+
+    let QuotaLine { prefix, bytes, used } = quotas.iter().max_by_key(|it| it.used_millionths())?;
+    let text = format!("{prefix}: {} of {} used", ByteSize(*used), ByteSize(*bytes));
+    Some(match quotas.len() {
+        1 => text,
+        count => format!("{text}, the fullest of {count}"),
+    })
+}
+
+async fn read(client: &mut Client, path: &str) -> Result<Vec<QuotaLine>, AccountError> {
+    parse_lines(&ask_for(client, Request::new(Method::GET, path)).await?)
 }

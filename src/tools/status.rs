@@ -4,6 +4,7 @@
 //! or admin socket, and no leader.
 
 mod machines;
+mod section;
 
 use std::collections::BTreeSet;
 use std::io::{self, Write};
@@ -16,7 +17,7 @@ use serde::Serialize;
 use super::client::{LONG_TIMEOUT, ask};
 use super::keys::KeyError;
 use super::machines::MachineRow;
-use super::mirror;
+use super::{mirror, quotas};
 use crate::health::{self, Code, Condition, Facts, Member, MemberFault, Severity};
 use crate::peers::MirrorStatus;
 use crate::util::printable::Printable;
@@ -77,6 +78,9 @@ pub struct ClusterStatus {
     machines: Vec<MachineRow>,
     #[serde(skip_serializing_if = "Option::is_none")]
     mirror: Option<MirrorStatus>,
+    /// The fullest quota of a prefix. A condition names no key, so it is read with the permissions of the user.
+    #[serde(skip)]
+    quota: Option<String>,
     conditions: Vec<Condition>,
     /// The texts of those that are no warnings.
     problems: Vec<String>,
@@ -136,6 +140,7 @@ impl ClusterStatus {
         let is_mirror =
             machines.iter().any(|it| it.status.as_ref().is_some_and(|it| it.mirror.is_some()));
         let mirror = if is_mirror { mirror::read(client).await.ok() } else { None };
+        let quota = if is_unavailable { None } else { quotas::describe_fullest(client).await };
         // A leader that has lost its majority may not have noticed that yet.
         let leader = machines.iter().find(|it| is_leader(it) && !is_unavailable);
         let newest = machines.iter().filter(|it| it.status.is_some()).max_by_key(|it| it.index);
@@ -150,6 +155,7 @@ impl ClusterStatus {
             conditions,
             machines,
             mirror,
+            quota,
         })
     }
 
@@ -207,7 +213,7 @@ impl ClusterStatus {
         writeln!(out, "health          {health}")?;
         writeln!(out, "leader          {}", Printable(self.leader.as_deref().unwrap_or("none")))?;
         writeln!(out, "authentication  {authentication}\n")?;
-        machines::write(&self.machines, out)?;
+        machines::write(&self.machines, self.quota.as_deref(), out)?;
         if let Some(status) = &self.mirror {
             writeln!(out, "\nmirror")?;
             mirror::write_summary(status, "  ", out)?;
@@ -289,6 +295,9 @@ fn conditions_of_cluster(mut probed: Vec<Condition>, machines: &[MachineRow]) ->
     let is_unavailable = is_outage(&probed);
     reported
         .retain(|it| !(it.is_any(&[Code::NewCluster]) || (is_unavailable && it.is_any(&OUTAGES))));
+    if is_unavailable {
+        reported.iter_mut().for_each(health::advise_without_majority);
+    }
     // Only a release without details needs the probe for its faults.
     if machines.iter().all(|it| it.status.is_some() || it.index.is_none()) {
         probed.retain(|it| it.is_any(&OUTAGES));

@@ -60,7 +60,9 @@ fn own_restore_keeps_accounts_tokens_quotas_and_retention() {
     let root = second.client_as("root", "secret");
     assert!(root.get("/v1/retention").body.contains("3600"));
     assert!(root.get("/v1/keys/_etcd/auth/tokens?recursive=true").body.contains(r#""ttl":"#));
-    assert!(!run(&restored, "status").contains("warning"));
+    let status = run(&restored, "status");
+    assert_eq!(status.matches("warning").count(), 1, "{status}");
+    assert!(status.contains("warning: quota of a prefix reached: "), "{status}");
 }
 
 #[test]

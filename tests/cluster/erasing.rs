@@ -8,6 +8,7 @@ use memchr::memmem;
 use tempfile::TempDir;
 
 use crate::support::cluster::Cluster;
+use crate::support::conditions::machines_with;
 use crate::support::require::{LAST_RELEASE, earlier_releases, require};
 use crate::support::{Server, WAIT_TIMEOUT, agent, etcd, eventually};
 
@@ -79,7 +80,7 @@ fn leak(server: &Server) -> u64 {
 }
 
 pub(super) fn until_status(server: &Server, what: &str, count: usize) {
-    eventually(what, || try_run(&["status", "-u", &server.url]).1.matches(what).count() == count);
+    eventually(what, || machines_with(&try_run(&["status", "-u", &server.url]).1, what) == count);
 }
 
 pub(super) fn v3(

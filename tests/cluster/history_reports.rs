@@ -4,6 +4,7 @@
 use std::fs;
 
 use crate::support::cluster::Cluster;
+use crate::support::conditions::machines_with;
 use crate::support::metrics::Metrics;
 use crate::support::require::{RELEASE_0_6, require};
 use crate::support::{Server, WAIT_TIMEOUT, etcd, eventually};
@@ -36,8 +37,8 @@ fn retention_that_does_not_fit_is_a_warning() {
     eventually("both machines report their history", || {
         let status = status(cluster.server(1));
         status.contains("healthy")
-            && status.matches(": since #1 at 2").count() == 2
-            && status.matches("Z, complete\n").count() == 2
+            && machines_with(&status, ": since #1 at 2") == 2
+            && machines_with(&status, "Z, complete\n") == 2
             && status.contains("\nwarning: node1: --retain ")
             && !status.contains("warning: node2")
     });
@@ -60,7 +61,7 @@ fn removal_of_the_last_machine_with_old_history_warns() {
     eventually("only the leader has deleted history", || {
         write(server);
         let status = status(server);
-        status.contains("Z, limited by --retain 0B\n") && status.matches(", complete").count() == 2
+        status.contains("Z, limited by --retain 0B\n") && machines_with(&status, ", complete") == 2
     });
     assert_eq!(warnings(&["machine", "remove", "node3", "-u", &server.url]), "");
     let expected = "only machine node2 is known to have the history from #1 to #";
@@ -106,7 +107,7 @@ fn recovery_names_the_commands_that_were_not_fetched() {
     fs::create_dir(dir.join("checkpoints/erased.json")).unwrap();
     cluster.server(leader).post("/v1/erase/unrelated", &[]);
     eventually("the others are done", || {
-        status(cluster.server(leader)).matches(": done").count() == 2
+        machines_with(&status(cluster.server(leader)), ": done") == 2
     });
     cluster.launch(away, &[]);
     cluster.wait(away);

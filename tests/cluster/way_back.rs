@@ -46,8 +46,8 @@ fn one_machine_holds_the_format_until_its_setting_is_removed() {
         assert_eq!(refused.body, "Upgrade Not Finished: node1 Has --compatible-with 0.6.0\n");
         assert_eq!(format(server), FORMAT_OF_0_6);
     }
-    let shown = "\ncompatible with\n  node1: 0.6.0\n  node2: only its own version\n";
-    until_status(cluster.server(1), shown, 1);
+    let shown = "\ncompatible with node1: 0.6.0\n                node2: only its own version\n";
+    eventually("both are listed", || status(cluster.server(1)).contains(shown));
     let json = run(&["status", "--json", "-u", &cluster.server(0).url]);
     assert!(json.contains(r#""compatibleWith":"0.6.0""#), "{json}");
 
@@ -71,7 +71,7 @@ fn setting_that_comes_too_late_lowers_nothing_and_says_so() {
         " cannot go back to release 0.6.0: the log already has format",
         2,
     );
-    assert!(!status(cluster.server(0)).contains("\ncompatible with\n"));
+    assert!(!status(cluster.server(0)).contains("\ncompatible with "));
 }
 
 #[test]

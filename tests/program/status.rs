@@ -43,14 +43,20 @@ fn status_follows_the_loss_of_machines() {
     assert_eq!((&status["health"], &status["authentication"]), (&json!("healthy"), &json!(false)));
     assert!(status["leader"].as_str().unwrap().starts_with("node"), "{status}");
     assert_eq!(status["machines"][2]["status"]["version"], env!("CARGO_PKG_VERSION"));
+    eventually("what all machines share has one line", || {
+        text(&["-u", &url], 0).contains("\nhistory         all 3: since #1 at ")
+    });
     cluster.kill(2);
     let degraded = text(&["-u", &url], 9);
     assert!(degraded.contains("health          degraded\n"), "{degraded}");
     assert!(degraded.contains("\nproblem: node3: unreachable at "), "{degraded}");
+    assert!(degraded.contains("remove it") && !degraded.contains("recover"), "{degraded}");
     cluster.kill(1);
     let status = json(&["-u", &url], 6);
     assert_eq!((&status["health"], &status["leader"]), (&json!("unavailable"), &Value::Null));
     assert_eq!(status["problems"].as_array().unwrap().len(), 3, "{status}");
+    let advice = status["problems"].to_string();
+    assert!(advice.contains("etcd recover ") && !advice.contains("remove"), "{advice}");
     assert_eq!(status["machines"][0]["status"]["version"], env!("CARGO_PKG_VERSION"));
     cluster.kill(0);
     assert_eq!(text(&["-u", &url], 6), "");
@@ -183,6 +189,25 @@ fn limit_that_binds_is_shown_and_its_remedy_works() {
         server.kill();
         until_healthy(&start("1048576"));
     }
+}
+
+#[test]
+fn full_quota_of_a_prefix_is_named_to_those_who_may_list_it() {
+    let mut cluster = Cluster::start(1, &[]);
+    let url = cluster.server(0).url.clone();
+    for path in ["/v1/quotas/hidden?bytes=1000", "/v1/quotas/roomy?bytes=1MiB"] {
+        assert_eq!(cluster.server(0).ask("PUT", path, &[]).status, 200);
+    }
+    // With its key, it has 950 bytes.
+    cluster.server(0).put("/v1/keys/hidden/a", &[("value", &"x".repeat(941))]);
+    let warning = "\nwarning: quota of a prefix nearly reached: 950 B of 1000 B used; ";
+    let status = text(&["-u", &url], 0);
+    let named = "\nquota           /hidden: 950 B of 1000 B used, the fullest of 2\n";
+    assert!(status.contains(warning) && status.contains(named), "{status}");
+
+    cluster.enable_auth();
+    let status = text(&["-u", &url, "--user", &format!("alice:{ALICE}")], 0);
+    assert!(status.contains(warning) && !status.contains("/hidden"), "{status}");
 }
 
 #[test]

@@ -23,3 +23,15 @@ pub fn until_healthy(through: &Server) {
         etcd(&["status", "-u", &through.url]).output().unwrap().status.success()
     });
 }
+
+/// Returns of how many machines the text of a status says `what`. Those that report the same share a line.
+pub fn machines_with(status: &str, what: &str) -> usize {
+    let machines_in = |line: &str| -> usize {
+        let names = line.split(": ").next().unwrap();
+        match names.rsplit_once(" all ") {
+            Some((_, count)) => count.parse().unwrap(),
+            None => names.split(", ").count(),
+        }
+    };
+    status.split_inclusive('\n').filter(|line| line.contains(what)).map(machines_in).sum()
+}

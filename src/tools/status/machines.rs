@@ -1,4 +1,4 @@
-//! What `etcd status` prints of each machine: a row of the table, and a line in each section below it.
+//! What `etcd status` prints of each machine: a row of the table, and its statements in the sections below it.
 
 use std::io::{self, Write};
 
@@ -6,26 +6,36 @@ use bytesize::ByteSize;
 use chrono::{DateTime, SecondsFormat, Utc};
 use etcd_log::Index;
 
+use super::section::{self, Statement};
 use crate::health::{Limit, LimitKind, duration_text};
 use crate::peers::Details;
 use crate::retention::{HistoryLimit, HistoryStatus};
 use crate::tools::machines::MachineRow;
 use crate::tools::table;
-use crate::util::printable::Printable;
 
-/// Writes the table, and the sections for which any machine reports something.
-pub(super) fn write(machines: &[MachineRow], out: &mut dyn Write) -> io::Result<()> {
+/// Writes the table, and the sections for which any machine reports something. `quota` describes the fullest one.
+pub(super) fn write(
+    machines: &[MachineRow],
+    quota: Option<&str>,
+    out: &mut dyn Write,
+) -> io::Result<()> {
     let titles = ["NAME", "ROLE", "CLIENTS", "VERSION", "LAG", "SIZE", "BACKUP", "CERT"];
     let now = Utc::now();
     table::write(out, titles, machines.iter().map(|machine| cells(machine, now)))?;
-    write_compatibility(machines, out)?;
-    write_erasure(machines, out)?;
-    write_section("history", machines, out, |it| it.history.as_deref().map(history_text))?;
+
+    let mut lines = compatibility_lines(machines);
+    lines.extend(erasure_lines(machines));
+    lines.extend(details_lines("history", machines, |it| {
+        Some(history_text(it.history.as_deref()?).into())
+    }));
     if machines.iter().any(|it| it.status.as_ref().is_some_and(|it| it.backup.is_some())) {
-        write_section("backups", machines, out, |it| Some(backup_text(it)))?;
+        lines.extend(details_lines("backups", machines, |it| Some(describe_backup(it))));
     }
-    write_section("capacity", machines, out, capacity_text)?;
-    write_section("CAs", machines, out, |it| authorities_text(it, now))
+    lines.extend(details_lines("capacity", machines, describe_capacity));
+    lines.extend(quota.map(|text| section::line("quota", text)));
+    lines.extend(details_lines("CAs", machines, |it| Some(authorities_text(it, now)?.into())));
+
+    if lines.is_empty() { Ok(()) } else { writeln!(out, "\n{}", lines.join("\n")) }
 }
 
 /// Returns the row of a machine. What it does not report is a dash.
@@ -54,31 +64,28 @@ fn cells(machine: &MachineRow, now: DateTime<Utc>) -> [String; 8] {
     ]
 }
 
-/// Writes the release to which each machine can go back, if any of them has `--compatible-with`.
-fn write_compatibility(machines: &[MachineRow], out: &mut dyn Write) -> io::Result<()> {
+/// Names the release to which each machine can go back, if any of them has `--compatible-with`.
+fn compatibility_lines(machines: &[MachineRow]) -> Vec<String> {
     let mut details = machines.iter().filter_map(|machine| machine.status.as_ref());
     if details.all(|details| details.compatible_with.is_none()) {
-        return Ok(());
+        return Vec::new();
     }
-    writeln!(out, "\ncompatible with")?;
-    for machine in machines.iter().filter(|machine| machine.role != "unstarted") {
+    section::lines("compatible with", machines, |machine| {
         let release = match &machine.status {
             Some(details) => details.compatible_with.as_deref().unwrap_or("only its own version"),
             None => "not reported",
         };
-        writeln!(out, "  {}: {}", Printable(&machine.name), Printable(release))?;
-    }
-    Ok(())
+        Some(release.to_owned().into())
+    })
 }
 
-/// Writes which machines and backups still have the values of the newest erasure, if there is one.
-fn write_erasure(machines: &[MachineRow], out: &mut dyn Write) -> io::Result<()> {
+/// Says which machines and backups still have the values of the newest erasure, if there is one.
+fn erasure_lines(machines: &[MachineRow]) -> Vec<String> {
     let of = |machine: &MachineRow| machine.status.as_ref()?.erasure.clone();
     let Some(newest) = machines.iter().filter_map(|it| Some(of(it)?.newest)).max() else {
-        return Ok(());
+        return Vec::new();
     };
-    writeln!(out, "\nerasure {newest}")?;
-    for machine in machines.iter().filter(|machine| machine.role != "unstarted") {
+    section::lines(&format!("erasure {newest}"), machines, |machine| {
         let status = of(machine).unwrap_or_default();
         let so_far = |done: Index| {
             if done > Index(0) { format!(" ({done} is done)") } else { String::new() }
@@ -97,31 +104,20 @@ fn write_erasure(machines: &[MachineRow], out: &mut dyn Write) -> io::Result<()>
         let due =
             status.due_seconds.map(|due| format!("; cleaning is due in {}", duration_text(due)));
         let due = due.unwrap_or_default();
-        writeln!(out, "  {}: {files}{}{due}", Printable(&machine.name), Printable(backup))?;
-    }
-    Ok(())
+        Some(format!("{files}{backup}{due}").into())
+    })
 }
 
-/// Writes a line for each machine, unless none has a text.
-fn write_section(
+/// Returns a section about the machines that report details. The table shows which ones do not.
+fn details_lines(
     title: &str,
     machines: &[MachineRow],
-    out: &mut dyn Write,
-    text: impl Fn(&Details) -> Option<String>,
-) -> io::Result<()> {
-    let text_of = |machine: &MachineRow| machine.status.as_ref().and_then(&text);
-    if machines.iter().all(|machine| text_of(machine).is_none()) {
-        return Ok(());
-    }
-    writeln!(out, "\n{title}")?;
-    for machine in machines.iter().filter(|machine| machine.role != "unstarted") {
-        let text = text_of(machine).unwrap_or_else(|| "not reported".to_owned());
-        writeln!(out, "  {}: {}", Printable(&machine.name), Printable(text))?;
-    }
-    Ok(())
+    describe: impl Fn(&Details) -> Option<Statement>,
+) -> Vec<String> {
+    section::lines(title, machines, |machine| describe(machine.status.as_ref()?))
 }
 
-fn capacity_text(details: &Details) -> Option<String> {
+fn describe_capacity(details: &Details) -> Option<Statement> {
     let Limit { kind, used_bytes, max_bytes } = details.limit?;
     let setting = match kind {
         LimitKind::Memory => "its memory",
@@ -132,8 +128,12 @@ fn capacity_text(details: &Details) -> Option<String> {
     let data =
         format!("{} of {} used, limited by {setting}", ByteSize(used_bytes), ByteSize(max_bytes));
     Some(match details.disk_free_bytes {
-        Some(free) => format!("{data}; {} of disk free", ByteSize(free)),
-        None => data,
+        Some(free) => Statement {
+            start: format!("{data}; "),
+            figure: ByteSize(free).to_string(),
+            end: " of disk free",
+        },
+        None => data.into(),
     })
 }
 
@@ -163,17 +163,21 @@ fn history_text(history: &HistoryStatus) -> String {
     format!("since {}{}, {limit}", history.oldest_index, at_text(history.oldest_time))
 }
 
-fn backup_text(details: &Details) -> String {
-    let Some(backup) = &details.backup else { return "none".to_owned() };
+fn describe_backup(details: &Details) -> Statement {
+    let Some(backup) = &details.backup else { return "none".to_owned().into() };
     if backup.unusable.is_some() {
-        return "cannot be restored".to_owned();
+        return "cannot be restored".to_owned().into();
     }
-    let Some(oldest) = backup.oldest_index else { return "not checked yet".to_owned() };
-    let verified = match backup.verified_seconds {
-        Some(seconds) => format!("verified {} ago", duration_text(seconds)),
-        None => "not verified yet".to_owned(),
-    };
-    format!("restores back to {oldest}{}, {verified}", at_text(backup.oldest_time))
+    let Some(oldest) = backup.oldest_index else { return "not checked yet".to_owned().into() };
+    let reach = format!("restores back to {oldest}{}", at_text(backup.oldest_time));
+    match backup.verified_seconds {
+        Some(seconds) => Statement {
+            start: format!("{reach}, verified "),
+            figure: duration_text(seconds),
+            end: " ago",
+        },
+        None => format!("{reach}, not verified yet").into(),
+    }
 }
 
 /// Describes the time at which a history begins. It is rounded up, so that a read at the printed time succeeds.
@@ -188,24 +192,75 @@ fn at_text(time: Option<DateTime<Utc>>) -> String {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
+
+    /// Returns the lines below the table, for machines with these details.
+    fn sections(details: &[Value], quota: Option<&str>) -> Vec<String> {
+        let mut machines: Vec<MachineRow> = Vec::new();
+        for (name, status) in ["one", "two", "three"].into_iter().zip(details) {
+            let machine = json!({"name": name, "id": "1", "role": "follower", "peerUrl": "",
+                                 "clientUrl": "", "status": status});
+            machines.push(serde_json::from_value(machine).unwrap());
+        }
+        let mut out = Vec::new();
+        write(&machines, quota, &mut out).unwrap();
+        let text = String::from_utf8(out).unwrap();
+        text.lines().skip(machines.len() + 2).map(str::to_owned).collect()
+    }
+
+    fn healthy(oldest: u64, disk_free: u64) -> Value {
+        json!({
+            "history": {"oldestIndex": oldest, "limit": "disk"},
+            "backup": {"oldestIndex": 1, "verifiedSeconds": 7},
+            "limit": {"kind": "memory", "usedBytes": 10, "maxBytes": 100},
+            "diskFreeBytes": disk_free,
+        })
+    }
 
     #[test]
     fn postponed_cleaning_and_the_start_of_the_history_are_shown() {
         let erasure = json!({"newest": 57, "done": 41, "dueSeconds": 18_000});
         let history =
             json!({"oldestIndex": 9, "oldestTime": "2026-01-10T00:00:00.2Z", "limit": "disk"});
-        let machine = json!({"name": "one", "id": "1", "role": "leader", "peerUrl": "",
-                             "clientUrl": "", "status": {"erasure": erasure, "history": history}});
-        let machines = [serde_json::from_value(machine).unwrap()];
-        let mut out = Vec::new();
-        write_erasure(&machines, &mut out).unwrap();
-        write_section("history", &machines, &mut out, |it| it.history.as_deref().map(history_text))
-            .unwrap();
-        let expected = "\nerasure #57\n  one: in progress (#41 is done); cleaning is due in 5h\n\
-                        \nhistory\n  one: since #9 at 2026-01-10T00:00:01Z, limited by the disk\n";
-        assert_eq!(String::from_utf8(out).unwrap(), expected);
+        assert_eq!(
+            sections(&[json!({"erasure": erasure, "history": history})], None),
+            [
+                "erasure #57     one: in progress (#41 is done); cleaning is due in 5h",
+                "history         one: since #9 at 2026-01-10T00:00:01Z, limited by the disk",
+            ]
+        );
+    }
+
+    #[test]
+    fn machines_that_report_the_same_share_a_line() {
+        let details = [healthy(9, 300), healthy(5, 200), healthy(9, 300)];
+        assert_eq!(
+            sections(&details, Some("/app: 1 B of 2 B used")),
+            [
+                "history         one, three: since #9, limited by the disk",
+                "                two: since #5, limited by the disk",
+                "backups         all 3: restores back to #1, verified 7s ago",
+                "capacity        all 3: 10 B of 100 B used, limited by its memory; 300 B, 200 B, 300 B of disk free",
+                "quota           /app: 1 B of 2 B used",
+            ]
+        );
+    }
+
+    #[test]
+    fn absent_machine_is_only_listed_where_its_state_matters() {
+        let erased = json!({
+            "erasure": {"newest": 57, "done": 57},
+            "history": {"oldestIndex": 9, "limit": "disk"},
+        });
+        assert_eq!(
+            sections(&[erased.clone(), erased, Value::Null], None),
+            [
+                "erasure #57     one, two: done",
+                "                three: unknown",
+                "history         one, two: since #9, limited by the disk",
+            ]
+        );
     }
 }
