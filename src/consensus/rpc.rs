@@ -226,8 +226,8 @@ impl Consensus {
     ) -> Result<Response, PeerRefusal> {
         self.check_vote(from, vote, false)?;
         check_last_entry(vote, last).map_err(|refusal| self.validator.refused(from, refusal))?;
-        // The former leader knows itself whether it has planned this.
-        if succeeds.is_some_and(|leader| leader.node != self.me) {
+        // The former leader knows itself whether it has planned this. One that cannot be reached is deposed.
+        if succeeds.is_some_and(|leader| leader.node != self.me && !self.shuns(leader.node)) {
             self.liveness.note_planned_handover();
         }
         let mut request = VoteRequest::new(from_vote(vote), last.map(from_log_id));
