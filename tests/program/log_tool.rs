@@ -15,7 +15,7 @@ use etcd::tools::log::{self, Import, LogPath};
 use etcd::util::error_chain::ErrorChain;
 use etcd_log::{
     Batch, Check, Command, Digest, Entry, Index, KeyPath, LogId, LogStorage as _, Membership,
-    NodeId, Payload, RaftIndex, Recording, Wal, WalOptions, Write,
+    NodeId, Payload, RaftIndex, Recording, Term, Wal, WalOptions, Write,
 };
 use etcd_projections::{Position, State};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -229,6 +229,14 @@ fn checkpoint_proves_that_its_entries_are_committed() {
     drop(state.commit(&batch));
     let store = CheckpointStore::new(dir.path().join("checkpoints"), 1);
     let checkpoint = Checkpoint { applied: Some(last), membership: (Some(joined), members), state };
+
+    // One with an entry of a later leader proves nothing of the entry here.
+    let replacing = LogId { term: Term(last.term.0 + 1), ..last };
+    store.write(&Checkpoint { applied: Some(replacing), ..checkpoint.clone() }).unwrap();
+    assert!(!tool(&["show"], dir.path()).contains("set /late"));
+    let error = refused(&["log", "verify"], dir.path());
+    assert!(error.contains(&format!("is {replacing}, but the log gives {last}")), "{error}");
+
     store.write(&checkpoint).unwrap();
     let verified = tool(&["verify"], dir.path());
     assert!(verified.contains("the last command is #9 "), "{verified}");

@@ -134,6 +134,12 @@ pub(crate) fn read_position(path: &Path) -> Result<(RaftIndex, Position), Checkp
     Ok((meta.applied.unwrap_or_default().index, meta.summary.position))
 }
 
+/// Returns the id of the last entry of a checkpoint, without verifying it.
+pub(crate) fn read_last_entry(path: &Path) -> Result<Option<LogId>, CheckpointError> {
+    let meta: Meta<SnapshotHeader> = read_meta(path)?;
+    Ok(meta.applied)
+}
+
 /// A writer that syncs at regular intervals and stops when only the log's reserve is free.
 struct Syncing<'a> {
     file: &'a File,

@@ -11,8 +11,8 @@ mod writer;
 
 pub use etcd_log::checkpoint::{CheckpointError, CheckpointFile, FIRST_FORMAT, FORMAT, leads_into};
 pub(crate) use etcd_log::checkpoint::{check_hash, parse_name};
-pub(crate) use file::read_position;
 pub use file::{Checkpoint, Contents};
+pub(crate) use file::{read_last_entry, read_position};
 pub use schedule::CheckpointDistance;
 pub(crate) use schedule::MAX_REPLAY;
 pub use store::CheckpointStore;

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Once;
 use std::time::{Duration, Instant};
 
-use etcd_log::{IoError, LogError, LogReader, RaftIndex, Recovered};
+use etcd_log::{IoError, LogError, LogId, LogReader, RaftIndex, Recovered};
 use etcd_projections::State;
 
 use super::ToolError;
@@ -119,14 +119,13 @@ impl Opened {
     ) -> Self {
         // The log records its commit point late, so a kill can leave that behind a checkpoint, which
         // contains only committed entries. If the checkpoints cannot be listed, their readers say so.
-        let end = log.end(log.state().last);
         for file in checkpoints.list().unwrap_or_default() {
-            if file.raft_index < end {
-                settled.end = settled.end.max(file.raft_index.next());
+            if file.raft_index >= settled.end && has_entries_of(&log, &file) {
+                settled.end = file.raft_index.next();
             }
         }
 
-        let unsettled = end.0.saturating_sub(settled.end.0);
+        let unsettled = log.end(log.state().last).0.saturating_sub(settled.end.0);
         Self {
             log,
             recovered,
@@ -218,6 +217,20 @@ impl Opened {
             );
         }
     }
+}
+
+/// Returns whether a log has the entries of a checkpoint. The position alone proves nothing: the checkpoint may
+/// be from another machine, and the entry here one that a later leader has replaced.
+fn has_entries_of(log: &LogReader, file: &CheckpointFile) -> bool {
+    let Some(id) = id_of_entry(log, file.raft_index) else { return false };
+    checkpoint::read_last_entry(&file.path).is_ok_and(|last| last == Some(id))
+}
+
+/// Returns the id of an entry; `None` if the log lacks it.
+pub(super) fn id_of_entry(log: &LogReader, index: RaftIndex) -> Option<LogId> {
+    let end = log.end(log.state().last).min(index.next());
+    let entry = log.iter(index..end).next()?.ok()?;
+    Some(entry.id)
 }
 
 fn checkpoints_in(dir: &Path) -> CheckpointStore {

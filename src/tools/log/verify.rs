@@ -15,7 +15,7 @@ use serde::Serialize;
 
 use super::ToolError;
 use super::log_path::LogPath;
-use super::opened::Opened;
+use super::opened::{Opened, id_of_entry};
 use super::progress::Progress;
 use super::source::Source;
 use super::text::write_json;
@@ -130,6 +130,10 @@ fn verify_checkpoints(opened: &Opened, walk: &mut Walk) -> Result<CheckpointCoun
     for file in ahead {
         let is_before = file.raft_index < opened.settled.end;
         if !is_before && opened.has_segments() && !opened.is_live {
+            if let Some(expected) = id_of_entry(&opened.log, file.raft_index) {
+                let found = store.read(&file.path)?.applied.unwrap_or_default();
+                return Err(differs(file, "entry", found.to_string(), expected.to_string()));
+            }
             let (path, raft_index) = (file.path.clone(), file.raft_index);
             let end = opened.log.end(opened.log.state().last);
             return Err(ToolError::Ahead { path, raft_index, end });
