@@ -116,7 +116,7 @@ impl Client {
         let until = Instant::now() + timeout;
         let extended = loop {
             match self.change_lease(id, LeaseChange::KeepAlive, timeout).await {
-                // The leader has refused other commands with it.
+                // The leader may hand over, or get space, before the lease runs on.
                 Err(TxnError::Write(WriteError::DiskFull)) if Instant::now() < until => {
                     tokio::time::sleep(RETRY).await;
                 }

@@ -7,12 +7,15 @@
 //! The responses are sent once this machine has applied the commands: a client can read here what
 //! it has written here.
 //!
+//! A leader with a full disk refuses a message as a whole. Its commands with a higher [`Precedence`] are then sent again
+//! without the others.
+//!
 //! Commands that another machine has forwarded must not wait for the proposer of a machine that does not lead. After
 //! a handover, two proposers would forward to each other, and wait until the outcome is unknown.
 
 use std::time::Duration;
 
-use etcd_log::NodeId;
+use etcd_log::{Command, NodeId};
 use tokio::time::Instant;
 
 use super::{
@@ -24,6 +27,7 @@ use crate::peers::{
     CallError, LogPosition, PeerRefusal, ProposalError, Request, Response, transfer_time,
 };
 use crate::replica::error::WriteError;
+use crate::replica::precedence::Precedence;
 use crate::state::published::StateReader;
 use crate::state::recent_commits::Ticket;
 use crate::util::task;
@@ -47,16 +51,22 @@ impl Task {
             self.refuse(ProposalError::NotLeader);
         }
         self.waiting = own;
-        let Packed { commands, waiting } = self.pack(None);
-        if waiting.is_empty() {
-            return;
+        let mut packed = self.pack(None);
+        while !packed.waiting.is_empty() {
+            packed = self.send_to_leader(leader, packed).await;
         }
+    }
+
+    /// Sends commands of this machine to the leader. Returns those that must be sent again, which are fewer.
+    async fn send_to_leader(&mut self, leader: NodeId, packed: Packed) -> Packed {
+        let Packed { commands, waiting } = packed;
         let ticket = self.context.published.take_ticket();
         let timeout = RESPONSE_TIMEOUT + transfer_time(written_size(&commands));
         let request = Request::Propose { commands };
         let asking = ask_leader(&self.context, leader, &request, timeout);
         let asked = self.context.consensus.suspecting_leader(asking).await;
         let published = self.context.published.clone();
+        let mut again = Packed::default();
         match asked {
             Ok(Response::Applied(placed)) => {
                 task::spawn(respond_when_applied(published, ticket, placed, waiting));
@@ -69,12 +79,18 @@ impl Task {
             }
             Ok(_) => refuse_all(waiting, ProposalError::Unknown),
             Err(error) => {
-                self.after_disk_full = error == ProposalError::DiskFull;
-                refuse_all(waiting, error);
+                if error == ProposalError::DiskFull
+                    && let Request::Propose { commands } = request
+                {
+                    again = refuse_lowest_precedence(commands, waiting);
+                } else {
+                    refuse_all(waiting, error);
+                }
                 self.gauge.failed();
                 tokio::time::sleep(RETRY).await;
             }
         }
+        again
     }
 }
 
@@ -110,6 +126,24 @@ fn refuse_over_data_limit(waiting: Vec<Recipient>, refused: &[usize]) -> Vec<Rec
             other => others.push(other),
         }
     }
+    others
+}
+
+/// Responds to the recipients of the commands with the lowest precedence that the disk is full. Returns the others.
+fn refuse_lowest_precedence(commands: Vec<Command>, waiting: Vec<Recipient>) -> Packed {
+    assert_eq!(commands.len(), waiting.len(), "each forwarded command has its own recipient");
+    let lowest = commands.iter().map(Precedence::of).min();
+    let mut refused = Vec::new();
+    let mut others = Packed::default();
+    for (command, recipient) in commands.into_iter().zip(waiting) {
+        if Some(Precedence::of(&command)) == lowest {
+            refused.push(recipient);
+        } else {
+            others.commands.push(command);
+            others.waiting.push(recipient);
+        }
+    }
+    refuse_all(refused, ProposalError::DiskFull);
     others
 }
 

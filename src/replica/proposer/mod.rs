@@ -148,14 +148,13 @@ impl Proposer {
         let gauge = LoadGauge::new(load.clone());
         let (waiting, after_large) = (Vec::new(), false);
         let (checks, leases) = (Checks::default(), LeaseGuard::default());
-        let (after_disk_full, is_founding) = (false, Arc::clone(&leases.is_founding));
+        let is_founding = Arc::clone(&leases.is_founding);
         let task = Task {
             apply_share: ApplyShare::new(context.published.summary().apply_time),
             context,
             requests,
             waiting,
             after_large,
-            after_disk_full,
             unsettled_growth: 0,
             last_took: Duration::ZERO,
             gauge,
@@ -291,8 +290,6 @@ struct Task {
     waiting: Vec<Queued>,
     /// Whether the last batch had a large request.
     after_large: bool,
-    /// Whether the leader has refused the last commands because its disk is nearly full.
-    after_disk_full: bool,
     /// What batches with an unknown outcome add to the footprint.
     unsettled_growth: u64,
     /// How long the last batch took.

@@ -116,15 +116,9 @@ impl Task {
     /// large request it takes only small ones, if there are any.
     fn select_requests(&mut self) -> (Vec<Queued>, BatchSelection) {
         let only_small = self.after_large && self.waiting.iter().any(Queued::is_small);
-        let was_full = std::mem::take(&mut self.after_disk_full);
-        let highest = || self.waiting.iter().map(Queued::precedence).max();
-        let required = if was_full { highest() } else { None };
         let (mut commands, mut bytes, mut deletions, mut is_full) = (0, 0, 0, false);
         let fits = |request: &mut Queued| {
-            if is_full
-                || (only_small && !request.is_small())
-                || Some(request.precedence()) < required
-            {
+            if is_full || (only_small && !request.is_small()) {
                 return false;
             }
             let (more_commands, more_bytes) = request.size();

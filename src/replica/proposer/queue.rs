@@ -22,7 +22,6 @@ use crate::memory::MemoryPlan;
 use crate::peers::{ProposalError, Response};
 use crate::replica::error::{Unavailable, WriteError};
 use crate::replica::large_command::BATCH_DELETIONS;
-use crate::replica::precedence::Precedence;
 use crate::state::published::StateReader;
 use crate::util::blocking::{LONG_COMMAND_BYTES, busy_limited};
 
@@ -57,8 +56,6 @@ pub(super) enum Queued {
         arrived: Instant,
         /// The only term in which it may be proposed, if it is bound to one.
         only_in: Option<Term>,
-        /// Its precedence on a disk that is nearly full.
-        precedence: Precedence,
         /// Whether it is a revert, or a part of one.
         reverts: bool,
     },
@@ -94,14 +91,6 @@ impl Queued {
     pub(super) fn arrived(&self) -> Instant {
         match self {
             Self::Command { arrived, .. } | Self::Group { arrived, .. } => *arrived,
-        }
-    }
-
-    /// Returns its precedence on a disk that is nearly full.
-    pub(super) fn precedence(&self) -> Precedence {
-        match self {
-            Self::Command { precedence, .. } => *precedence,
-            Self::Group { .. } => Precedence::None,
         }
     }
 
@@ -171,15 +160,13 @@ impl Queue {
         only_in: Option<Term>,
     ) -> Result<QueueTicket, WriteError> {
         let arrived = Instant::now();
-        let precedence = Precedence::of(&command);
         let is_long = command.size() > LONG_COMMAND_BYTES;
         let reverts = reverts(&command);
         let bytes = busy_limited(is_long, || command.written_size()).await;
         let space = self.space(bytes, bytes <= SMALL_BYTES).await;
         let deletions = self.deletions(std::slice::from_ref(&command));
         let (queued, ticket) = share(command, space);
-        let request =
-            Queued::Command { queued, bytes, deletions, arrived, only_in, precedence, reverts };
+        let request = Queued::Command { queued, bytes, deletions, arrived, only_in, reverts };
         // There is nearly always a slot, and the future that waits for one is large.
         if let Err(unsent) = self.requests.try_send(request) {
             let sending = Box::pin(self.requests.send(unsent.into_inner()));
