@@ -89,7 +89,7 @@ groups:
         expr: max without (code, severity) (etcd_condition{code="disk-full"}) == 1
         labels: {severity: page}
         annotations:
-          summary: "the disk of {{ $labels.instance }} is nearly full, and writes are rejected"
+          summary: "the disk of {{ $labels.instance }} is nearly full: it rejects writes if it leads, and stops once its log has no space"
           todo: "Free some space, or restart the machine with a lower --retain. Writes are accepted again automatically."
           runbook: docs/runbooks.md#the-disk-is-full
 

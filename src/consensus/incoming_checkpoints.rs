@@ -22,6 +22,7 @@ use std::time::Duration;
 
 use etcd_log::{EventNumber, Index, IoError, LogId, Term, sync_dir};
 use tokio::sync::{Notify, OwnedMutexGuard};
+use tokio::time::Instant;
 
 use super::send_checkpoint::{PIECE_BYTES, PIECE_TIMEOUT};
 use super::types::SnapshotData;
@@ -55,6 +56,9 @@ const CANCEL_TIMEOUT: Duration = Duration::from_secs(1);
 /// waits for the disk continues, or a slow machine would never finish any.
 const STALL: Duration = Duration::from_secs(1);
 
+/// For how long a refusal for lack of space is current. The leader repeats its offer many times a second.
+const REFUSAL_LIFETIME: Duration = Duration::from_secs(3);
+
 /// The number of received checkpoints to keep while the log does not continue after them.
 const MAX_KEPT: usize = 3;
 
@@ -71,6 +75,16 @@ pub(crate) struct IncomingCheckpoints {
     pending: Arc<Mutex<PendingCheckpoint>>,
     /// Notified when the leader of the current transfer makes a new offer.
     offered_again: Arc<Notify>,
+    /// The last refusal for lack of space.
+    last_refusal: Arc<Mutex<Option<SpaceRefusal>>>,
+}
+
+/// The refusal of a checkpoint for which the disk had no space.
+#[derive(Clone, Copy, Debug)]
+struct SpaceRefusal {
+    at: Instant,
+    /// The last entry that this machine had applied then.
+    applied: Option<LogId>,
 }
 
 /// The current or the last transfer.
@@ -156,6 +170,17 @@ impl IncomingCheckpoints {
             () = cancel.notified() => return Err(ReceiveError::Superseded),
         }
         Ok(pending)
+    }
+
+    /// Notes that a checkpoint was refused for lack of space, by a machine that has applied this entry.
+    pub(super) fn note_lack_of_space(&self, applied: Option<LogId>) {
+        *lock(&self.last_refusal) = Some(SpaceRefusal { at: Instant::now(), applied });
+    }
+
+    /// Returns whether that has just happened, and the machine has applied nothing since.
+    pub(super) fn lacks_space(&self, published: &StateReader) -> bool {
+        let Some(refusal) = *lock(&self.last_refusal) else { return false };
+        refusal.at.elapsed() < REFUSAL_LIFETIME && refusal.applied == published.applied()
     }
 
     /// Acquires the slot for a transfer, and cancels one of an earlier term. Also returns the
@@ -319,7 +344,6 @@ fn discard(path: &Path) {
 mod tests {
     use etcd_log::{NodeId, RaftIndex, Vote};
     use tempfile::TempDir;
-    use tokio::time::Instant;
 
     use super::*;
     use crate::peers::testing::{Respond, peers_with};

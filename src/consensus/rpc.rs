@@ -267,6 +267,9 @@ impl Consensus {
         self.heard(vote);
         let failed = |error: ReceiveError| {
             tracing::warn!("cannot receive a checkpoint: {}", ErrorChain(&error));
+            if matches!(error, ReceiveError::NoSpace) {
+                self.incoming_checkpoints.note_lack_of_space(self.published.applied());
+            }
             error.refusal()
         };
         let (metrics, begun) = (&self.peers.metrics().raft, Instant::now());
@@ -296,6 +299,12 @@ impl Consensus {
         transfer.succeed();
         tracing::info!("received a checkpoint at index {index} from machine {}", incoming.from);
         Ok(Response::Installed { vote: installed })
+    }
+
+    /// Returns whether this machine can apply nothing more, because its disk has no space for the checkpoint
+    /// that the leader offers.
+    pub(crate) fn lacks_space_to_catch_up(&self) -> bool {
+        self.incoming_checkpoints.lacks_space(&self.published)
     }
 
     /// Validates the offer of a checkpoint. Returns whether its entries are already here.

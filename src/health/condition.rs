@@ -102,7 +102,7 @@ codes! {
     FilesVanished = "files-vanished", Critical,
         noticed "each write, and a second",
         see "runbooks.md#the-data-directory-was-deleted";
-    /// Less than `--disk-reserve` is free.
+    /// Less than `--disk-reserve` is free, or the leader's checkpoint does not fit.
     DiskFull = "disk-full", Critical,
         noticed "a second",
         see "runbooks.md#the-disk-is-full";

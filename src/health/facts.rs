@@ -27,10 +27,14 @@ pub(crate) struct Facts {
     /// The members with a fault. Among the machines, only the leader knows them.
     pub(crate) faulty_members: Vec<Member>,
     pub(crate) has_vote: bool,
+    /// Whether it hears another machine that leads.
+    pub(crate) is_follower: bool,
 
     /// The name of a file of the data directory that is gone.
     pub(crate) vanished_file: Option<String>,
     pub(crate) is_disk_low: bool,
+    /// Whether it needs the leader's checkpoint, and has no space for it.
+    pub(crate) lacks_space_to_catch_up: bool,
     /// `None` before the first plan.
     pub(crate) disk_for_data: Option<DiskForData>,
     pub(crate) is_disk_hanging: bool,

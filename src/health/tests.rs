@@ -44,6 +44,18 @@ fn machine_without_its_files_does_not_blame_the_others() {
 }
 
 #[test]
+fn full_disk_says_what_becomes_of_requests() {
+    let of = |facts: Facts| conditions(&facts).remove(0).facts;
+    let leader = Facts { is_disk_low: true, ..Facts::default() };
+    let follower = Facts { is_follower: true, ..leader.clone() };
+    let behind = Facts { is_disk_low: false, lacks_space_to_catch_up: true, ..follower.clone() };
+
+    assert_eq!(of(leader), "disk nearly full: writes are refused");
+    assert!(of(follower).starts_with("disk nearly full: it forwards writes"));
+    assert!(of(behind).ends_with("so requests are refused"));
+}
+
+#[test]
 fn backup_is_behind_five_minutes_after_it_was_due() {
     let after = |age_seconds, pending| {
         let backup = Some(BackupFacts {

@@ -114,7 +114,7 @@ readings! {
     POOL_SHARE = "etcd_memory_pool_bytes", Gauge, "pool";
     /// Estimated use of each pool, with what it has borrowed, in bytes.
     POOL_USED = "etcd_memory_pool_used_bytes", Gauge, "pool";
-    /// Whether writes are refused because the disk is nearly full.
+    /// Whether the disk is nearly full, so that the machine refuses writes if it leads.
     DISK_IS_SHORT = "etcd_disk_is_short", Gauge;
 
     /// Index of the last applied command.

@@ -9,6 +9,7 @@ use etcd_projections::Access;
 
 use super::Node;
 use crate::backup::BackupTask;
+use crate::consensus::Role;
 use crate::health::{
     self, AbsentLimit, Code, Condition, Facts, Limit, LimitKind, Member, MemberFault, Severity,
 };
@@ -45,8 +46,10 @@ impl Node {
             is_undelivered: consensus.leads() && !consensus.delivers_to_majority(),
             faulty_members: self.faulty_members(),
             has_vote: consensus.is_voter(consensus.me()),
+            is_follower: matches!(consensus.role(), Role::Follower(_)),
             vanished_file,
             is_disk_low: inner.disk.is_low(),
+            lacks_space_to_catch_up: consensus.lacks_space_to_catch_up(),
             disk_for_data: inner.upkeep.disk_for_data(),
             is_disk_hanging: inner.log.is_hanging(),
             lacks_event_store: !inner.past.stores_events(),

@@ -24,7 +24,7 @@ use crate::past::{Past, PastOptions};
 use crate::peers::Peers;
 use crate::replica::data_limit::DataLimits;
 use crate::replica::error::{Unavailable, WriteError};
-use crate::replica::precedence::{has_space, is_renewal};
+use crate::replica::precedence::is_renewal;
 use crate::replica::proposed::Proposed;
 use crate::replica::proposer::{Proposer, ProposerContext};
 use crate::replica::shutdown::Shutdown;
@@ -182,9 +182,9 @@ impl Node {
         if self.inner.log.vanished_file().is_some() {
             return Err(Unavailable::LostFiles.into());
         }
-        let is_forwarded = || is_renewal(&command) && !self.inner.consensus.leads();
-        if !has_space(&self.inner.disk, &command) && !is_forwarded() {
-            return Err(WriteError::DiskFull);
+        // It would never learn the outcome. A renewal is of use even so: on the leader, the time runs on.
+        if self.inner.consensus.lacks_space_to_catch_up() && !is_renewal(&command) {
+            return Err(Unavailable::NoSpace.into());
         }
         if self.is_founding() {
             return Err(Unavailable::NoMajority.into());
@@ -196,7 +196,8 @@ impl Node {
             command.encode_values();
         }
         self.inner.members.wait_for_format(command.format(), begun + timeout).await?;
-        let result = self.inner.proposer.propose(command, (begun, timeout), at).await;
+        let disk = Some(&self.inner.disk);
+        let result = self.inner.proposer.propose_within(disk, command, (begun, timeout), at).await;
         if let Err(WriteError::Unavailable(_) | WriteError::Unknown) = result {
             self.inner.metrics.proposal_failed();
         }

@@ -59,6 +59,9 @@ impl Reads {
     ) -> Result<StateGuard, Unavailable> {
         match freshness {
             Freshness::Linearizable if self.barrier.is_state_current() => {}
+            Freshness::Linearizable if self.consensus.lacks_space_to_catch_up() => {
+                return Err(Unavailable::NoSpace);
+            }
             Freshness::Linearizable => self.barrier.pass(timeout).await?,
             Freshness::Stale => self.until_servable(timeout).await?,
             Freshness::AtLeast(index) => return self.state_at_least(index, timeout).await,

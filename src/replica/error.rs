@@ -20,6 +20,9 @@ pub enum Unavailable {
     /// Files of this machine have vanished, so it can store nothing.
     #[error("the data directory of this machine has lost files")]
     LostFiles,
+    /// This machine needs the leader's checkpoint and has no disk space for it, so it can apply nothing.
+    #[error("this machine has no disk space to catch up with the leader")]
+    NoSpace,
     /// This machine has not applied the command that a read waits for.
     #[error("index not reached")]
     NotReached,
@@ -65,7 +68,7 @@ pub enum WriteError {
     /// It was not proposed, and will not be.
     #[error(transparent)]
     Unavailable(#[from] Unavailable),
-    /// The disk is nearly full. It was not proposed, and will not be.
+    /// The disk of the leader is nearly full. It was not proposed, and will not be.
     #[error("the disk is nearly full")]
     DiskFull,
     /// It adds data, and a voter has no memory for more. It was not proposed, and will not be.

@@ -36,13 +36,12 @@ pub(crate) fn keeps_alive(command: &Command) -> bool {
     matches!(command.inner(), Command::Lease { change: LeaseChange::KeepAlive, .. })
 }
 
-/// Returns whether the disk has space for a command.
+/// Returns whether the disk of a leader has space for a command.
 pub(crate) fn has_space(disk: &DiskSpace, command: &Command) -> bool {
     !disk.is_low() || (Precedence::of(command) > Precedence::None && disk.has_half_reserve())
 }
 
-/// Returns whether a command extends a lease or the TTL of a key. A follower forwards it however full its
-/// own disk is: on the leader, the time runs on.
+/// Returns whether a command extends a lease or the TTL of a key.
 pub(crate) fn is_renewal(command: &Command) -> bool {
     keeps_alive(command) || matches!(command.inner(), Command::Refresh { .. })
 }

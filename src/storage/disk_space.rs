@@ -6,6 +6,8 @@
 //!                             │ watches work; no ballast      │ and the process ends
 //! ```
 //!
+//! Only a leader refuses writes. A follower forwards them, since its refusal would save it no space.
+//!
 //! The *ballast* is a preallocated file that is deleted when the free space falls below the
 //! reserve. This leaves space for the work that frees more: writing a checkpoint, sealing segments
 //! and dropping old history.

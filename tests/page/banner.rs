@@ -14,7 +14,7 @@ fn condition_of_another_machine_is_shown_until_it_is_over() {
     cluster.wait(2);
 
     let window = browser.open(&cluster.server(0).url, WIDE);
-    shows(&window, "#conditions", "node3: disk nearly full: writes are refused; free some space");
+    shows(&window, "#conditions", "node3: disk nearly full: it forwards writes, and stops once");
     assert_usable(&window, "banner");
 
     cluster.restart(2);

@@ -131,7 +131,7 @@ codes! {
     NotReady = "not-ready", SERVICE_UNAVAILABLE;
     /// The write may or may not have happened. With an `Idempotency-Key`, it is safe to send it again.
     OutcomeUnknown = "outcome-unknown", GATEWAY_TIMEOUT;
-    /// The disk is nearly full.
+    /// The disk of the leader is nearly full.
     DiskFull = "disk-full", INSUFFICIENT_STORAGE;
     /// The write adds data, and the data limit is reached.
     DataLimit = "data-limit", INSUFFICIENT_STORAGE;

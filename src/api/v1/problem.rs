@@ -208,7 +208,7 @@ impl Unavailable {
             }
             Self::Busy | Self::NoMemory | Self::Overloaded => ErrorCode::Overloaded,
             Self::Late => ErrorCode::HistoryUnavailable,
-            Self::LostFiles => ErrorCode::NotReady,
+            Self::LostFiles | Self::NoSpace => ErrorCode::NotReady,
         }
     }
 
@@ -217,6 +217,7 @@ impl Unavailable {
             Self::NoLeader => "No Leader",
             Self::NoMajority => "No Majority",
             Self::LostFiles => "Files Of This Machine Have Vanished: Writes Are Refused",
+            Self::NoSpace => "This Machine Has No Disk Space To Catch Up With The Leader",
             Self::NotReached => "Index Not Reached",
             Self::Busy => "Too Many Large Responses In Progress",
             Self::NoMemory => "No Memory For The Response: Retry Later",

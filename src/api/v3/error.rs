@@ -134,7 +134,8 @@ impl From<Unavailable> for Failure {
             Unavailable::NoLeader
             | Unavailable::NoMajority
             | Unavailable::NotReached
-            | Unavailable::LostFiles => NO_LEADER,
+            | Unavailable::LostFiles
+            | Unavailable::NoSpace => NO_LEADER,
             Unavailable::Busy | Unavailable::Overloaded => TOO_MANY_REQUESTS,
             Unavailable::NoMemory => NO_MEMORY,
             Unavailable::Late => LATE,

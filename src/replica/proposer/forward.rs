@@ -192,3 +192,39 @@ async fn leader_lost(consensus: &Consensus, leader: NodeId) {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use etcd_log::{LeaseChange, LeaseId, Revision};
+    use futures_util::FutureExt as _;
+    use tokio::sync::Semaphore;
+
+    use super::*;
+    use crate::replica::proposer::ticket::share;
+
+    #[test]
+    fn full_disk_of_the_leader_refuses_one_precedence_at_a_time() {
+        let commands = vec![
+            Command::Compact { revision: Revision(1) },
+            Command::Skip {},
+            Command::Lease { id: LeaseId(1), change: LeaseChange::KeepAlive, from: None },
+        ];
+        let mut packed = Packed { commands, waiting: Vec::new() };
+        let mut tickets = Vec::new();
+        for command in &packed.commands {
+            let space = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
+            let (queued, ticket) = share(command.clone(), space);
+            packed.waiting.push(Recipient::Command(queued));
+            tickets.push(ticket);
+        }
+
+        for (refused, left) in [(1, 2), (0, 1), (2, 0)] {
+            packed = refuse_lowest_precedence(packed.commands, packed.waiting);
+            let response = tickets[refused].response().now_or_never().unwrap();
+            assert_eq!(response.err(), Some(WriteError::DiskFull));
+            assert_eq!(packed.commands.len(), left);
+        }
+    }
+}

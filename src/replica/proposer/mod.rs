@@ -47,6 +47,7 @@ use tokio::time::Instant;
 
 use super::data_limit::DataLimits;
 use super::error::{Unavailable, WriteError, unavailable};
+use super::precedence::has_space;
 use super::proposed::Proposed;
 use crate::consensus::{Applied, Consensus, Role};
 use crate::peers::{Peers, ProposalError, Response};
@@ -177,6 +178,18 @@ impl Proposer {
     pub(crate) async fn propose(
         &self,
         command: Command,
+        time: (Instant, Duration),
+        proposed: &Proposed,
+    ) -> Result<Receipt, WriteError> {
+        self.propose_within(None, command, time, proposed).await
+    }
+
+    /// As [`Self::propose`]. While this machine leads, it refuses a command for which the disk has no
+    /// space. A follower forwards it: that has to store the leader's entries, wherever they come from.
+    pub(crate) async fn propose_within(
+        &self,
+        disk: Option<&DiskSpace>,
+        command: Command,
         (begun, timeout): (Instant, Duration),
         proposed: &Proposed,
     ) -> Result<Receipt, WriteError> {
@@ -185,7 +198,14 @@ impl Proposer {
         let (mut ticket, mut may_be_executed) = (None, false);
         let trying = async {
             loop {
-                match self.try_once(command.clone(), None, &mut ticket).await {
+                // This machine may be elected between two attempts.
+                let lacks_space = disk.is_some_and(|disk| !has_space(disk, &command));
+                let attempt = if lacks_space && self.consensus.leads() {
+                    Err(WriteError::DiskFull)
+                } else {
+                    self.try_once(command.clone(), None, &mut ticket).await
+                };
+                match attempt {
                     // It is not known whether an earlier attempt was executed.
                     Ok(result) if is_forgotten(&result) => return Err(WriteError::Unknown),
                     Err(WriteError::Unknown) if is_idempotent => may_be_executed = true,

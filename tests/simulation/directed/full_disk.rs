@@ -1,7 +1,8 @@
-//! Disks that are nearly full: another machine leads, and no lease ends for it.
+//! Disks that are nearly full: another machine leads, a follower forwards writes, and no lease ends for it.
 
 use std::time::Duration;
 
+use etcd::node::{Freshness, ReadError, Unavailable, WriteError};
 use etcd_log::{Command, KeyPath, LeaseId, Ttl};
 
 use super::{LONG, TIMEOUT};
@@ -11,6 +12,14 @@ use crate::{Simulation, in_own_process};
 const LEASE: LeaseId = LeaseId(7);
 
 const SECOND: Duration = Duration::from_secs(1);
+
+fn probe() -> KeyPath {
+    KeyPath::clean("/probe").unwrap()
+}
+
+fn set_probe() -> Command {
+    Command::Set { key: probe(), value: "x".into(), ttl: None }
+}
 
 impl Simulation {
     /// Starts three voters without clients, and grants a lease of three seconds.
@@ -24,6 +33,11 @@ impl Simulation {
 
     fn set_full(&self, name: &str, is_full: bool) {
         self.world.stored(name).disk().space.simulate_full(is_full);
+    }
+
+    /// Returns the error of a write through a machine.
+    fn error_of_write(&mut self, name: &str) -> Option<WriteError> {
+        self.call(name, async |it| it.propose(set_probe(), TIMEOUT).await.err())
     }
 
     /// Returns whether the lease exists; `None` if the keep-alive fails.
@@ -104,5 +118,69 @@ fn refresh_is_forwarded_even_after_an_election() {
         let others = simulation.names.iter().filter(|name| **name != full).cloned().collect();
         simulation.for_some_time(Fault::Crash(others), 2 * SECOND);
         refresh(&mut simulation);
+    });
+}
+
+#[test]
+fn follower_forwards_writes_and_only_a_leader_refuses_them() {
+    in_own_process(|| {
+        let mut simulation = Simulation::with_a_lease();
+        let (leader, follower) = simulation.leader_and_follower();
+        simulation.set_full(&follower, true);
+        assert_eq!(simulation.error_of_write(&follower), None);
+
+        for name in &simulation.names {
+            simulation.set_full(name, true);
+        }
+        assert_eq!(simulation.error_of_write(&leader), Some(WriteError::DiskFull));
+        assert_eq!(simulation.error_of_write(&follower), Some(WriteError::DiskFull));
+    });
+}
+
+/// The write begins on a machine that does not lead, and would end on one that does.
+#[test]
+fn write_that_waits_for_an_election_is_refused_by_the_full_winner() {
+    in_own_process(|| {
+        let mut simulation = Simulation::with_a_lease();
+        let (leader, survivor) = simulation.leader_and_follower();
+        for name in simulation.names.clone() {
+            simulation.set_full(&name, true);
+            if name != survivor {
+                simulation.crash(&name);
+            }
+        }
+        simulation.run_for(TIMEOUT);
+
+        simulation.restart(&leader);
+        let error =
+            simulation.call(&survivor, async |it| it.propose(set_probe(), LONG).await.err());
+        assert_eq!(error, Some(WriteError::DiskFull));
+    });
+}
+
+#[test]
+#[ignore = "slow_computing"]
+fn follower_without_space_for_a_checkpoint_is_unavailable() {
+    in_own_process(|| {
+        let mut simulation = Simulation::at_rest();
+        let (_, full) = simulation.leader_and_follower();
+        simulation.begin(Fault::DiskFull(full.clone()), simulation.sim.elapsed());
+        let reached = simulation.isolate_for_several_checkpoints(&full);
+        simulation.run_until("it has refused a checkpoint", |this| {
+            let (node, runtime) = this.world.machine(&full);
+            let _on_its_clock = runtime.enter();
+            node.conditions().iter().any(|it| it.facts.contains("cannot catch up"))
+        });
+
+        assert_eq!(simulation.error_of_write(&full), Some(Unavailable::NoSpace.into()));
+        let read = simulation.call(&full, async |it| {
+            it.read(&probe(), Freshness::Linearizable, TIMEOUT).await.err()
+        });
+        assert_eq!(read, Some(ReadError::Unavailable(Unavailable::NoSpace)));
+
+        let (_, fault) = simulation.faults.pop().unwrap();
+        simulation.end(&fault);
+        simulation.run_until("it has caught up", |this| this.commands_applied_by(&full) > reached);
+        assert_eq!(simulation.error_of_write(&full), None);
     });
 }

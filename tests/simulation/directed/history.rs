@@ -16,6 +16,12 @@ const FAR_BEHIND: usize = 4;
 impl Simulation {
     /// Isolates a machine until the others have written several checkpoints, and lets it catch up.
     fn fall_far_behind(&mut self, name: &str) {
+        let reached = self.isolate_for_several_checkpoints(name);
+        self.run_until("it has caught up", |this| this.commands_applied_by(name) > reached);
+    }
+
+    /// Isolates a machine until it needs a checkpoint. Returns the index that the others have reached.
+    pub(super) fn isolate_for_several_checkpoints(&mut self, name: &str) -> u64 {
         let other = self.live_machines().find(|other| *other != name).unwrap().clone();
         self.begin(Fault::Isolate(name.to_owned()), self.sim.elapsed());
         let mut written = BTreeSet::new();
@@ -25,11 +31,10 @@ impl Simulation {
         }
         let (_, fault) = self.faults.pop().unwrap();
         self.end(&fault);
-        let reached = self.commands_applied_by(&other);
-        self.run_until("it has caught up", |this| this.commands_applied_by(name) > reached);
+        self.commands_applied_by(&other)
     }
 
-    fn commands_applied_by(&self, name: &str) -> u64 {
+    pub(super) fn commands_applied_by(&self, name: &str) -> u64 {
         let (_, node, _) = self.world.machines_up().into_iter().find(|up| up.0 == name).unwrap();
         node.now().state.position().index.0
     }
