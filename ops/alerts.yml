@@ -108,7 +108,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "the disk of {{ $labels.instance }} is too small for its data, and writes will be rejected once it is full"
-          todo: "Enlarge the volume, or delete keys. For the sizes, run etcd status."
+          todo: "Free some space, or enlarge the volume. For the sizes, and whether it helps to delete keys, run etcd status."
           runbook: docs/runbooks.md#the-disk-is-full
 
       - alert: EtcdRetainDoesNotFit

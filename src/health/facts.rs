@@ -86,6 +86,8 @@ pub(crate) struct Facts {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct DiskForData {
     pub(crate) needed: u64,
+    /// The part of that which an empty store would need too.
+    pub(crate) fixed: u64,
     pub(crate) available: u64,
 }
 

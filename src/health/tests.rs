@@ -56,6 +56,16 @@ fn full_disk_says_what_becomes_of_requests() {
 }
 
 #[test]
+fn deleting_keys_is_advised_only_if_that_makes_room() {
+    let remedy = |available| {
+        let disk_for_data = Some(DiskForData { needed: 500, fixed: 100, available });
+        conditions(&Facts { disk_for_data, ..Facts::default() }).remove(0).remedy
+    };
+    assert_eq!(remedy(101), "enlarge the volume, or delete keys");
+    assert_eq!(remedy(100), "free some space, or enlarge the volume");
+}
+
+#[test]
 fn backup_is_behind_five_minutes_after_it_was_due() {
     let after = |age_seconds, pending| {
         let backup = Some(BackupFacts {

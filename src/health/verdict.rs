@@ -156,17 +156,23 @@ impl Verdict<'_> {
                 "free some space, or restart the machine with a lower --retain",
             );
         }
-        if let Some(DiskForData { needed, available }) = facts.disk_for_data
+        if let Some(DiskForData { needed, fixed, available }) = facts.disk_for_data
             && needed > available
         {
+            let (subject, remedy) = if fixed < available {
+                ("its data", "enlarge the volume, or delete keys")
+            } else {
+                // It would not fit without any key either.
+                ("it", "free some space, or enlarge the volume")
+            };
             self.add(
                 Code::DataOutgrowsDisk,
                 format!(
-                    "its data needs about {} of disk and has {}, so writes will be refused",
+                    "{subject} needs about {} of disk and has {}",
                     ByteSize(needed),
                     ByteSize(available)
                 ),
-                "enlarge the volume, or delete keys",
+                remedy,
             );
         }
         if facts.is_disk_hanging {

@@ -87,7 +87,11 @@ pub(crate) fn plan_trim(settings: &Settings, has: &Inventory) -> TrimPlan {
         restores_events: space.fits && space.need + shed_bytes <= space.ceiling,
         headroom: planner.allowed().min(space.ceiling).saturating_sub(space.need),
         status: planner.status(),
-        disk_for_data: DiskForData { needed: space.need_of_data(), available: space.ceiling },
+        disk_for_data: DiskForData {
+            needed: space.need_of_data(),
+            fixed: space.fixed,
+            available: space.ceiling,
+        },
         carryover,
     }
 }
