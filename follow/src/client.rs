@@ -178,9 +178,12 @@ impl Client {
             let is_unavailable = result.as_ref().is_ok_and(Response::is_temporary);
             let is_of_machine = result.as_ref().is_ok_and(|response| response.cluster().is_some());
             let status = result.as_ref().map_or(0, |response| response.status.as_u16());
+            let code = result.as_ref().map_or("", Response::code);
             // These come before the idempotency key is looked up, so they say nothing of earlier attempts.
-            let is_undecided =
-                is_unavailable || !is_of_machine || matches!(status, 401 | 408 | 429);
+            let is_undecided = is_unavailable
+                || !is_of_machine
+                || matches!(status, 401 | 408 | 429)
+                || code == "disk-full";
             let is_unknown = may_have_happened && is_undecided;
             let may_succeed =
                 if is_unknown { request.is_idempotent && status != 401 } else { is_unavailable };
@@ -190,7 +193,6 @@ impl Client {
                 tokio::time::sleep(pause.unwrap_or(PAUSE).min(max_pause)).await;
                 continue;
             }
-            let code = result.as_ref().map_or("", Response::code);
             self.lacks_majority = matches!(code, "no-leader" | "no-majority");
             let source = match result {
                 Ok(response) if !is_unknown => return self.accept(response).await,

@@ -208,3 +208,17 @@ async fn refusal_of_a_retry_does_not_hide_that_the_write_may_have_happened() {
     let error = Client::new([url]).set(&key, "").await.unwrap_err();
     assert!(matches!(error, ClientError::OutcomeUnknown { .. }), "{error}");
 }
+
+#[tokio::test]
+async fn full_disk_does_not_hide_that_the_write_may_have_happened() {
+    timeout::begin();
+    let full = || response("507 Insufficient Storage\r\nX-Etcd-Error: disk-full", "Disk Full\n");
+    let write = || Request::new(Method::PUT, "/v1/keys/a").idempotent().retry_for(Duration::ZERO);
+
+    let refused = Client::new([machine([full()]).url]).send(write()).await.unwrap();
+    assert_eq!(refused.code(), "disk-full");
+
+    let lost = machine([response("504 Gateway Timeout", "Unknown\n")]).url;
+    let error = Client::new([lost, machine([full()]).url]).send(write()).await.unwrap_err();
+    assert!(matches!(error, ClientError::OutcomeUnknown { .. }), "{error}");
+}
