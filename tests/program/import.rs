@@ -206,3 +206,21 @@ fn export_is_checked_before_the_first_write() {
     assert!(why.starts_with(".[1]: b//c: not imported: not a valid path"), "{why}");
     assert_eq!(value(&server, "/a"), 404);
 }
+
+#[test]
+fn full_quota_is_reported_once() {
+    let dir = TempDir::new().unwrap();
+    let server = Server::start(dir.path());
+    assert_eq!(server.put("/v1/quotas/full", &[("bytes", "1")]).status, 200);
+    let lines: Vec<_> = (0..40).map(|number| format!("/full/{number}\tx\n")).collect();
+
+    let (status, summary, skipped) =
+        import(&["-u", &server.url], &(lines.concat() + "/other\tx\n"));
+    assert_eq!((status, &*summary), (8, "imported 1 key\n"), "{skipped}");
+    let expected = [
+        "line 1: /full/0: not imported: refused: quota exceeded: at most 1 B under /full",
+        "39 more entries not imported, for the same reason as line 1",
+        "etcd: 40 entries cannot be imported",
+    ];
+    assert_eq!(skipped.lines().collect::<Vec<_>>(), expected);
+}

@@ -141,6 +141,9 @@ pub(super) enum SkipReason {
     /// The text of the cluster's response.
     #[error("refused: {0}")]
     Refused(String),
+    /// The same, if the cluster lacks space. Most of the following entries are refused too.
+    #[error("refused: {0}")]
+    NoSpace(String),
 }
 
 impl SkipReason {

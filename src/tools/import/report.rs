@@ -4,7 +4,7 @@ use std::io::{self, Write};
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-use super::entry::SkipReason;
+use super::entry::{InputPosition, SkipReason};
 use super::writer::ImportWrite;
 use crate::util::printable::Printable;
 
@@ -25,7 +25,19 @@ pub(super) fn count(number: u64, one: &str, many: &str) -> String {
     format!("{number} {}", if number == 1 { one } else { many })
 }
 
-/// Counts the entries, and writes a line to standard error for each that is not imported.
+/// The entries that one quota or limit has refused.
+#[derive(Debug)]
+struct Shortage {
+    /// The text of the cluster's response.
+    message: String,
+    /// The first of them, which is reported with that text.
+    first: InputPosition,
+    /// The number of the others.
+    more: u64,
+}
+
+/// Counts the entries, and writes a line to standard error for each that is not imported. Of those that one quota
+/// refuses, only the first gets a line.
 #[derive(Debug)]
 pub(super) struct Report {
     bar: ProgressBar,
@@ -36,11 +48,12 @@ pub(super) struct Report {
     skipped: u64,
     /// Entries that should be in the cluster, and are not.
     missing: u64,
+    shortages: Vec<Shortage>,
 }
 
 impl Report {
     pub(super) fn new(bar: ProgressBar) -> Self {
-        Self { bar, imported: 0, kept: 0, skipped: 0, missing: 0 }
+        Self { bar, imported: 0, kept: 0, skipped: 0, missing: 0, shortages: Vec::new() }
     }
 
     /// Adds the result of an entry.
@@ -60,9 +73,23 @@ impl Report {
                     (&mut self.missing, "not imported")
                 };
                 *count += 1;
-                self.report_step(step, &format!("{what}: {reason}"));
+                if !self.repeats_shortage(step, &reason) {
+                    self.report_step(step, &format!("{what}: {reason}"));
+                }
             }
         }
+    }
+
+    /// Counts an entry for which there is no space. Returns whether an earlier one had the same error.
+    fn repeats_shortage(&mut self, step: &ImportWrite, reason: &SkipReason) -> bool {
+        let SkipReason::NoSpace(message) = reason else { return false };
+        if let Some(known) = self.shortages.iter_mut().find(|known| known.message == *message) {
+            known.more += 1;
+            return true;
+        }
+        let first = step.place.clone();
+        self.shortages.push(Shortage { message: message.clone(), first, more: 0 });
+        false
     }
 
     fn report_step(&self, step: &ImportWrite, what: &str) {
@@ -79,6 +106,12 @@ impl Report {
     /// Ends the progress bar, and writes the summary.
     pub(super) fn finish(&self, is_check: bool, out: &mut dyn Write) -> io::Result<()> {
         self.bar.finish_and_clear();
+        for Shortage { first, more, .. } in self.shortages.iter().filter(|it| it.more > 0) {
+            let entries = count(*more, "more entry", "more entries");
+            let _written =
+                writeln!(io::stderr(), "{entries} not imported, for the same reason as {first}");
+        }
+
         let Self { imported, kept, skipped, .. } = self;
         let done = if is_check { "can import" } else { "imported" };
         write!(out, "{done} {}", count(*imported, "key", "keys"))?;

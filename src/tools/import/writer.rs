@@ -110,6 +110,9 @@ async fn write(
                     tokio::time::sleep(pause(&response)).await;
                     continue;
                 }
+                Err(response) if response.message().ends_with("database space exceeded") => {
+                    return Ok(Err(SkipReason::NoSpace(response.message())));
+                }
                 Err(response) => return Ok(Err(SkipReason::Refused(response.message()))),
             }
         } else {
@@ -128,9 +131,11 @@ async fn write(
             }
             "too-many-requests" => tokio::time::sleep(pause(&response)).await,
             "invalid-request" | "not-a-file" | "not-a-directory" | "not-permitted" | "reserved"
-            | "too-large" | "quota-exceeded" => {
+            | "too-large" => {
                 return Ok(Err(SkipReason::Refused(response.message())));
             }
+            // Smaller entries may still fit, and those outside the prefix of the quota.
+            "quota-exceeded" => return Ok(Err(SkipReason::NoSpace(response.message()))),
             _ if response.status == StatusCode::SERVICE_UNAVAILABLE => {
                 let why = format!(
                     "{} cannot respond: {}; try again later",
