@@ -118,28 +118,58 @@ impl Endpoint {
         Ok(Written::default())
     }
 
+    /// Sends the transactions of [`Self::write`] with a comparison that never holds. So etcd checks their size and
+    /// the permissions, and writes nothing.
+    pub(crate) async fn rehearse(&self, writes: &[GuardedWrite]) -> Result<(), TxnError> {
+        let Some(first) = writes.first() else { return Ok(()) };
+        let all: Vec<_> = writes.iter().collect();
+        let mut guards: Vec<_> = writes.iter().flat_map(GuardedWrite::guards).collect();
+        // A further one could exceed the limit of operations.
+        guards[0] = never(&first.key);
+        let mut result = self.txn(&write_or_read(guards, &all)).await.map_err(without_effect);
+        for width in WIDTHS {
+            if matches!(result, Err(TxnError::TooManyOperations)) {
+                result = self.rehearse_nested(writes, width).await;
+            }
+        }
+        result.map(drop)
+    }
+
+    async fn rehearse_nested(
+        &self,
+        writes: &[GuardedWrite],
+        width: usize,
+    ) -> Result<TxnResponse, TxnError> {
+        let pending = self.check_in_chunks(writes, width).await?;
+        let compare = vec![never(&writes[0].key)];
+        let txn = TxnRequest { compare, success: nested(&pending, width), failure: Vec::new() };
+        self.txn(&txn).await.map_err(without_effect)
+    }
+
+    /// Returns the writes that are still needed, by flat transactions that never hold. They find conflicts while
+    /// nothing is written, and have the permissions checked without relying on how etcd treats nested ones.
+    async fn check_in_chunks<'w>(
+        &self,
+        writes: &'w [GuardedWrite],
+        width: usize,
+    ) -> Result<Vec<&'w GuardedWrite>, TxnError> {
+        let mut pending = Vec::new();
+        for chunk in writes.chunks(width) {
+            let chunk: Vec<_> = chunk.iter().collect();
+            let txn = write_or_read(vec![never(&chunk[0].key)], &chunk);
+            let response = self.txn(&txn).await.map_err(without_effect)?;
+            pending.extend(still_needed(&response, &chunk)?);
+        }
+        Ok(pending)
+    }
+
     async fn write_nested(
         &self,
         writes: &[GuardedWrite],
         width: usize,
     ) -> Result<Written, TxnError> {
-        // Flat transactions that never hold come first. They find conflicts while nothing is written, and have
-        // the permissions checked without relying on how etcd treats nested ones.
-        let mut pending: Vec<&GuardedWrite> = Vec::new();
-        for chunk in writes.chunks(width) {
-            let never =
-                Compare { result: CompareResult::Less.into(), ..has_revision(&chunk[0].key, 0) };
-            let chunk: Vec<_> = chunk.iter().collect();
-            let response =
-                self.txn(&write_or_read(vec![never], &chunk)).await.map_err(without_effect)?;
-            pending.extend(still_needed(&response, &chunk)?);
-        }
-        let mut success: Vec<_> =
-            pending.iter().map(|it| nest(it.guards(), vec![it.operation()])).collect();
-        while success.len() > width {
-            let groups = success.into_iter().chunks(width);
-            success = groups.into_iter().map(|group| nest(Vec::new(), group.collect())).collect();
-        }
+        let pending = self.check_in_chunks(writes, width).await?;
+        let success = nested(&pending, width);
         let response =
             self.commit(&TxnRequest { success, ..TxnRequest::default() }, &pending).await?;
         let failed = pending.iter().zip(outcomes(&response)).filter(|(_, holds)| !holds);
@@ -225,8 +255,24 @@ fn write_or_read(compare: Vec<Compare>, writes: &[&GuardedWrite]) -> TxnRequest 
     TxnRequest { compare, success, failure }
 }
 
+/// Returns a transaction for each write, nested so that no level has more than `width` operations.
+fn nested(writes: &[&GuardedWrite], width: usize) -> Vec<RequestOp> {
+    let mut level: Vec<_> =
+        writes.iter().map(|it| nest(it.guards(), vec![it.operation()])).collect();
+    while level.len() > width {
+        let groups = level.into_iter().chunks(width);
+        level = groups.into_iter().map(|group| nest(Vec::new(), group.collect())).collect();
+    }
+    level
+}
+
 fn nest(compare: Vec<Compare>, success: Vec<RequestOp>) -> RequestOp {
     Request::Txn(TxnRequest { compare, success, failure: Vec::new() }).into()
+}
+
+/// Returns a comparison that never holds: no revision is negative.
+fn never(key: &[u8]) -> Compare {
+    Compare { result: CompareResult::Less.into(), ..has_revision(key, 0) }
 }
 
 fn has_revision(key: &[u8], revision: u64) -> Compare {

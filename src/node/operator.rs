@@ -10,6 +10,7 @@ use super::certificate_authority::RotateError;
 use super::client::Client;
 use super::reads::Freshness;
 use crate::backup::{BackupError, BackupStatus, BackupUrl, Recipient};
+use crate::health::LimitKind;
 use crate::members::MemberStatus;
 use crate::metrics::Metrics;
 use crate::peers::Details;
@@ -186,6 +187,11 @@ impl Client {
     pub(crate) fn is_at_data_limit(&self) -> bool {
         let limit = self.node.inner.data_limits.lowest();
         limit.used >= limit.max
+    }
+
+    /// Returns what sets the data limit of the cluster. Requires no permission.
+    pub(crate) fn kind_of_data_limit(&self) -> LimitKind {
+        self.node.kind_of_data_limit()
     }
 
     /// Returns the current alarms, if the client is authenticated.

@@ -86,7 +86,15 @@ impl Client {
 
         let basis = query.basis();
         let is_undo = query.undo.is_some();
-        let preview = self.node.inner.past.preview_revert(query, source, now, left).await?;
+        // The undo of a mirror is written to its source, with the permissions and the limits of that.
+        let is_written_here = is_undo && !self.node.summary().is_mirror;
+        let limits = is_written_here.then_some(&self.node.inner.data_limits);
+        let mut preview =
+            self.node.inner.past.preview_revert(query, source, limits, now, left).await?;
+        if is_written_here && let Err(denied) = self.permit(Permission::Everything) {
+            preview.refusal = Some(denied.into());
+        }
+
         let mut reviewed = preview.review.registries.iter().cloned().map(Permission::ReadBelow);
         match reviewed.try_for_each(|registry| self.permit(registry).map(drop)) {
             Ok(()) => basis.check(preview.id).map(|()| preview),

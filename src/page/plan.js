@@ -84,7 +84,8 @@ export class Plan {
   draw() {
     const { head, changes, conflicts } = this;
     const isCut = changes.length > LISTED || conflicts.length > LISTED;
-    fill(this.summary, head.before.map((step) => el("p.bad", `First, ${step}.`)), head.after.map((step) => el("p", `Afterwards, ${step}.`)),
+    const refusal = head.refusal && account.root && changes.length > 0 ? el("p.bad", head.refusal) : null;
+    fill(this.summary, refusal, head.before.map((step) => el("p.bad", `First, ${step}.`)), head.after.map((step) => el("p", `Afterwards, ${step}.`)),
       el("p", `${count(changes.length)} to undo, ${conflicts.length} to leave alone.`, isCut && ` The first ${LISTED} of each are listed.`));
     this.drawChanges();
     fill(this.left, conflicts.slice(0, LISTED).map(conflictRow));

@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use bytesize::ByteSize;
 use etcd_log::{Command, LogFormat, MirrorStep, NodeId};
-use etcd_projections::{deletes_many, deletions};
+use etcd_projections::{State, deletes_many, deletions};
 use futures_util::future::join_all;
 
 use super::error::WriteError;
@@ -272,8 +272,7 @@ impl DataLimits {
             return Ok(());
         }
         let state = &self.published.now().state;
-        let room = self.capacity().saturating_mul(2).saturating_sub(state.footprint());
-        let max = usize::try_from(room / CHANGE_BYTES).unwrap_or(usize::MAX).max(BATCH_DELETIONS);
+        let max = self.max_changes(state);
         let changes = match command.inner() {
             Command::RestoreStaged(revert) => state.staged().changes(&revert.scope()).count(),
             Command::Mirror(_) => command.changes(),
@@ -281,6 +280,12 @@ impl DataLimits {
             _ => busy(true, || deletions(state.tree(), command, max)),
         };
         if changes <= max { Ok(()) } else { Err(WriteError::TooManyDeletions) }
+    }
+
+    /// Returns how many changes one command may make in a state.
+    pub(crate) fn max_changes(&self, state: &State) -> usize {
+        let room = self.capacity().saturating_mul(2).saturating_sub(state.footprint());
+        usize::try_from(room / CHANGE_BYTES).unwrap_or(usize::MAX).max(BATCH_DELETIONS)
     }
 
     /// Returns whether another machine is known to run a version with a limit.

@@ -78,6 +78,11 @@ fn revert_without_room_says_how_to_do_it_in_parts() {
     let server = Server::start_with(dir.path(), &["-c", "0", "-s", "0", "--data-limit", "10MiB"]);
     let revert =
         |directory| server.post(&format!("/v1/restore/secrets{directory}?at={index}"), &[]);
+    let mut undo = etcd(&["undo", "/secrets", "--json", "-u", &server.url]);
+    let asked = undo.args(["--at", &index.to_string()]).stdout(Stdio::null()).output().unwrap();
+    let error = String::from_utf8(asked.stderr).unwrap();
+    assert!(error.contains("undo in parts") && !error.contains("[y/N]"), "{error}");
+
     let refused = revert("");
     assert!(refused.status == 507 && refused.body.contains("Revert In Parts"), "{refused:?}");
     for part in ["/0", "/1", "/2"] {

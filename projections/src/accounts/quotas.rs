@@ -156,7 +156,7 @@ impl Quotas {
     }
 
     /// Refuses the steps of a revert if they would exceed a quota.
-    pub(crate) fn permit_revert<'s>(
+    pub fn permit_revert<'s>(
         &self,
         tree: &KeyTree,
         steps: impl Iterator<Item = &'s RestoreChange> + Clone,

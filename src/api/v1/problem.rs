@@ -168,13 +168,7 @@ impl Problem {
     /// Adds what the machine knows of the cause: the machines that do not respond, or the setting that limits the data.
     pub fn explained(self, node: &Node) -> Self {
         if self.text == NEEDS_MEMORY {
-            return self.with_text(match node.kind_of_data_limit() {
-                LimitKind::DataLimit => "Data Limit Reached: Delete Keys, Or Raise --data-limit",
-                LimitKind::QuotaBackendBytes => {
-                    "Data Limit Reached: Delete Keys, Or Raise --quota-backend-bytes"
-                }
-                LimitKind::Memory | LimitKind::Quota => NEEDS_MEMORY,
-            });
+            return self.naming_data_limit(node.kind_of_data_limit());
         }
         let names = if self.lacks_machines { node.missing() } else { Vec::new() };
         if names.is_empty() {
@@ -183,6 +177,20 @@ impl Problem {
         let verb = if names.len() == 1 { "Does" } else { "Do" };
         let text = format!("{}: {} {verb} Not Respond", self.text, names.join(", "));
         Self { text: text.into(), ..self }
+    }
+
+    /// Names the setting that limits the data, if that limit is the cause.
+    pub(in crate::api) fn naming_data_limit(self, kind: LimitKind) -> Self {
+        if self.text != NEEDS_MEMORY {
+            return self;
+        }
+        self.with_text(match kind {
+            LimitKind::DataLimit => "Data Limit Reached: Delete Keys, Or Raise --data-limit",
+            LimitKind::QuotaBackendBytes => {
+                "Data Limit Reached: Delete Keys, Or Raise --quota-backend-bytes"
+            }
+            LimitKind::Memory | LimitKind::Quota => NEEDS_MEMORY,
+        })
     }
 
     /// Returns the response: a status, a code and a line of text.

@@ -47,10 +47,14 @@ pub(crate) struct PlanHead {
     /// On a mirror, the etcd that it is for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) source: Option<SourceState>,
+    /// The error text that applying it is expected to get, for lack of permission or of room.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) refusal: Option<String>,
 }
 
 impl PlanHead {
-    fn of(Preview { id, review, source, conflicts, lost_after, .. }: &Preview) -> Self {
+    fn of(preview: &Preview, refusal: Option<String>) -> Self {
+        let Preview { id, review, source, conflicts, lost_after, .. } = preview;
         let mut hazards: BTreeSet<_> = review.hazards.keys().copied().collect();
         hazards.extend(conflicts.iter().filter_map(Conflict::hazard));
         Self {
@@ -60,6 +64,7 @@ impl PlanHead {
             before: review.steps.iter().map(|step| step.before().to_owned()).collect(),
             after: review.steps.iter().filter_map(|step| step.after()).map(String::from).collect(),
             source: source.as_ref().map(|source| source.state.clone()),
+            refusal,
         }
     }
 }
@@ -89,7 +94,10 @@ pub(super) async fn undo(
 
     if fields.flag("dry_run")? {
         let planned = Box::pin(client.plan_undo(query, timeout)).await.map_err(problem)?;
-        let head = to_vec(&PlanHead::of(&planned));
+        let refusal = planned.refusal.clone().map(|error| {
+            problem(error).naming_data_limit(client.kind_of_data_limit()).text().to_owned()
+        });
+        let head = to_vec(&PlanHead::of(&planned, refusal));
         return Ok(preview(Some(head), planned, Arc::clone(&request.connection)));
     }
     if let Some(urls) = source {

@@ -38,6 +38,7 @@ mod lost;
 pub(super) mod model;
 pub(super) mod plan;
 mod review;
+mod room;
 pub(super) mod selection;
 mod source;
 mod stages;
@@ -58,6 +59,7 @@ use crate::past::handle::Past;
 use crate::past::mirror_gaps::{KnownGaps, check_complete};
 use crate::past::moment::{PointInTime, Reached};
 use crate::past::reader::Reader;
+use crate::replica::data_limit::DataLimits;
 use crate::replica::{ReadPermit, Unavailable, WriteError, authored, concerns};
 use crate::state::recent_commits::Receipt;
 use crate::storage::events::{EventStore, Interest};
@@ -75,6 +77,7 @@ use model::scene::Scene;
 use plan::Plan;
 pub use plan::Preview;
 pub use review::Review;
+use room::check_room;
 pub use source::{SourcePlan, SourceState, SourceWrite};
 use stages::stage;
 
@@ -152,7 +155,8 @@ pub trait RevertTarget {
 
 impl Past {
     /// Returns what a revert would change, without changing anything. A relative point in time
-    /// refers to `now`. The caller checks its [`Basis`].
+    /// refers to `now`. The caller checks its [`Basis`]. With `limits`, the preview also says whether
+    /// there is room for its changes.
     ///
     /// # Errors
     ///
@@ -161,6 +165,7 @@ impl Past {
         &self,
         mut query: RevertQuery,
         source: Option<Arc<SourceKeys>>,
+        limits: Option<&DataLimits>,
         now: LogTime,
         timeout: Duration,
     ) -> Result<Preview, PastError> {
@@ -168,7 +173,15 @@ impl Past {
             let gap = self.last_restore(Revision(0), timeout).await?.ok_or(PastError::NoRestore)?;
             query.undone = Undone::Lost(Some(gap.start.revision));
         }
-        Ok(self.plan(query, source, now, Deadline::after(timeout)).await?.preview)
+        let scope = query.keys.scope();
+        let Plan { command, fits, mut preview, .. } =
+            self.plan(query, source, now, Deadline::after(timeout)).await?;
+        if let Some(limits) = limits {
+            let state = self.published.now().state.clone();
+            let checked = busy(true, move || check_room(&state, limits, &scope, command, !fits));
+            preview.refusal = checked.err();
+        }
+        Ok(preview)
     }
 
     /// Reverts keys; with a request id, only once. A relative point in

@@ -54,6 +54,8 @@ pub struct Preview {
     pub id: PlanId,
     /// For lost writes, the last revision before the restore.
     pub lost_after: Option<Revision>,
+    /// For an undo in this store, the error that applying it is expected to have.
+    pub refusal: Option<PastError>,
 }
 
 /// Returns whether a revert fits into one command. From log format 9 on, a larger one is staged.
@@ -185,6 +187,7 @@ impl<'a> Planner<'a> {
             review,
             id,
             lost_after: None,
+            refusal: None,
         };
         Ok(Plan { command, guard, fits, preview })
     }

@@ -201,7 +201,7 @@ pub(super) fn is_ample(used: u64, limit: u64, bytes: usize) -> bool {
 
 /// The room that the data limit leaves for the commands of one batch.
 #[derive(Debug)]
-pub(super) struct Room<'s> {
+pub(crate) struct Room<'s> {
     state: &'s State,
     /// The footprint, with the growth of all commands that are not applied yet.
     used: u64,
@@ -212,13 +212,13 @@ pub(super) struct Room<'s> {
 
 impl<'s> Room<'s> {
     /// Returns the room for commands with this encoded size.
-    pub(super) fn new(state: &'s State, in_flight: u64, limit: u64, bytes: usize) -> Self {
+    pub(crate) fn new(state: &'s State, in_flight: u64, limit: u64, bytes: usize) -> Self {
         let used = state.footprint().saturating_add(in_flight);
         Self { state, used, limit, is_ample: is_ample(used, limit, bytes) }
     }
 
     /// Takes the room that a command needs. Returns whether there is enough.
-    pub(super) fn take(&mut self, command: &Command) -> bool {
+    pub(crate) fn take(&mut self, command: &Command) -> bool {
         match command.inner() {
             Command::Stage(part) => return self.can_stage(part),
             // It does not contain its changes.
@@ -237,10 +237,15 @@ impl<'s> Room<'s> {
     }
 
     fn can_stage(&self, part: &Stage) -> bool {
-        let staged = self.state.staged();
-        let replaced = if part.after.is_none() { staged.bytes(&part.scope()) } else { 0 };
-        let added: usize = part.changes.iter().map(RestoreChange::written_size).sum();
-        let after = self.used + staged.total_bytes() - replaced + added as u64;
+        let replaced =
+            if part.after.is_none() { self.state.staged().bytes(&part.scope()) } else { 0 };
+        self.can_stage_changes(&part.changes, replaced)
+    }
+
+    /// Returns whether changes can be staged, in place of so many bytes of earlier ones.
+    pub(crate) fn can_stage_changes(&self, changes: &[RestoreChange], replaced: u64) -> bool {
+        let added: usize = changes.iter().map(RestoreChange::written_size).sum();
+        let after = self.used + self.state.staged().total_bytes() - replaced + added as u64;
         after <= self.limit.saturating_mul(2)
     }
 }

@@ -72,6 +72,7 @@ use ticket::QueueTicket;
 
 pub(crate) use check::TIMEOUT as CHECK_TIMEOUT;
 pub(crate) use check::is_confirmed;
+pub(crate) use growth::Room;
 pub(crate) use rebase::concerns;
 
 /// The maximum number of commands in a batch: enough that the cost of an fsync per command is

@@ -85,6 +85,28 @@ fn way_back_spares_the_writes_between_parts() {
     assert_eq!(contents(&pair.etcd()), "/big/live=1", "{out}");
 }
 
+#[test]
+#[ignore = "slow_clients: needs etcd 3.4"]
+fn undo_that_needs_parts_is_not_asked_about() {
+    let pair = Pair::start();
+    let source = pair.etcd();
+    fill(&source, "/many", 200, 1);
+    fill(&source, "/big", 210, 8 << 10);
+    let at = pair.catch_up();
+    source.succeed("kv/deleterange", &json!({"key": bytes("/"), "range_end": bytes("0")}));
+    let deleted = pair.catch_up();
+    let ask = |words: &str| {
+        run(&pair, &format!("undo {words} --at rev:{at} --write-to {}", pair.source.url)).1
+    };
+
+    let too_large = ask("/big");
+    assert!(too_large.contains("add --in-parts") && !too_large.contains("[y/N]"));
+    for words in ["/many/000", "/many", "/big --in-parts"] {
+        assert!(ask(words).contains("[y/N]"), "{words}");
+    }
+    assert_eq!(pair.catch_up(), deleted, "nothing is written");
+}
+
 /// Restores etcd to before some writes, and writes there. The writes after the restore must survive.
 fn lost_writes_return(flags: &[&str], has_new_id: bool) {
     let mut pair = Pair::without_mirror(require(&ETCD_3_7).as_path());

@@ -257,6 +257,11 @@ fn operator_needs_permission_to_write() {
     // A flat transaction, and a nested one.
     for key in ["/app/000", "/app"] {
         ends(&run(key, "reader:secret", &[]), 1, "permission denied");
+
+        let mut undo = etcd(&["undo", key, "--at", &format!("rev:{at}")]);
+        undo.args(["--write-to", &pair.source.url]).env("ETCDCTL_USER", "reader:secret");
+        let asked = undo.arg("-d").arg(pair.mirror_dir()).output().unwrap();
+        assert!(!ends(&asked, 1, "permission denied").contains("[y/N]"));
     }
     ends(&run("/app", "", &[]), 1, "--write-user");
     assert_eq!(contents(&root).len(), 0);

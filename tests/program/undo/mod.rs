@@ -11,7 +11,7 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use crate::program::exact_keys::{call, noted, put, quiet, run};
-use crate::support::users::{ALICE, ROOT, enable_auth};
+use crate::support::users::{ALICE, ROOT, change, enable_auth};
 use crate::support::{KillOnDrop, Server, etcd, eventually};
 
 fn start() -> (TempDir, Server) {
@@ -221,4 +221,45 @@ fn route_applies_only_a_plan_and_only_for_root() {
     }
     assert!(root.ask("POST", &route, &[("plan", id)]).body.contains(r#""changed":1"#));
     assert_eq!(root.ask("POST", &route, &[("plan", id)]).header("x-etcd-error"), "plan-outdated");
+}
+
+/// Checks that an undo fails without its question, and that a dry run warns.
+#[track_caller]
+fn is_refused_before_the_question(server: &Server, words: &str, why: &str) {
+    let (status, out, error) = undo(server, words);
+    assert!(status == 1 && error.contains(why) && !error.contains("[y/N]"), "{status}: {error}");
+    assert!(out.contains(" to undo, "), "{out}");
+    noted(undo(server, &format!("{words} --dry-run")), 0, why);
+}
+
+#[test]
+fn user_who_may_not_undo_is_not_asked() {
+    let (_dir, server) = start();
+    put(&server, "/app/a", "1");
+    let words = format!("/app --command {} --user bob:secret", index(&server));
+    change(&server, "POST", "/v1/auth/users/bob", &[("password", "secret")]);
+    enable_auth(&server);
+    let granted = server.client_as("root", ROOT).ask("PUT", "/v1/auth/users/bob/roles/dev", &[]);
+    assert_eq!(granted.status, 200);
+    is_refused_before_the_question(&server, &words, "bob is not root");
+}
+
+#[test]
+fn plan_without_room_is_not_asked_about() {
+    let dir = TempDir::new().unwrap();
+    let server = Server::start_with(dir.path(), &["-c", "0", "-s", "0", "--data-limit", "100KiB"]);
+    put(&server, "/app/a", "x".repeat(70_000));
+    put(&server, "/app/a", "1");
+    let words = format!("/app --command {}", index(&server));
+
+    change(&server, "PUT", "/v1/quotas/app", &[("bytes", "1000")]);
+    is_refused_before_the_question(&server, &words, "quota exceeded");
+    change(&server, "DELETE", "/v1/quotas/app", &[]);
+
+    put(&server, "/other", "x".repeat(70_000));
+    is_refused_before_the_question(&server, &words, "raise --data-limit");
+    noted(undo(&server, &format!("{words} --yes")), 1, "raise --data-limit");
+
+    server.delete("/v1/keys/other");
+    noted(undo(&server, &words), 1, "add --yes");
 }

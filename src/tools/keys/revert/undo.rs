@@ -5,6 +5,9 @@
 //!           ▲              │ outdated: nothing is written
 //!           └─ plan without the keys that have changed
 //! ```
+//!
+//! It does not ask if the write would be refused, for lack of permission or for its size. With `--yes`, the write
+//! itself shows that.
 
 use std::io::Write;
 use std::time::Duration;
@@ -19,13 +22,15 @@ use super::request::{Mode, lacks_destination, not_a_mirror, send};
 use super::spool::Spool;
 use super::stayed::{Relapse, relapses_in_etcd, relapses_in_store};
 use super::write_to::WriteTo;
-use super::writer::Writer;
+use super::writer::{Writer, rehearse};
 use super::{Reverted, hazards_of, keys};
 use crate::api::v1::PlanHead;
 use crate::etcd_client::Endpoint;
 use crate::node::{Basis, HazardCounts, RevertQuery, Undo};
 use crate::tools::keys::error::KeyError;
 use crate::tools::log::DiffQuery;
+use crate::tools::sentence::sentence;
+use crate::util::printable::Printable;
 
 /// The arguments of an undo.
 #[derive(Debug)]
@@ -62,6 +67,27 @@ pub(super) struct Plan {
     pub(super) lines: Spool,
     pub(super) hazards: HazardCounts,
     destination: Option<Destination>,
+}
+
+impl Plan {
+    /// Returns the reason for which the store expects to refuse the changes.
+    fn refusal(&self) -> Option<String> {
+        let text = self.head.refusal.as_ref().filter(|_| self.lines.changes > 0)?;
+        Some(Printable(sentence(text)).to_string())
+    }
+
+    /// Fails if the changes would be refused, by this store or by the etcd of a mirror.
+    async fn check_writable(&mut self) -> Result<(), KeyError> {
+        if let Some(why) = self.refusal() {
+            return Err(KeyError::Refused(why));
+        }
+        match (&self.destination, &self.head.source) {
+            (Some(destination), Some(source)) => {
+                Box::pin(rehearse(destination, source, &mut self.lines)).await
+            }
+            _ => Ok(()),
+        }
+    }
 }
 
 /// Where a plan was applied.
@@ -103,6 +129,9 @@ impl UndoCommand {
     ) -> Result<(), KeyError> {
         let mut plan = self.plan(client, query).await?;
         if self.consent == Consent::DryRun {
+            if let Some(why) = plan.refusal() {
+                tracing::warn!("this plan would be refused: {why}");
+            }
             let lacks_url = plan.head.source.is_some() && self.write_to.is_none();
             let url = if lacks_url { " --write-to URL" } else { "" };
             return out.show(&mut plan, Some(&format!("replace --dry-run with{url}")));
@@ -161,6 +190,7 @@ impl UndoCommand {
     ) -> Result<Applied, KeyError> {
         let query = self.query_with(Basis::Exactly(plan.head.plan));
         if self.consent == Consent::Ask {
+            plan.check_writable().await?;
             confirm(plan).await?;
             // etcd checks the keys, but only the mirror can check the hazards again.
             if plan.destination.is_some() {

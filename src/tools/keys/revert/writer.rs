@@ -97,28 +97,8 @@ impl Writer {
         self.revisions.last().map(|range| *range.end())
     }
 
-    /// Returns the next changes; none after the last.
-    fn next_batch(&self, spool: &mut Spool) -> Result<Vec<GuardedWrite>, KeyError> {
-        let mut batch = Vec::new();
-        let mut bytes = 0;
-        while bytes < BATCH_BYTES
-            && let Some(ChangeLine { key, from, to, write }) = spool.next_change()?
-        {
-            let write = GuardedWrite {
-                key: key.as_bytes().to_vec(),
-                modified: write.mod_revision.0,
-                expected: from.filter(|_| self.is_diverged).map(|it| it.as_bytes().to_vec()),
-                value: to.map(|it| it.as_bytes().to_vec()),
-                lease: write.lease.map(|id| id.0).zip(write.ttl),
-            };
-            bytes += write.size();
-            batch.push(write);
-        }
-        Ok(batch)
-    }
-
     async fn write_all(&mut self, spool: &mut Spool) -> Result<(), KeyError> {
-        let mut batch = self.next_batch(spool)?;
+        let mut batch = next_batch(spool, self.is_diverged)?;
         if !spool.has_unread_changes() {
             match self.endpoint.write(&batch).await {
                 Err(TxnError::TooManyOperations | TxnError::TooLarge) if batch.len() > 1 => {}
@@ -126,10 +106,7 @@ impl Writer {
             }
         }
         if !self.in_parts {
-            return Err(KeyError::Refused(format!(
-                "{} exceed the limits of one transaction, so nothing was written; add --in-parts",
-                keys(self.total)
-            )));
+            return Err(needs_parts(self.total));
         }
         tracing::warn!("writing {} in parts; if this stops, {}", keys(self.total), self.again);
         let mut limits = PART;
@@ -148,7 +125,7 @@ impl Writer {
                     }
                 }
             }
-            batch = self.next_batch(spool).inspect_err(|_| {
+            batch = next_batch(spool, self.is_diverged).inspect_err(|_| {
                 tracing::error!("undid {} of {}; {}", self.changed, keys(self.total), self.again);
             })?;
         }
@@ -177,17 +154,15 @@ impl Writer {
         let url = &self.endpoint.url;
         let again = &self.again;
         let done = format!("; undid {} of {}", self.changed, keys(self.total));
-        let name = |key: &[u8]| Printable(KeyPath::from_bytes(key).unwrap_or_else(KeyPath::top));
         Err(match error {
             TxnError::Conflict(key) => KeyError::Condition(format!(
                 "{} has changed at {url}{done}; {}",
                 name(&key),
                 self.after_conflict
             )),
-            TxnError::TooManyOperations | TxnError::TooLarge => KeyError::Refused(format!(
-                "{} alone exceeds the limits of a transaction at {url}{done}",
-                name(&writes[0].key)
-            )),
+            TxnError::TooManyOperations | TxnError::TooLarge => {
+                KeyError::Refused(exceeds_alone(&writes[0], url) + &done)
+            }
             TxnError::Failed(error) => failure(url, &error, &done),
             TxnError::Unknown(error) => KeyError::Unavailable(format!(
                 "the outcome of a transaction at {url} is unknown: {}{done}, and perhaps {} more; {again}",
@@ -196,6 +171,72 @@ impl Writer {
             )),
         })
     }
+}
+
+/// Fails if etcd would refuse a plan for its size, or for lack of permission. It writes nothing. Of a plan in
+/// parts, it checks only the first part.
+pub(super) async fn rehearse(
+    destination: &Destination,
+    source: &SourceState,
+    spool: &mut Spool,
+) -> Result<(), KeyError> {
+    let batch = next_batch(spool, source.diverged)?;
+    let is_whole = !spool.has_unread_changes();
+    spool.rewind()?;
+
+    let Destination { endpoint, in_parts, .. } = destination;
+    if !is_whole && !in_parts {
+        return Err(needs_parts(spool.changes));
+    }
+    let writes = if *in_parts { first_part(&batch, PART).0 } else { &batch[..] };
+    match endpoint.rehearse(writes).await {
+        Err(TxnError::TooManyOperations | TxnError::TooLarge) if batch.len() == 1 => {
+            Err(KeyError::Refused(exceeds_alone(&batch[0], &endpoint.url)))
+        }
+        Err(TxnError::TooManyOperations | TxnError::TooLarge) if !in_parts => {
+            Err(needs_parts(spool.changes))
+        }
+        Err(TxnError::Failed(error)) if error.is_denied() => {
+            Err(failure(&endpoint.url, &error, ""))
+        }
+        // Any other failure may be over by the time of the write.
+        _ => Ok(()),
+    }
+}
+
+fn needs_parts(total: usize) -> KeyError {
+    KeyError::Refused(format!(
+        "{} exceed the limits of one transaction, so nothing was written; add --in-parts",
+        keys(total)
+    ))
+}
+
+fn exceeds_alone(write: &GuardedWrite, url: &str) -> String {
+    format!("{} alone exceeds the limits of a transaction at {url}", name(&write.key))
+}
+
+fn name(key: &[u8]) -> Printable<KeyPath> {
+    Printable(KeyPath::from_bytes(key).unwrap_or_else(KeyPath::top))
+}
+
+/// Returns the next changes; none after the last.
+fn next_batch(spool: &mut Spool, is_diverged: bool) -> Result<Vec<GuardedWrite>, KeyError> {
+    let mut batch = Vec::new();
+    let mut bytes = 0;
+    while bytes < BATCH_BYTES
+        && let Some(ChangeLine { key, from, to, write }) = spool.next_change()?
+    {
+        let write = GuardedWrite {
+            key: key.as_bytes().to_vec(),
+            modified: write.mod_revision.0,
+            expected: from.filter(|_| is_diverged).map(|it| it.as_bytes().to_vec()),
+            value: to.map(|it| it.as_bytes().to_vec()),
+            lease: write.lease.map(|id| id.0).zip(write.ttl),
+        };
+        bytes += write.size();
+        batch.push(write);
+    }
+    Ok(batch)
 }
 
 /// Returns the first writes within the limits, at least one, and their bytes.
