@@ -27,7 +27,7 @@ pub(super) fn count(number: u64, one: &str, many: &str) -> String {
 
 /// The entries that one quota or limit has refused.
 #[derive(Debug)]
-struct Shortage {
+struct RefusedEntries {
     /// The text of the cluster's response.
     message: String,
     /// The first of them, which is reported with that text.
@@ -48,12 +48,12 @@ pub(super) struct Report {
     skipped: u64,
     /// Entries that should be in the cluster, and are not.
     missing: u64,
-    shortages: Vec<Shortage>,
+    without_space: Vec<RefusedEntries>,
 }
 
 impl Report {
     pub(super) fn new(bar: ProgressBar) -> Self {
-        Self { bar, imported: 0, kept: 0, skipped: 0, missing: 0, shortages: Vec::new() }
+        Self { bar, imported: 0, kept: 0, skipped: 0, missing: 0, without_space: Vec::new() }
     }
 
     /// Adds the result of an entry.
@@ -73,7 +73,7 @@ impl Report {
                     (&mut self.missing, "not imported")
                 };
                 *count += 1;
-                if !self.repeats_shortage(step, &reason) {
+                if !self.repeats_lack_of_space(step, &reason) {
                     self.report_step(step, &format!("{what}: {reason}"));
                 }
             }
@@ -81,14 +81,14 @@ impl Report {
     }
 
     /// Counts an entry for which there is no space. Returns whether an earlier one had the same error.
-    fn repeats_shortage(&mut self, step: &ImportWrite, reason: &SkipReason) -> bool {
+    fn repeats_lack_of_space(&mut self, step: &ImportWrite, reason: &SkipReason) -> bool {
         let SkipReason::NoSpace(message) = reason else { return false };
-        if let Some(known) = self.shortages.iter_mut().find(|known| known.message == *message) {
+        if let Some(known) = self.without_space.iter_mut().find(|known| known.message == *message) {
             known.more += 1;
             return true;
         }
         let first = step.place.clone();
-        self.shortages.push(Shortage { message: message.clone(), first, more: 0 });
+        self.without_space.push(RefusedEntries { message: message.clone(), first, more: 0 });
         false
     }
 
@@ -106,7 +106,8 @@ impl Report {
     /// Ends the progress bar, and writes the summary.
     pub(super) fn finish(&self, is_check: bool, out: &mut dyn Write) -> io::Result<()> {
         self.bar.finish_and_clear();
-        for Shortage { first, more, .. } in self.shortages.iter().filter(|it| it.more > 0) {
+        for RefusedEntries { first, more, .. } in self.without_space.iter().filter(|it| it.more > 0)
+        {
             let entries = count(*more, "more entry", "more entries");
             let _written =
                 writeln!(io::stderr(), "{entries} not imported, for the same reason as {first}");
