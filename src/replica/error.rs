@@ -99,6 +99,9 @@ pub enum WriteError {
 
 /// Returns the likely cause after a timeout has passed.
 pub(crate) fn unavailable(consensus: &Consensus) -> Unavailable {
+    if consensus.lacks_space_to_catch_up() {
+        return Unavailable::NoSpace;
+    }
     match consensus.role() {
         Role::Leader | Role::LeaderWithoutQuorum | Role::Follower(_) => Unavailable::NoMajority,
         Role::NoLeader => Unavailable::NoLeader,

@@ -14,6 +14,7 @@ use sd_notify::NotifyState;
 use tokio::time::Instant;
 
 use crate::api::{Stage, Startup};
+use crate::node::Unavailable;
 use crate::security::Principal;
 
 /// The time after which a machine counts as started, even if it does not serve yet.
@@ -74,6 +75,7 @@ async fn status(stage: &Stage, timeout: Duration) -> &'static str {
         Stage::CatchingUp(node) | Stage::Serving(node) => {
             match node.client(Principal::Owner).until_readable(timeout).await {
                 Ok(()) => SERVES,
+                Err(Unavailable::NoSpace) => "waiting for disk space",
                 Err(_) => "waiting for a majority of the machines",
             }
         }
