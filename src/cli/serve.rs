@@ -229,8 +229,8 @@ pub(super) struct ServeArgs {
     #[arg(help_heading = "Storage")]
     segment_bytes: u32,
 
-    /// Refuse writes if less disk space is
-    /// free
+    /// Refuse writes as the leader if less
+    /// disk space is free
     #[arg(verbatim_doc_comment)]
     #[arg(long, value_name = "SIZE", default_value = "64MiB", value_parser = parse_size)]
     #[arg(help_heading = "Storage")]

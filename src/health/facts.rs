@@ -27,14 +27,11 @@ pub(crate) struct Facts {
     /// The members with a fault. Among the machines, only the leader knows them.
     pub(crate) faulty_members: Vec<Member>,
     pub(crate) has_vote: bool,
-    /// Whether it hears another machine that leads.
-    pub(crate) is_follower: bool,
 
     /// The name of a file of the data directory that is gone.
     pub(crate) vanished_file: Option<String>,
-    pub(crate) is_disk_low: bool,
-    /// Whether it needs the leader's checkpoint, and has no space for it.
-    pub(crate) lacks_space_to_catch_up: bool,
+    /// `None` if its disk has space.
+    pub(crate) full_disk: Option<FullDisk>,
     /// `None` before the first plan.
     pub(crate) disk_for_data: Option<DiskForData>,
     pub(crate) is_disk_hanging: bool,
@@ -80,6 +77,31 @@ pub(crate) struct Facts {
     pub(crate) has_mirror_flag: bool,
     /// `None` unless the cluster is a mirror.
     pub(crate) mirror: Option<MirrorFacts>,
+}
+
+/// What a machine does with requests while its disk lacks space.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum FullDisk {
+    /// It leads, or has no other machine.
+    RefusesWrites,
+    ForwardsWrites,
+    /// It needs the leader's checkpoint, which does not fit.
+    CannotCatchUp,
+}
+
+impl FullDisk {
+    /// Returns its description in the condition, and in `/readyz`.
+    pub(crate) fn text(self) -> &'static str {
+        match self {
+            Self::RefusesWrites => "disk nearly full: writes are refused",
+            Self::ForwardsWrites => {
+                "disk nearly full: it forwards writes, and stops once its log has no space"
+            }
+            Self::CannotCatchUp => {
+                "disk nearly full: it cannot catch up with the leader, so requests are refused"
+            }
+        }
+    }
 }
 
 /// The disk space for the data, without any history, in bytes.

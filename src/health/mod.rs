@@ -21,6 +21,8 @@ mod tests;
 mod verdict;
 
 pub use condition::{Code, Condition, Documentation, Severity};
-pub(crate) use facts::{AbsentLimit, DiskForData, Facts, Member, MemberFault, MirrorFacts, Usage};
+pub(crate) use facts::{
+    AbsentLimit, DiskForData, Facts, FullDisk, Member, MemberFault, MirrorFacts, Usage,
+};
 pub use facts::{BackupFacts, Limit, LimitKind};
 pub(crate) use verdict::{advise_without_majority, conditions, duration_text};

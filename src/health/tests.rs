@@ -45,14 +45,12 @@ fn machine_without_its_files_does_not_blame_the_others() {
 
 #[test]
 fn full_disk_says_what_becomes_of_requests() {
-    let of = |facts: Facts| conditions(&facts).remove(0).facts;
-    let leader = Facts { is_disk_low: true, ..Facts::default() };
-    let follower = Facts { is_follower: true, ..leader.clone() };
-    let behind = Facts { is_disk_low: false, lacks_space_to_catch_up: true, ..follower.clone() };
-
-    assert_eq!(of(leader), "disk nearly full: writes are refused");
-    assert!(of(follower).starts_with("disk nearly full: it forwards writes"));
-    assert!(of(behind).ends_with("so requests are refused"));
+    let of = |full_disk| {
+        conditions(&Facts { full_disk: Some(full_disk), ..Facts::default() }).remove(0).facts
+    };
+    assert_eq!(of(FullDisk::RefusesWrites), "disk nearly full: writes are refused");
+    assert!(of(FullDisk::ForwardsWrites).starts_with("disk nearly full: it forwards writes"));
+    assert!(of(FullDisk::CannotCatchUp).ends_with("so requests are refused"));
 }
 
 #[test]

@@ -149,10 +149,10 @@ impl Verdict<'_> {
                 ),
             );
         }
-        if let Some(consequence) = consequence_of_full_disk(facts) {
+        if let Some(full_disk) = facts.full_disk {
             self.add(
                 Code::DiskFull,
-                format!("disk nearly full: {consequence}"),
+                full_disk.text(),
                 "free some space, or restart the machine with a lower --retain",
             );
         }
@@ -434,19 +434,6 @@ impl Verdict<'_> {
     fn add_text(&mut self, code: Code, text: &str) {
         let (facts, remedy) = text.split_once("; ").unwrap_or((text, ""));
         self.add(code, facts, remedy);
-    }
-}
-
-/// Returns what a lack of disk space means for the clients of a machine; `None` if it has space.
-fn consequence_of_full_disk(facts: &Facts) -> Option<&'static str> {
-    if facts.lacks_space_to_catch_up {
-        Some("it cannot catch up with the leader, so requests are refused")
-    } else if !facts.is_disk_low {
-        None
-    } else if facts.is_follower {
-        Some("it forwards writes, and stops once its log has no space")
-    } else {
-        Some("writes are refused")
     }
 }
 

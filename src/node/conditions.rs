@@ -11,7 +11,8 @@ use super::Node;
 use crate::backup::BackupTask;
 use crate::consensus::Role;
 use crate::health::{
-    self, AbsentLimit, Code, Condition, Facts, Limit, LimitKind, Member, MemberFault, Severity,
+    self, AbsentLimit, Code, Condition, Facts, FullDisk, Limit, LimitKind, Member, MemberFault,
+    Severity,
 };
 use crate::storage::etcd_snapshot::passwords_without_bcrypt;
 
@@ -46,10 +47,8 @@ impl Node {
             is_undelivered: consensus.leads() && !consensus.delivers_to_majority(),
             faulty_members: self.faulty_members(),
             has_vote: consensus.is_voter(consensus.me()),
-            is_follower: matches!(consensus.role(), Role::Follower(_)),
             vanished_file,
-            is_disk_low: inner.disk.is_low(),
-            lacks_space_to_catch_up: consensus.lacks_space_to_catch_up(),
+            full_disk: self.full_disk(),
             disk_for_data: inner.upkeep.disk_for_data(),
             is_disk_hanging: inner.log.is_hanging(),
             lacks_event_store: !inner.past.stores_events(),
@@ -74,6 +73,24 @@ impl Node {
             has_mirror_flag: inner.recorder.get().is_some(),
             mirror: self.mirror_facts(),
         }
+    }
+
+    /// Returns what a lack of disk space means for requests; `None` if there is space.
+    pub(super) fn full_disk(&self) -> Option<FullDisk> {
+        let consensus = &self.inner.consensus;
+        if consensus.lacks_space_to_catch_up() {
+            return Some(FullDisk::CannotCatchUp);
+        }
+        if !self.inner.disk.is_low() {
+            return None;
+        }
+        let forwards = match consensus.role() {
+            Role::Leader | Role::LeaderWithoutQuorum => false,
+            Role::Follower(_) => true,
+            // As after a start. The others are elected first, if they have space.
+            Role::NoLeader => self.inner.published.machines().iter().count() > 1,
+        };
+        Some(if forwards { FullDisk::ForwardsWrites } else { FullDisk::RefusesWrites })
     }
 
     pub(super) fn own_name(&self) -> &str {

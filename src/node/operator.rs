@@ -10,7 +10,7 @@ use super::certificate_authority::RotateError;
 use super::client::Client;
 use super::reads::Freshness;
 use crate::backup::{BackupError, BackupStatus, BackupUrl, Recipient};
-use crate::health::LimitKind;
+use crate::health::{FullDisk, LimitKind};
 use crate::members::MemberStatus;
 use crate::metrics::Metrics;
 use crate::peers::Details;
@@ -157,9 +157,9 @@ impl Client {
         self.node.is_founding()
     }
 
-    /// Returns whether the disk has space for writes. Requires no permission.
-    pub fn has_room(&self) -> bool {
-        !self.node.inner.disk.is_low()
+    /// Returns what a lack of disk space means for requests; `None` if there is space. Requires no permission.
+    pub(crate) fn full_disk(&self) -> Option<FullDisk> {
+        self.node.full_disk()
     }
 
     /// Returns whether the disk completes writes. Requires no permission.

@@ -19,7 +19,7 @@ use super::problem::Problem;
 use super::request::{Fields, REQUEST_TIMEOUT};
 use crate::api::transport::error_code::ErrorCode;
 use crate::api::transport::response::Response;
-use crate::health::Code;
+use crate::health::{Code, FullDisk};
 use crate::node::{Client, Unavailable};
 
 /// The checks of `/readyz`.
@@ -100,10 +100,15 @@ async fn check_health(
             not_ready("Disk Stalled: A Write Has Not Finished").with_condition(Code::DiskStalled)
         );
     }
-    if needs_space && !client.has_room() {
-        return Err(
-            not_ready("Disk Nearly Full: Writes Are Refused").with_condition(Code::DiskFull)
-        );
+    if needs_space && let Some(full_disk) = client.full_disk() {
+        let problem = match full_disk {
+            FullDisk::RefusesWrites => not_ready("Disk Nearly Full: Writes Are Refused"),
+            FullDisk::ForwardsWrites => {
+                not_ready("Disk Nearly Full: This Machine Stops Once Its Log Has No Space")
+            }
+            FullDisk::CannotCatchUp => Problem::from(Unavailable::NoSpace),
+        };
+        return Err(problem.with_condition(Code::DiskFull));
     }
     if !is_local {
         client.until_readable(max_wait).await?;
@@ -175,16 +180,17 @@ pub(super) async fn ready<B>(
 /// Returns why a check fails; `None` if it passes.
 async fn check(client: &Client, name: &str, timeout: Duration) -> Option<Cow<'static, str>> {
     let (passes, why) = match name {
-        "linearizable_read" => (
-            client.until_readable(timeout).await.is_ok(),
-            "no linearizable read in time: no leader or no majority",
-        ),
+        "linearizable_read" => match client.until_readable(timeout).await {
+            Ok(()) => return None,
+            Err(Unavailable::NoSpace) => (false, "no linearizable read: no disk space to catch up"),
+            Err(_) => (false, "no linearizable read in time: no leader or no majority"),
+        },
         "non_learner" if client.is_founding() => {
             (false, "new cluster: a majority of its machines has not joined yet")
         }
         "non_learner" => (!client.lacks_vote(), "learner: this machine has no vote yet"),
         SERIALIZABLE_READ => return None,
-        "disk_room" => (client.has_room(), "disk nearly full: writes are refused"),
+        "disk_room" => (false, client.full_disk()?.text()),
         "disk_writes" if client.has_lost_files() => {
             (false, "files have vanished: writes are refused")
         }
