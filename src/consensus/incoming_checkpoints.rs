@@ -34,6 +34,7 @@ use crate::storage::disk_space::DiskSpace;
 use crate::util::blocking::blocking;
 use crate::util::error_chain::ErrorChain;
 use crate::util::lock::lock;
+use crate::util::rate_limit::RateLimit;
 
 /// The description of a checkpoint that a leader offers.
 #[derive(Clone, Copy, Debug)]
@@ -77,6 +78,8 @@ pub(crate) struct IncomingCheckpoints {
     offered_again: Arc<Notify>,
     /// The last refusal for lack of space.
     last_refusal: Arc<Mutex<Option<SpaceRefusal>>>,
+    /// Limits the log lines about failures: the leader repeats its offer for as long as they last.
+    log_limit: Arc<RateLimit>,
 }
 
 /// The refusal of a checkpoint for which the disk had no space.
@@ -172,12 +175,18 @@ impl IncomingCheckpoints {
         Ok(pending)
     }
 
-    /// Notes that a checkpoint was refused for lack of space, by a machine that has applied this entry.
-    pub(super) fn note_lack_of_space(&self, applied: Option<LogId>) {
-        *lock(&self.last_refusal) = Some(SpaceRefusal { at: Instant::now(), applied });
+    /// Logs why a checkpoint was not received, and notes a lack of space.
+    pub(super) fn note_failure(&self, error: &ReceiveError, published: &StateReader) {
+        if matches!(error, ReceiveError::NoSpace) {
+            let refusal = SpaceRefusal { at: Instant::now(), applied: published.applied() };
+            *lock(&self.last_refusal) = Some(refusal);
+        }
+        if self.log_limit.is_due() {
+            tracing::warn!("cannot receive a checkpoint: {}", ErrorChain(error));
+        }
     }
 
-    /// Returns whether that has just happened, and the machine has applied nothing since.
+    /// Returns whether a checkpoint was just refused for lack of space, and nothing was applied since.
     pub(super) fn lacks_space(&self, published: &StateReader) -> bool {
         let Some(refusal) = *lock(&self.last_refusal) else { return false };
         refusal.at.elapsed() < REFUSAL_LIFETIME && refusal.applied == published.applied()

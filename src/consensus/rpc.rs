@@ -266,10 +266,7 @@ impl Consensus {
         }
         self.heard(vote);
         let failed = |error: ReceiveError| {
-            tracing::warn!("cannot receive a checkpoint: {}", ErrorChain(&error));
-            if matches!(error, ReceiveError::NoSpace) {
-                self.incoming_checkpoints.note_lack_of_space(self.published.applied());
-            }
+            self.incoming_checkpoints.note_failure(&error, &self.published);
             error.refusal()
         };
         let (metrics, begun) = (&self.peers.metrics().raft, Instant::now());
