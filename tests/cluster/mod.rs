@@ -15,6 +15,7 @@ mod feeds;
 mod following;
 mod forged_messages;
 mod founding;
+mod full_follower;
 mod handover;
 mod history_reports;
 mod join_tokens;
