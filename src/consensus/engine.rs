@@ -34,6 +34,7 @@ use crate::peers::{Peers, ProposalError};
 use crate::state::published::StateReader;
 use crate::state::recent_commits::Receipt;
 use crate::storage::disk_space::DiskSpace;
+use crate::util::pauses::Pauses;
 
 /// The maximum number of appends that wait for the disk at a time. A leader resends after a
 /// timeout, and each of these requests is held in memory.
@@ -84,6 +85,8 @@ pub struct ConsensusParts {
     pub(super) patience: Patience,
     pub(super) disk: DiskSpace,
     pub(super) unsynced: Unsynced,
+    /// The pauses of this process, which `heartbeat` notices.
+    pub(super) pauses: Pauses,
     pub(crate) leader_validation: LeaderValidation,
     pub(super) published: StateReader,
     pub(super) permanent_failure: PermanentFailure,

@@ -173,9 +173,9 @@ impl Liveness {
         lock(&self.heard).awaited.clear();
     }
 
-    /// Returns for how long a machine has owed a response; `None` if it owes none.
-    pub(super) fn silence_of(&self, node: NodeId) -> Option<Duration> {
-        lock(&self.heard).awaited.get(&node).map(Instant::elapsed)
+    /// Returns since when a machine has owed a response; `None` if it owes none.
+    pub(super) fn awaited_since(&self, node: NodeId) -> Option<Instant> {
+        lock(&self.heard).awaited.get(&node).copied()
     }
 
     /// Notes that a machine has responded, even if it follows another leader.

@@ -110,6 +110,7 @@ impl Consensus {
             witnesses: Witnesses::default(),
             patience: Patience::default(),
             disk,
+            pauses: unsynced.pauses.clone(),
             unsynced,
             leader_validation: options.leader_validation,
             published: options.published,

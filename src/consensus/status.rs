@@ -1,4 +1,6 @@
 //! The Raft status of this machine: its role, the leader, the members.
+//!
+//! A pause of this process counts neither as the silence of a member, nor as time without a leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -108,13 +110,13 @@ impl Consensus {
 
     /// Returns for how long a member has owed this leader a response; `None` if it owes none.
     pub(crate) fn silence_of(&self, node: NodeId) -> Option<Duration> {
-        self.liveness.silence_of(node)
+        self.liveness.awaited_since(node).map(|since| self.pauses.running_since(since))
     }
 
     /// Returns for how long this machine has known no leader; `None` if it knows one.
     pub(crate) fn leaderless_for(&self) -> Option<Duration> {
         let since = self.liveness.last_led().max(self.liveness.last_with_majority());
-        self.leader().is_none().then(|| since.unwrap_or(self.begun).elapsed())
+        self.leader().is_none().then(|| self.pauses.running_since(since.unwrap_or(self.begun)))
     }
 
     /// Returns the current leader, as far as this machine knows.

@@ -9,6 +9,7 @@
 //! the event store would then be ahead of the log. So applying takes a [`Synced`] value.
 //!
 //! The waits are measured, because a leader whose disk delays all writes has to step down (`heartbeat`).
+//! Pauses of the process do not count.
 
 use std::collections::VecDeque;
 use std::ops::Deref;
@@ -20,6 +21,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::util::lock::lock;
+use crate::util::pauses::Pauses;
 
 /// Shorter waits for the disk do not count: the disks of other machines take as long at times.
 const IGNORED_WAIT: Duration = Duration::from_millis(100);
@@ -46,6 +48,7 @@ pub(super) struct Unsynced {
     /// The appends in progress: the first entry of each, and when it began.
     appends: watch::Sender<VecDeque<(RaftIndex, Instant)>>,
     waits: Arc<Mutex<Waits>>,
+    pub(super) pauses: Pauses,
 }
 
 #[derive(Debug, Default)]
@@ -95,7 +98,7 @@ impl Unsynced {
         let output = wait.await;
         let mut waits = lock(&self.waits);
         waits.past.retain(|(ended, _)| ended.elapsed() < DELAY_PERIOD);
-        let took = waits.current.pop_front().map(|since| since.elapsed());
+        let took = waits.current.pop_front().map(|since| self.pauses.running_since(since));
         // The time in which waits overlap counts once.
         waits.current.make_contiguous().fill(Instant::now());
         waits.past.extend(took.filter(|it| *it > IGNORED_WAIT).map(|took| (Instant::now(), took)));
@@ -124,14 +127,16 @@ impl Unsynced {
 
     /// Returns for how long the disk has been busy with its current write.
     pub(super) fn stall(&self) -> Duration {
-        let oldest = self.appends.borrow().front().map(|(_, since)| since.elapsed());
-        oldest.unwrap_or_default().max(self.delay().0)
+        let oldest = self.appends.borrow().front().map(|(_, since)| *since);
+        let took = oldest.map_or(Duration::ZERO, |since| self.pauses.running_since(since));
+        took.max(self.delay().0)
     }
 
     /// Returns how long the current wait has lasted, and the sum of all within [`DELAY_PERIOD`].
     pub(super) fn delay(&self) -> (Duration, Duration) {
         let waits = lock(&self.waits);
-        let now = waits.current.front().map(Instant::elapsed).unwrap_or_default();
+        let now =
+            waits.current.front().map_or(Duration::ZERO, |since| self.pauses.running_since(*since));
         let recent = waits.past.iter().filter(|(ended, _)| ended.elapsed() < DELAY_PERIOD);
         (now, now + recent.map(|(_, took)| *took).sum::<Duration>())
     }
@@ -185,6 +190,20 @@ mod tests {
         assert_eq!(unsynced.delay(), (Duration::ZERO, Duration::from_secs(5)));
         sleep(Duration::from_secs(9)).await;
         assert_eq!(unsynced.delay().1.as_millis(), 2000, "the first one is too old");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn pause_is_neither_a_stall_nor_a_delay() {
+        timeout::begin();
+        let unsynced = Unsynced::default();
+        unsynced.pauses.note_running(Some(IGNORED_WAIT));
+        unsynced.begin(RaftIndex(1));
+        tokio::join!(unsynced.wait_for(RaftIndex(1), ()), async {
+            sleep(Duration::from_secs(65)).await;
+            assert_eq!(unsynced.stall(), IGNORED_WAIT);
+            unsynced.end();
+        });
+        assert_eq!(unsynced.delay(), (Duration::ZERO, Duration::ZERO));
     }
 
     #[tokio::test(start_paused = true)]

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use etcd_log::{GapCause, MirrorSource, MirrorStep, Revision};
 use etcd_projections::{KeyTree, Mirror};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use super::halt::{Halt, Unsupported};
 use super::lateness::current_by_log;
@@ -18,6 +18,7 @@ use super::{PROPOSAL_TIMEOUT, Recorder};
 use crate::etcd_client::{Watch, WatchItem};
 use crate::replica::WriteError;
 use crate::util::lock::lock;
+use crate::util::pauses::running_timeout;
 
 /// The interval at which the source is asked for its revision.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -180,7 +181,7 @@ impl Session<'_> {
         loop {
             let due = lock(&self.recorder.0.tracker).source_revision();
             let pending = watch.pending_bytes();
-            match timeout(SILENCE, watch.next()).await {
+            match running_timeout(SILENCE, watch.next()).await {
                 Ok(item) => {
                     if let Ok(WatchItem::Event(event)) = &item {
                         self.received.fetch_max(event.record.modified, Ordering::Relaxed);

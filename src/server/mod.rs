@@ -71,6 +71,7 @@ use crate::storage::{replaced, unfinished, unstarted};
 use crate::upkeep::BackfillSource;
 use crate::util::clock::Clock;
 use crate::util::error_chain::ErrorChain;
+use crate::util::pauses::running_timeout;
 use crate::util::{stderr, task};
 
 use admin_socket::AdminSocket;
@@ -434,7 +435,7 @@ async fn close(wal: Wal) -> Result<(), ServeError> {
     }
     let dir = wal.reader().dir().to_owned();
     let closed = tokio::task::spawn_blocking(move || wal.close());
-    match tokio::time::timeout(CLOSE_TIMEOUT, closed).await {
+    match running_timeout(CLOSE_TIMEOUT, closed).await {
         Ok(Ok(closed)) => Ok(closed?),
         Ok(Err(panic)) => std::panic::resume_unwind(panic.into_panic()),
         Err(_) => Err(LogError::Stalled { dir, seconds: CLOSE_TIMEOUT.as_secs() }.into()),

@@ -19,6 +19,7 @@ use tokio::time::Instant;
 use crate::api::Startup;
 use crate::consensus::Consensus;
 use crate::node::Node;
+use crate::util::pauses::running_timeout;
 
 /// How long a leader may take to hand over.
 const HANDOVER_TIMEOUT: Duration = Duration::from_millis(1500);
@@ -50,7 +51,7 @@ pub(super) async fn finish(
     // The backup gets the time that the other steps leave.
     let deadline = Instant::now() + FINISH_TIMEOUT + CONSENSUS_TIMEOUT;
     ports.close(node, consensus, startup, is_member).await;
-    if tokio::time::timeout(CONSENSUS_TIMEOUT, consensus.shutdown()).await.is_err() {
+    if running_timeout(CONSENSUS_TIMEOUT, consensus.shutdown()).await.is_err() {
         tracing::warn!("consensus did not stop in time");
     }
     if is_member {
@@ -75,7 +76,7 @@ impl OpenPorts {
             self.close_peers.send_replace(true);
             self.peers.await
         };
-        if tokio::time::timeout(FINISH_TIMEOUT, finished).await.is_err() {
+        if running_timeout(FINISH_TIMEOUT, finished).await.is_err() {
             tracing::warn!("closed the connections of clients that did not finish in time");
         }
     }

@@ -14,6 +14,7 @@ pub(crate) mod lock_holder;
 pub(crate) mod network;
 pub(crate) mod os;
 pub(crate) mod path_encoding;
+pub(crate) mod pauses;
 pub mod point_in_time;
 pub mod printable;
 pub(crate) mod rate_limit;

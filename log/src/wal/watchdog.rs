@@ -2,6 +2,8 @@
 //!
 //! A disk may hang, and okaywal waits forever if an fsync fails on a thread of its own. In both
 //! cases no write can be acknowledged, so the process must end.
+//!
+//! Only the time in which the watchdog runs counts. A write cannot finish while the process is paused.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -25,11 +27,14 @@ const HANGS: Duration = Duration::from_secs(3);
 /// The time between two checks.
 const INTERVAL: Duration = Duration::from_millis(250);
 
+/// The longest time that one check counts. If it is later than that, the process was paused.
+const MAX_STEP: Duration = INTERVAL.saturating_mul(2);
+
 /// The number of checks without a write after which the thread sleeps until the next one begins.
 const IDLE_CHECKS: u32 = 4;
 
 // A slow write must be reported before the log stops because of it.
-const _: () = assert!(INTERVAL.as_millis() < STALL.as_millis());
+const _: () = assert!(MAX_STEP.as_millis() < STALL.as_millis());
 const _: () = assert!(STALL.as_millis() + 2 * INTERVAL.as_millis() < TIMEOUT.as_millis());
 
 /// Watches the writer. Its thread ends when this is dropped.
@@ -48,6 +53,29 @@ struct Writing {
     is_asleep: bool,
     /// Whether the writer has ended.
     is_closed: bool,
+}
+
+/// Measures the current write, from check to check.
+#[derive(Debug, Default)]
+struct Stopwatch {
+    /// The start of the write that was seen last.
+    begun: Option<Instant>,
+    checked: Option<Instant>,
+    took: Duration,
+}
+
+impl Stopwatch {
+    /// Notes a check. Returns for how long the write with this start has lasted, without pauses.
+    fn check(&mut self, begun: Option<Instant>, now: Instant) -> Duration {
+        if begun != self.begun {
+            *self = Self { begun, checked: begun, took: Duration::ZERO };
+        }
+        if let Some(checked) = &mut self.checked {
+            self.took += now.saturating_duration_since(*checked).min(MAX_STEP);
+            *checked = now;
+        }
+        self.took
+    }
 }
 
 impl Watchdog {
@@ -107,6 +135,7 @@ fn watch(
     on_notice: &OnNotice,
 ) {
     let (mut reported, mut count, mut idle_checks) = (None, 0, 0);
+    let mut stopwatch = Stopwatch::default();
     loop {
         let (begun, is_asleep) = {
             let mut writing = lock(watched);
@@ -117,7 +146,7 @@ fn watch(
             writing.is_asleep = idle_checks >= IDLE_CHECKS;
             (writing.begun, writing.is_asleep)
         };
-        let took = begun.map_or(Duration::ZERO, |begun| begun.elapsed());
+        let took = stopwatch.check(begun, Instant::now());
         if took > TIMEOUT {
             let (dir, seconds) = (dir.to_owned(), TIMEOUT.as_secs());
             return on_fatal(LogError::Stalled { dir, seconds });
@@ -142,6 +171,25 @@ mod tests {
     use std::sync::mpsc;
 
     use super::*;
+
+    #[test]
+    fn pause_is_no_stall_and_hides_none() {
+        let mut stopwatch = Stopwatch::default();
+        let begun = Instant::now();
+        let continued = begun + 2 * TIMEOUT;
+        assert_eq!(stopwatch.check(Some(begun), continued), MAX_STEP);
+
+        // The write hangs while the process runs.
+        let mut now = continued;
+        while now < continued + TIMEOUT {
+            now += INTERVAL;
+            assert_eq!(stopwatch.check(Some(begun), now), MAX_STEP + (now - continued));
+        }
+
+        // The next write starts from zero.
+        assert_eq!(stopwatch.check(Some(now), now + INTERVAL), INTERVAL);
+        assert_eq!(stopwatch.check(None, now + TIMEOUT), Duration::ZERO);
+    }
 
     #[test]
     fn slow_writes_are_reported_once_and_counted() {

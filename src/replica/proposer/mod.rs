@@ -491,12 +491,15 @@ async fn result_of(consensus: &Consensus, batch: Batch) -> (Arc<Batch>, BatchRes
 /// Waits until the time for a batch has passed, or this machine has not led for a while: another one
 /// may lead, or the majority is unreachable.
 async fn batch_timeout(consensus: &Consensus) {
-    let (end, mut since) = (Instant::now() + BATCH_TIMEOUT, None);
-    while Instant::now() < end {
+    let mut waited = Duration::ZERO;
+    let mut since = None;
+    while waited < BATCH_TIMEOUT {
         // A lone machine has no other short timer, so each new one would wake the runtime's driver.
         let is_alone = consensus.leads_alone().is_some();
         let interval = if is_alone { LEADERSHIP_LOST_TIMEOUT } else { consensus.timing.heartbeat };
         tokio::time::sleep(interval).await;
+        // Intervals are counted, so that a pause of the process does not use up the time.
+        waited += interval;
         if consensus.leads() {
             since = None;
         } else if since.get_or_insert_with(Instant::now).elapsed()

@@ -14,6 +14,7 @@ use super::recorder::Recorder;
 use super::store::{EventStore, PushResult};
 use crate::storage::disk_space::DiskSpace;
 use crate::util::blocking::blocking;
+use crate::util::pauses::running_timeout;
 use crate::util::rate_limit::RateLimit;
 use crate::util::task;
 
@@ -98,7 +99,7 @@ impl EventWriter {
                 if is_reached(&pending) { None } else { pending.progress() }
             };
             let Some(mut progress) = progress else { return };
-            if timeout(STALL_TIMEOUT, progress.changed()).await.is_err() {
+            if running_timeout(STALL_TIMEOUT, progress.changed()).await.is_err() {
                 return self.store.pending().note_stalled();
             }
         }

@@ -11,11 +11,13 @@ mod latency;
 mod leases;
 mod log_lines;
 mod members;
+mod pauses;
 mod progress;
 mod set_back;
 
 use std::time::Duration;
 
+use etcd::health::Code;
 use etcd::node::Client;
 use etcd::security::Principal;
 use etcd_log::{Command, KeyPath};
@@ -107,6 +109,13 @@ impl Simulation {
     fn check(&mut self, run: impl FnOnce(&mut Self) -> Result<(), String>) {
         let world = self.world.clone();
         run(self).unwrap_or_else(|what| panic!("{}{what}", trace_text(&world)));
+    }
+
+    /// Whether a machine reports a condition.
+    fn reports(&self, name: &str, code: Code) -> bool {
+        let (node, runtime) = self.world.machine(name);
+        let _on_its_clock = runtime.enter();
+        node.conditions().iter().any(|condition| condition.is_any(&[code]))
     }
 
     /// The leader and one follower.
