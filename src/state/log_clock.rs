@@ -12,24 +12,23 @@
 //! ```
 //!
 //! Conversely, a wall clock that jumps ahead would expire every key that has a time to live. The
-//! monotonic clock shows how much time has really passed. A jump of more than `MAX_JUMP` is
+//! uptime of the computer shows how much time has really passed. A jump of more than `MAX_JUMP` is
 //! therefore not followed: the log clock continues from where it was, a tenth faster than real
-//! time, until it has caught up.
+//! time, until it has caught up. The uptime includes suspensions, so they are no jumps.
 //!
 //! This works across restarts. While the two clocks differ, the data directory holds a reading of
 //! both (`clock.json`). The log clock continues from that reading as if the machine had been
 //! running, so the time that it was stopped counts.
 //!
-//! *Limits*: The monotonic clock stops while a machine is suspended. A jump in steps of less than
-//! `MAX_JUMP`, or slower than a tenth of real time, is followed. A clock that is set while the
-//! machine is stopped cannot be distinguished from time that has passed.
+//! *Limits*: A jump in steps of less than `MAX_JUMP`, or slower than a tenth of real time, is
+//! followed. A clock that is set while the machine is stopped cannot be distinguished from time that
+//! has passed. If a host stops the uptime of a virtual machine, that looks like a jump.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use etcd_log::LogTime;
 use tokio::sync::Notify;
-use tokio::time::Instant;
 
 use crate::storage::clock_file::ClockReading;
 use crate::util::clock::Clock;
@@ -68,10 +67,10 @@ pub(crate) enum Speed {
 /// The state of the log clock.
 #[derive(Debug, Default)]
 struct ClockState {
-    /// The last logged time that was ahead of the wall clock, and when it was read.
-    ahead: Option<(LogTime, Instant)>,
-    /// The last time that was returned, and when.
-    returned: Option<(LogTime, Instant)>,
+    /// The last logged time that was ahead of the wall clock, and the uptime when it was read.
+    ahead: Option<(LogTime, Duration)>,
+    /// The last time that was returned, and the uptime then.
+    returned: Option<(LogTime, Duration)>,
     /// Whether the wall clock has jumped ahead, and the log clock has not caught up yet.
     has_jumped: bool,
 }
@@ -86,7 +85,8 @@ impl LogClock {
     /// is one, as if the machine had been running.
     pub fn resumed(clock: Clock, stored: Option<ClockReading>) -> Self {
         let Some(reading) = stored else { return Self::new(clock) };
-        let (wall, now) = (clock.now(), Instant::now());
+        let now = clock.uptime();
+        let wall = clock.now();
         let log = expected(reading, wall);
         if log != wall {
             let seconds = Duration::from_nanos(log.0.abs_diff(wall.0)).as_secs();
@@ -100,7 +100,7 @@ impl LogClock {
 
     /// Sets the log clock back to `time`, but not behind the wall clock or the logged time.
     pub(crate) fn set_back(&self, time: LogTime) {
-        let set = Some((time.max(self.clock.now()), Instant::now()));
+        let set = Some((time.max(self.clock.now()), self.clock.uptime()));
         *lock(&self.state) = ClockState { ahead: set, returned: set, has_jumped: false };
     }
 
@@ -112,8 +112,10 @@ impl LogClock {
     /// Reads both clocks, given the last logged time.
     fn read(&self, logged: LogTime) -> ClockReading {
         let mut state = lock(&self.state);
+        // In this order, the next reading makes up for a suspension between the two.
+        let uptime = self.clock.uptime();
         let (wall, had_jumped) = (self.clock.now(), state.has_jumped);
-        let log = advance(&mut state, wall, logged, Instant::now());
+        let log = advance(&mut state, wall, logged, uptime);
         if state.has_jumped && !had_jumped {
             self.jumped.notify_one();
         }
@@ -127,6 +129,11 @@ impl LogClock {
             ClockState { ahead: Some(_), .. } => Speed::Slower,
             ClockState { .. } => Speed::Normal,
         }
+    }
+
+    /// Returns the uptime of the computer, which includes its suspensions.
+    pub(crate) fn uptime(&self) -> Duration {
+        self.clock.uptime()
     }
 
     /// Waits until the wall clock jumps ahead.
@@ -191,7 +198,7 @@ fn slowest(since: LogTime, elapsed: u64) -> LogTime {
     LogTime(since.0.saturating_add(elapsed / 10 * 9))
 }
 
-fn advance(state: &mut ClockState, clock: LogTime, logged: LogTime, now: Instant) -> LogTime {
+fn advance(state: &mut ClockState, clock: LogTime, logged: LogTime, now: Duration) -> LogTime {
     let clock = without_jump(state, clock, now);
     let time = at_least_logged(&mut state.ahead, clock, logged, now);
     state.returned = Some((time, now));
@@ -199,9 +206,9 @@ fn advance(state: &mut ClockState, clock: LogTime, logged: LogTime, now: Instant
 }
 
 /// Returns the wall clock's time, or the latest plausible time if it has jumped ahead.
-fn without_jump(state: &mut ClockState, clock: LogTime, now: Instant) -> LogTime {
+fn without_jump(state: &mut ClockState, clock: LogTime, now: Duration) -> LogTime {
     let Some((returned, at)) = state.returned else { return clock };
-    let fastest = fastest(returned, nanos(now - at));
+    let fastest = fastest(returned, nanos(now.saturating_sub(at)));
     let ahead = Duration::from_nanos(clock.0.saturating_sub(fastest.0));
     let has_jumped = ahead > MAX_JUMP;
     if has_jumped && !state.has_jumped {
@@ -216,12 +223,13 @@ fn without_jump(state: &mut ClockState, clock: LogTime, now: Instant) -> LogTime
 
 /// Returns the wall clock's time, or one that continues from the logged time if that is ahead.
 fn at_least_logged(
-    ahead: &mut Option<(LogTime, Instant)>,
+    ahead: &mut Option<(LogTime, Duration)>,
     clock: LogTime,
     logged: LogTime,
-    now: Instant,
+    now: Duration,
 ) -> LogTime {
-    let reached = ahead.map_or(LogTime(0), |(since, at)| slowest(since, nanos(now - at)));
+    let reached =
+        ahead.map_or(LogTime(0), |(since, at)| slowest(since, nanos(now.saturating_sub(at))));
     if clock >= logged.max(reached) {
         *ahead = None;
         return clock;
@@ -249,12 +257,12 @@ mod tests {
     #[test]
     fn log_follows_the_clock() {
         let mut state = ClockState::default();
-        assert_eq!(advance(&mut state, seconds(100), seconds(99), Instant::now()), seconds(100));
+        assert_eq!(advance(&mut state, seconds(100), seconds(99), Duration::ZERO), seconds(100));
     }
 
     #[test]
     fn log_clock_ahead_runs_slower_until_caught_up() {
-        let (mut state, begun) = (ClockState::default(), Instant::now());
+        let (mut state, begun) = (ClockState::default(), Duration::ZERO);
         let mut logged = seconds(1000);
         for passed in 0..200 {
             let now = begun + Duration::from_secs(passed);
@@ -267,7 +275,7 @@ mod tests {
 
     #[test]
     fn new_leader_continues_from_the_logged_time() {
-        let (mut state, begun) = (ClockState::default(), Instant::now());
+        let (mut state, begun) = (ClockState::default(), Duration::ZERO);
         // The last reading was long ago, as a follower.
         assert_eq!(advance(&mut state, seconds(0), seconds(1000), begun), seconds(1000));
         let now = begun + Duration::from_secs(500);
@@ -278,7 +286,7 @@ mod tests {
 
     #[test]
     fn clock_that_jumps_ahead_is_not_followed_at_once() {
-        let (mut state, begun) = (ClockState::default(), Instant::now());
+        let (mut state, begun) = (ClockState::default(), Duration::ZERO);
         let (before, jump) = (seconds(1000), 1000);
         assert_eq!(advance(&mut state, before, before, begun), before);
         let mut logged = before;
@@ -335,9 +343,29 @@ mod tests {
         assert_eq!(to_store(None, ahead, seconds(90_000)), Some(ahead));
     }
 
+    /// Returns the log clock's time in seconds, after a suspension that began at second 1000.
+    fn woken(suspended: u64, wall: u64) -> u64 {
+        let shown = Arc::new(Mutex::new((seconds(1000), Duration::ZERO)));
+        let for_wall = Arc::clone(&shown);
+        let for_uptime = Arc::clone(&shown);
+        let clock = Clock::new(move || lock(&for_wall).0).with_uptime(move || lock(&for_uptime).1);
+        let clock = LogClock::new(clock);
+        let logged = clock.now(LogTime(0));
+        *lock(&shown) = (seconds(wall), Duration::from_secs(suspended));
+        clock.now(logged).0 / SECOND
+    }
+
+    #[test]
+    fn suspension_counts_but_a_wrong_clock_after_it_does_not() {
+        assert_eq!(woken(75, 1075), 1075);
+        assert_eq!(woken(90_000, 91_000), 91_000);
+        assert_eq!(woken(100, 91_000), 1110);
+        assert_eq!(woken(0, 1075), 1000);
+    }
+
     #[test]
     fn small_clock_adjustment_is_followed() {
-        let (mut state, begun) = (ClockState::default(), Instant::now());
+        let (mut state, begun) = (ClockState::default(), Duration::ZERO);
         assert_eq!(advance(&mut state, seconds(100), seconds(0), begun), seconds(100));
         assert_eq!(advance(&mut state, seconds(159), seconds(100), begun), seconds(159));
         assert!(!state.has_jumped);
@@ -345,7 +373,7 @@ mod tests {
 
     #[test]
     fn clock_set_back_and_forth_is_no_jump() {
-        let (mut state, begun) = (ClockState::default(), Instant::now());
+        let (mut state, begun) = (ClockState::default(), Duration::ZERO);
         assert_eq!(advance(&mut state, seconds(9000), seconds(9000), begun), seconds(9000));
         let now = begun + Duration::from_secs(10);
         assert_eq!(advance(&mut state, seconds(10), seconds(9000), now), seconds(9000));
@@ -355,9 +383,9 @@ mod tests {
 
     #[test]
     fn logged_time_of_other_machines_is_followed() {
-        let (mut state, begun) = (ClockState::default(), Instant::now());
+        let (mut state, begun) = (ClockState::default(), Duration::ZERO);
         assert_eq!(advance(&mut state, seconds(100), seconds(100), begun), seconds(100));
-        // This machine was suspended. The others were not, and their entries show the time.
+        // The host has stopped the uptime of this machine. The entries of the others show the time.
         assert_eq!(advance(&mut state, seconds(9000), seconds(8990), begun), seconds(8990));
         assert_eq!(advance(&mut state, seconds(9000), seconds(8990), begun), seconds(9000));
     }

@@ -5,17 +5,33 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use etcd_log::LogTime;
+use tokio::time::Instant;
+
+use super::os;
 
 /// A clock. Clones read the same clock.
 #[derive(Clone)]
 pub struct Clock {
     read: Arc<dyn Fn() -> LogTime + Send + Sync>,
+    uptime: Arc<dyn Fn() -> Duration + Send + Sync>,
 }
 
 impl Clock {
-    /// Creates a clock from a function that returns the time.
+    /// Creates a clock from a function that returns the time. Its computer is never suspended.
     pub fn new(read: impl Fn() -> LogTime + Send + Sync + 'static) -> Self {
-        Self { read: Arc::new(read) }
+        let begun = Instant::now();
+        Self { read: Arc::new(read), uptime: Arc::new(move || begun.elapsed()) }
+    }
+
+    /// Replaces the source of [`Self::uptime`].
+    pub fn with_uptime(self, uptime: impl Fn() -> Duration + Send + Sync + 'static) -> Self {
+        Self { uptime: Arc::new(uptime), ..self }
+    }
+
+    /// Returns the real time since some fixed moment. Unlike the wall clock, it cannot be set. Unlike the
+    /// monotonic clock of timers, it continues while the computer is suspended.
+    pub(crate) fn uptime(&self) -> Duration {
+        (self.uptime)()
     }
 
     /// Returns the current time.
@@ -32,11 +48,12 @@ impl Clock {
 impl Default for Clock {
     /// Returns the system clock.
     fn default() -> Self {
-        Self::new(|| {
+        let wall = Self::new(|| {
             // A clock before 1970 reads as 1970. Logged time never goes back anyway.
             let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
             u64::try_from(since_epoch.as_nanos()).map_or(LogTime::MAX, LogTime).min(LogTime::MAX)
-        })
+        });
+        wall.with_uptime(os::uptime)
     }
 }
 

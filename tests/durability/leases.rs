@@ -1,5 +1,5 @@
-//! A lease lasts for its whole lifetime in real time, however the wall clock jumps. The tests run a
-//! real machine on the runtime's paused clock.
+//! A lease lasts for its whole lifetime in real time, however the wall clock jumps, and without the
+//! time in which its computer is suspended. The tests run a real machine on the runtime's paused clock.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::sync::Arc;
@@ -32,6 +32,8 @@ struct Machine {
     clock: Clock,
     /// How many seconds the wall clock has jumped ahead.
     ahead: Arc<AtomicU64>,
+    /// For how many seconds the computer was suspended.
+    suspended: Arc<AtomicU64>,
     _dir: TempDir,
 }
 
@@ -47,16 +49,27 @@ impl Machine {
             let passed = LogTime(begun.elapsed().as_nanos().try_into().unwrap());
             passed.plus_seconds(1_373_500_000 + jumped.load(Ordering::Relaxed))
         });
+        let suspended = Arc::new(AtomicU64::new(0));
+        let slept = Arc::clone(&suspended);
+        let clock = clock.with_uptime(move || {
+            begun.elapsed() + Duration::from_secs(slept.load(Ordering::Relaxed))
+        });
         let mut parts = parts(dir.path(), bootstrapped_log(), clock.clone());
         parts.identity.reads = format;
         let (node, _) = assemble::start(parts).await.unwrap();
         node.introduce().await;
-        Self { client: node.client(Principal::Owner), node, clock, ahead, _dir: dir }
+        Self { client: node.client(Principal::Owner), node, clock, ahead, suspended, _dir: dir }
     }
 
     async fn jump(&self, seconds: u64) {
         sleep(Duration::from_secs(1)).await;
         self.ahead.store(seconds, Ordering::Relaxed);
+    }
+
+    /// The clock of the runtime stands still meanwhile, as the monotonic one does.
+    async fn suspend(&self, seconds: u64) {
+        self.jump(seconds).await;
+        self.suspended.store(seconds, Ordering::Relaxed);
     }
 
     async fn grant(&self) -> Instant {
@@ -172,4 +185,30 @@ async fn logged_time_catches_up_although_a_lease_is_kept_alive() {
     }
     let behind = machine.clock.now().0 - machine.node.now().state.position().time.0;
     assert!(Duration::from_nanos(behind) < Duration::from_secs(1), "{behind} ns");
+}
+
+#[tokio::test(start_paused = true)]
+async fn suspension_counts_for_logged_time_but_not_for_a_lease() {
+    timeout::begin();
+    for (format, time) in FORMATS.into_iter().flat_map(|format| JUMPS.map(|time| (format, time))) {
+        let machine = Machine::with_format(format).await;
+        let granted = machine.grant().await;
+        machine.suspend(time).await;
+        let woken = machine.clock.now();
+        machine.client.grant_lease(LeaseId(2), Ttl::MIN, WAIT_TIMEOUT).await.unwrap();
+        assert!(machine.node.now().state.position().time >= woken, "after {time} s");
+        machine.lease_ends_in_time(granted, time).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn client_has_time_to_reconnect_after_a_suspension() {
+    timeout::begin();
+    let machine = Machine::start().await;
+    machine.grant().await;
+    sleep(LIFETIME.saturating_sub(Duration::from_secs(3))).await;
+    machine.suspend(86_400).await;
+    // The lease had two seconds left.
+    sleep(Duration::from_secs(4)).await;
+    machine.keep_alive().await;
 }

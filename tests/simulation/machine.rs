@@ -63,6 +63,8 @@ pub(crate) struct MachineStorage {
     ahead: Duration,
     /// The seconds that a fault adds to that.
     jumped: Arc<AtomicI64>,
+    /// For how long its computer was suspended.
+    suspended: Arc<Mutex<Duration>>,
     /// The port at which it listens.
     port: AtomicU16,
     /// The event store. It is never synced, because it is a cache.
@@ -92,6 +94,7 @@ impl MachineStorage {
             checkpoints: memory_dir(),
             ahead,
             jumped: Arc::default(),
+            suspended: Arc::default(),
             port: AtomicU16::new(PORT),
             events: memory_dir(),
             clock: memory_dir(),
@@ -127,6 +130,11 @@ impl MachineStorage {
     /// Sets how many seconds a fault puts the clock ahead, or behind if negative.
     pub(crate) fn jump(&self, seconds: i64) {
         self.jumped.store(seconds, Ordering::Relaxed);
+    }
+
+    /// Lets time pass for its wall clock and its uptime, but not for its timers.
+    pub(crate) fn suspend(&self, time: Duration) {
+        *self.suspended.lock().unwrap() += time;
     }
 
     /// Copies the storage; `None` for the real log, whose files may be incomplete at any time.
@@ -200,13 +208,17 @@ impl MachineStorage {
         let started = Instant::now();
         let at_start = EPOCH + elapsed + self.ahead;
         let jumped = Arc::clone(&self.jumped);
-        Clock::new(move || {
-            let now = at_start + started.elapsed();
+        let suspended = Arc::clone(&self.suspended);
+        let uptime = move || started.elapsed() + *suspended.lock().unwrap();
+        let passed = uptime.clone();
+        let wall = Clock::new(move || {
+            let now = at_start + passed();
             let jumped = jumped.load(Ordering::Relaxed);
             let by = Duration::from_secs(jumped.unsigned_abs());
             let now = if jumped < 0 { now.saturating_sub(by) } else { now + by };
             LogTime(u64::try_from(now.as_nanos()).expect("the simulated time fits into 64 bits"))
-        })
+        });
+        wall.with_uptime(uptime)
     }
 }
 

@@ -13,6 +13,9 @@ use crate::state::published::StateReader;
 /// A smaller step of the log clock does not count as a jump.
 const JUMP: Duration = Duration::from_millis(50);
 
+/// A shorter suspension counts as a jump, which gives leases no grace.
+const SUSPENSION: Duration = Duration::from_secs(1);
+
 /// A second of logged time.
 pub(super) const SECOND: u64 = 1_000_000_000;
 
@@ -23,12 +26,19 @@ pub(super) struct Reading {
     speed: Speed,
     /// A moment just before the reading.
     pub(super) at: Instant,
+    /// The uptime just after it. Unlike `at`, it includes suspensions.
+    uptime: Duration,
 }
 
 impl Reading {
     pub(super) fn of(context: &ProposerContext) -> Self {
         let (at, time) = (Instant::now(), context.clock.now(context.published.logged()));
-        Self { time, speed: context.clock.speed(), at }
+        Self { time, speed: context.clock.speed(), at, uptime: context.clock.uptime() }
+    }
+
+    /// Returns whether the computer was suspended since an earlier reading.
+    pub(super) fn was_suspended_since(self, last: Self) -> bool {
+        self.uptime.saturating_sub(last.uptime) > (self.at - last.at) + SUSPENSION
     }
 
     pub(super) fn is_catching_up(self) -> bool {

@@ -1,8 +1,8 @@
 //! Leases across leaders: no lease may end because its client had no leader to extend it.
 //!
 //! A new leader therefore moves the deadlines of all leases, at once and before any other batch. The same
-//! holds for a leader that had lost the majority, or did not work for a while: its process was paused, or
-//! its disk hung or was too full for keep-alives.
+//! holds for a leader that had lost the majority, or did not work for a while: its process was paused, its
+//! computer was suspended, or its disk hung or was too full for keep-alives.
 //!
 //! ```text
 //! last leader ──┤ no leader: clients cannot extend ├── new leader
@@ -153,6 +153,9 @@ impl LeaseGuard {
     pub(super) fn extension(&mut self, context: &ProposerContext, clock: Reading) -> Extension {
         let Some(term) = context.consensus.leads_in() else { return Extension::None };
         let (last, now) = (self.reading.replace(clock), context.published.now());
+        if last.is_some_and(|last| clock.was_suspended_since(last)) {
+            self.interrupt();
+        }
         if now.applied.is_none_or(|applied| applied.term < term) {
             return Extension::Wait;
         }

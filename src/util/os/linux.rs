@@ -9,8 +9,8 @@ use std::time::Duration;
 use rustix::fs::{Advice, MemfdFlags, fadvise, memfd_create};
 use rustix::process::{Pid, getpid, set_child_subreaper};
 use rustix::time::{
-    Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create,
-    timerfd_settime,
+    ClockId, Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, clock_gettime,
+    timerfd_create, timerfd_settime,
 };
 use socket2::SockRef;
 use tokio::io::Interest;
@@ -24,6 +24,11 @@ use super::FileSystemKind;
 /// Returns the host name of this computer; an empty text if it is unknown.
 pub(crate) fn host_name() -> String {
     fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default().trim().to_owned()
+}
+
+/// Returns the time since this computer has booted, including its suspensions.
+pub(crate) fn uptime() -> Duration {
+    Duration::try_from(clock_gettime(ClockId::Boottime)).unwrap_or_default()
 }
 
 /// Begins to write a file to the disk from an offset on, and does not wait. Pages that are there already leave the cache.

@@ -7,6 +7,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use rustix::process::Pid;
+use rustix::time::{ClockId, clock_gettime};
 use tokio::net::TcpStream;
 use tokio::signal::unix::SignalKind;
 use tokio::time::{Instant, sleep_until};
@@ -16,6 +17,12 @@ use super::FileSystemKind;
 /// Returns the host name of this computer; an empty text if it is unknown.
 pub(crate) fn host_name() -> String {
     output_of("/bin/hostname", &[])
+}
+
+/// Returns the time since this computer has booted, including its suspensions. Here, `CLOCK_MONOTONIC`
+/// continues during sleep, and `Instant` reads `CLOCK_UPTIME_RAW`, which does not.
+pub(crate) fn uptime() -> Duration {
+    Duration::try_from(clock_gettime(ClockId::Monotonic)).unwrap_or_default()
 }
 
 /// Does nothing: there is no such advice.

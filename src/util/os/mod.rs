@@ -14,13 +14,13 @@ pub(crate) use file_system::FileSystemKind;
 pub(crate) use linux::{
     Timer, adopt_orphans, children_of, file_system_kind, host_name, is_signal_ignored,
     limit_unsent_bytes, lower_thread_priority, own_program, set_send_timeout, start_time_of,
-    start_writeback, sync_file_system, total_memory, unnamed_file,
+    start_writeback, sync_file_system, total_memory, unnamed_file, uptime,
 };
 #[cfg(not(target_os = "linux"))]
 pub(crate) use macos::{
     Timer, adopt_orphans, children_of, file_system_kind, host_name, is_signal_ignored,
     limit_unsent_bytes, lower_thread_priority, own_program, set_send_timeout, start_time_of,
-    start_writeback, sync_file_system, total_memory, unnamed_file,
+    start_writeback, sync_file_system, total_memory, unnamed_file, uptime,
 };
 
 #[cfg(test)]
@@ -39,6 +39,13 @@ mod tests {
     fn computer_has_a_name_and_memory() {
         assert!(!host_name().is_empty() && !host_name().contains('\n'));
         assert!(total_memory().is_some_and(|bytes| bytes > 64 << 20));
+    }
+
+    #[test]
+    fn uptime_advances() {
+        let before = uptime();
+        std::thread::sleep(Duration::from_millis(2));
+        assert!(uptime() > before);
     }
 
     #[test]

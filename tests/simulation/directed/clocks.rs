@@ -121,6 +121,44 @@ fn writes_continue_if_only_a_machine_with_a_wrong_log_clock_can_lead() {
     });
 }
 
+impl Simulation {
+    /// Writes through a machine, and returns the logged time that it has then.
+    fn time_of_write(&mut self, name: &str) -> Duration {
+        self.write(name, LONG / 2).unwrap();
+        let (node, _) = self.world.machine(name);
+        Duration::from_nanos(node.now().state.position().time.0)
+    }
+}
+
+/// All machines run on one laptop.
+#[test]
+#[ignore = "slow_computing"]
+fn suspension_counts_on_the_leader_and_on_its_successor() {
+    const SUSPENSION: Duration = Duration::from_mins(2);
+    in_own_process(|| {
+        let mut simulation = Simulation::at_rest();
+        let (leader, follower) = simulation.leader_and_follower();
+        let suspend = |simulation: &Simulation| {
+            for name in &simulation.names {
+                simulation.world.stored(name).suspend(SUSPENSION);
+            }
+        };
+        let before = simulation.time_of_write(&follower);
+        suspend(&simulation);
+        let after_first = simulation.time_of_write(&follower);
+        assert!(after_first >= before + SUSPENSION);
+        assert_eq!(simulation.world.leader().as_ref(), Some(&leader), "its time is accepted");
+
+        // No entry of this leader shows the time after the second one.
+        let forever = simulation.sim.elapsed() + 10 * LONG;
+        simulation.begin(Fault::Crash(vec![leader]), forever);
+        simulation.run_for(Duration::from_millis(100));
+        suspend(&simulation);
+        simulation.run_for(LONG / 4);
+        assert!(simulation.time_of_write(&follower) >= after_first + SUSPENSION);
+    });
+}
+
 /// A writer that collects the log lines.
 #[derive(Clone, Default)]
 struct LogBuffer(Arc<Mutex<Vec<u8>>>);
