@@ -141,6 +141,7 @@ tests:
       - {series: 'etcd_condition{instance="backup-damaged", code="backup-damaged", severity="any"}', values: '0x9 1x29 0x20'}
       - {series: 'etcd_condition{instance="backup-upkeep-fails", code="backup-upkeep-fails", severity="any"}', values: '0x9 1x29 0x20'}
       - {series: 'etcd_condition{instance="clock-behind-log", code="clock-behind-log", severity="any"}', values: '0x9 1x29 0x20'}
+      - {series: 'etcd_condition{instance="clock-ahead-of-log", code="clock-ahead-of-log", severity="any"}', values: '0x9 1x29 0x20'}
       - {series: 'etcd_condition{instance="mirror-diverged", code="mirror-diverged", severity="any"}', values: '0x9 1x29 0x20'}
       - {series: 'etcd_condition{instance="mirror-interrupted", code="mirror-interrupted", severity="any"}', values: '0x9 1x29 0x20'}
       - {series: 'etcd_condition{instance="mirror-lagging", code="mirror-lagging", severity="any"}', values: '0x9 1x29 0x20'}
@@ -176,6 +177,7 @@ tests:
           - {labels: 'ALERTS{alertname="EtcdBackupDamaged", alertstate="firing", instance="backup-damaged", severity="ticket"}', value: 1}
           - {labels: 'ALERTS{alertname="EtcdBackupUpkeepFails", alertstate="firing", instance="backup-upkeep-fails", severity="ticket"}', value: 1}
           - {labels: 'ALERTS{alertname="EtcdClockBehindLog", alertstate="firing", instance="clock-behind-log", severity="ticket"}', value: 1}
+          - {labels: 'ALERTS{alertname="EtcdClockAheadOfLog", alertstate="firing", instance="clock-ahead-of-log", severity="ticket"}', value: 1}
           - {labels: 'ALERTS{alertname="EtcdMirrorDiverged", alertstate="firing", instance="mirror-diverged", severity="page"}', value: 1}
           - {labels: 'ALERTS{alertname="EtcdMirrorBehind", alertstate="firing", instance="mirror-interrupted", severity="ticket"}', value: 1}
           - {labels: 'ALERTS{alertname="EtcdMirrorBehind", alertstate="firing", instance="mirror-lagging", severity="ticket"}', value: 1}

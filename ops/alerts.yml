@@ -244,6 +244,15 @@ groups:
           todo: "Set the clocks of all machines. For the difference, run etcd status."
           runbook: docs/runbooks.md#the-times-are-wrong
 
+      - alert: EtcdClockAheadOfLog
+        expr: max without (code, severity) (etcd_condition{code="clock-ahead-of-log"}) == 1
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: "the logged time is over a minute behind the clock of {{ $labels.instance }}"
+          todo: "Set the clocks of all machines. For the difference, run etcd status."
+          runbook: docs/runbooks.md#the-times-are-wrong
+
       - alert: EtcdMirrorDiverged
         expr: max without (code, severity) (etcd_condition{code="mirror-diverged"}) == 1
         labels: {severity: page}

@@ -11,6 +11,7 @@ use super::key_arg::ExactArg;
 use super::output::wait;
 use crate::tools::erase::{self, Erasing};
 use crate::tools::keys::KeyError;
+use crate::tools::warn_of_clock_gap;
 use crate::util::point_in_time::{PointInTime, span_of};
 
 #[derive(Debug, Args)]
@@ -97,6 +98,7 @@ impl EraseArgs {
         let mut literal = None;
         let erasing = Erasing { key, is_prefix, before };
         wait(async |out| {
+            warn_of_clock_gap(&mut client, &[before]).await;
             if let Some(name) = &name {
                 literal = erase::mistaken_key(&mut client, name).await?;
             }

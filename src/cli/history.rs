@@ -15,7 +15,7 @@ use super::when::revision;
 use crate::node::KeySelection;
 use crate::tools::keys::{self, Reading};
 use crate::tools::log::{DiffQuery, HistoryQuery, remote};
-use crate::tools::warn_of_unknown_key;
+use crate::tools::{warn_of_clock_gap, warn_of_unknown_key};
 use crate::util::key_pattern::KeyPattern;
 use crate::util::point_in_time::PointInTime;
 use crate::util::scope::Scope;
@@ -124,6 +124,7 @@ impl HistoryArgs {
         let (recursive, from, style) = (true, from.or(revision(rev)), secrets.apply(style()));
         stale.run(cluster.machines()?, |client| {
             run(async |out| {
+                warn_of_clock_gap(client, &[from, to]).await;
                 let scope = if matching.patterns.is_empty() {
                     keys::scope_to_read(client, &name, Reading::Changes(from)).await?
                 } else {
@@ -155,6 +156,7 @@ impl DiffArgs {
         let from = from.or(revision(rev)).unwrap_or(PointInTime::Ago(0));
         let (name, mut client) = (how.name(key.as_deref())?, cluster.machines()?);
         run(async |out| {
+            warn_of_clock_gap(&mut client, &[Some(from), to]).await;
             let scope =
                 keys::scope_to_read(&mut client, &name, Reading::Changes(Some(from))).await?;
             let query = DiffQuery { from, to, scope, json, style: secrets.apply(style()) };

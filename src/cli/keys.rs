@@ -27,6 +27,7 @@ use super::watch::WatchArgs;
 use super::when::revision;
 use crate::tools::keys::{self, Condition, Format, KeyError, ListQuery, Reading, Report};
 use crate::tools::log::OutputStyle;
+use crate::tools::warn_of_clock_gap;
 use crate::util::point_in_time::PointInTime;
 use crate::util::task;
 
@@ -257,6 +258,7 @@ impl GetArgs {
         let at = at.or(revision(rev));
         stale.run(cluster.machines()?, |client| {
             run(async |out| {
+                warn_of_clock_gap(client, &[at]).await;
                 let scope = keys::scope_to_read(client, &name, Reading::State(at)).await?;
                 if how.prefix {
                     keys::get_all(client, &scope, at, format, out).await
@@ -348,6 +350,7 @@ impl ListArgs {
         let (recursive, at) = (recursive || how.prefix, at.or(revision(rev)));
         stale.run(cluster.machines()?, |client| {
             run(async |out| {
+                warn_of_clock_gap(client, &[at]).await;
                 let scope = keys::scope_to_read(client, &name, Reading::State(at)).await?;
                 keys::list(client, &ListQuery { scope, recursive, values, json, at }, out).await
             })

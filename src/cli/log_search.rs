@@ -21,7 +21,7 @@ use crate::tools::log::{
     self, Action, Condition, DiffQuery, Following, HistoryQuery, LogPath, OutputStyle, Selection,
     ToolError, remote,
 };
-use crate::tools::{KeyName, admin_client, warn_of_unknown_key};
+use crate::tools::{KeyName, admin_client, warn_of_clock_gap, warn_of_unknown_key};
 use crate::util::point_in_time::PointInTime;
 use crate::util::printable::Printable;
 use crate::util::scope::Scope;
@@ -139,7 +139,7 @@ impl ShowArgs {
         };
         let following = if follow { Following::AfterPast } else { Following::No };
         let ask = async |mut client: Client, out: &mut dyn io::Write| {
-            let key = key_to_read(&mut client, &name, from).await?;
+            let key = key_to_read(&mut client, &name, [from, to]).await?;
             remote::show(&mut client, &with(key), following, out).await
         };
         if !place.url.is_empty() {
@@ -265,7 +265,7 @@ impl HistoryArgs {
             style,
         };
         let ask = async |mut client: Client, out: &mut dyn io::Write| {
-            let key = key_to_read(&mut client, &name, from).await?;
+            let key = key_to_read(&mut client, &name, [from, to]).await?;
             let query = HistoryQuery { scope: Scope::Subtree(key), ..query.clone() };
             if remote::history(&mut client, &query, out).await? {
                 return Ok(());
@@ -360,7 +360,7 @@ impl DiffArgs {
         let style = secrets.apply(style);
         let query = |key| DiffQuery { from, to, scope: Scope::Subtree(key), json, style };
         let ask = async |mut client: Client, out: &mut dyn io::Write| {
-            let key = key_to_read(&mut client, &name, Some(from)).await?;
+            let key = key_to_read(&mut client, &name, [Some(from), to]).await?;
             remote::diff(&mut client, &query(key), out).await.map(drop)
         };
         if !place.url.is_empty() {
@@ -443,8 +443,9 @@ impl BisectArgs {
 async fn key_to_read(
     client: &mut Client,
     name: &KeyName,
-    from: Option<PointInTime>,
+    [from, to]: [Option<PointInTime>; 2],
 ) -> Result<KeyPath, ToolError> {
+    warn_of_clock_gap(client, &[from, to]).await;
     Ok(keys::key_to_read(client, name, Reading::Changes(from)).await?)
 }
 

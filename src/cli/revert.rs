@@ -13,9 +13,9 @@ use super::keys::{report, run, style};
 use super::secrets_arg::SecretsArg;
 use super::write_args::WriteArgs;
 use crate::node::{KeySelection, RevertQuery, TtlPolicy, Undone};
-use crate::tools::KeyName;
 use crate::tools::keys::{self, KeyError, WriteTo};
 use crate::tools::log::DiffQuery;
+use crate::tools::{KeyName, warn_of_clock_gap};
 use crate::util::key_pattern::KeyPattern;
 use crate::util::point_in_time::PointInTime;
 use crate::util::scope::Scope;
@@ -178,13 +178,14 @@ impl RevertArgs {
     }
 }
 
-/// Warns of names that may not mean what the user thinks.
+/// Warns of names and times that may not mean what the user thinks.
 pub(super) async fn check_names(
     client: &mut Client,
     names: &[KeyName],
     query: &RevertQuery,
 ) -> Result<(), KeyError> {
-    let [from, _] = query.undone.points();
+    let [from, to] = query.undone.points();
+    warn_of_clock_gap(client, &[from, to]).await;
     for name in names {
         keys::check_write(client, name, from).await?;
     }

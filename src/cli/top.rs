@@ -11,7 +11,7 @@ use super::stale_arg::StaleArg;
 use super::values::parse_limit;
 use crate::past::{Measure, TopQuery};
 use crate::tools::keys::{Reading, scope_to_read};
-use crate::tools::top;
+use crate::tools::{top, warn_of_clock_gap};
 use crate::util::point_in_time::PointInTime;
 
 pub(super) const HELP: &str = "\
@@ -82,6 +82,7 @@ impl TopArgs {
         };
         stale.run(cluster.machines()?, |client| {
             run(async |out| {
+                warn_of_clock_gap(client, &[from, to]).await;
                 // Of all keys, the machine leaves out what the user may not read.
                 let scope = if name.key().is_top() {
                     name.scope().clone()

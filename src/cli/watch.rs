@@ -10,9 +10,9 @@ use super::cluster_arg::ClusterArg;
 use super::key_arg::PrefixArg;
 use super::keys::{run, style};
 use super::when::revision;
-use crate::tools::KeyName;
 use crate::tools::keys::{self, CommandStatus, KeyError, Reading};
 use crate::tools::log::{Following, Selection, remote};
+use crate::tools::{KeyName, warn_of_clock_gap};
 use crate::util::point_in_time::PointInTime;
 use crate::util::scope::Scope;
 
@@ -83,6 +83,7 @@ impl WatchArgs {
             let from = from.or(revision(rev));
             let following = from.map_or(Following::FromNow, |_| Following::AfterPast);
             return run(async |out| {
+                warn_of_clock_gap(&mut client, &[from]).await;
                 let scope = scope_to_watch(&mut client, &name, from).await?;
                 remote::check(&mut client, &scope).await?;
                 if let Some(first) = revision(rev) {

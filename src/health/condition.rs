@@ -200,6 +200,10 @@ codes! {
     ClockBehindLog = "clock-behind-log", Warning,
         noticed "at once",
         see "runbooks.md#the-times-are-wrong";
+    /// The leader logs times that are over a minute behind the machine's clock.
+    ClockAheadOfLog = "clock-ahead-of-log", Warning,
+        noticed "a second; on a follower, 5 s",
+        see "runbooks.md#the-times-are-wrong";
     /// A mirror is copying all keys, or is a minute behind its source.
     MirrorLagging = "mirror-lagging", Warning,
         noticed "at once",

@@ -62,6 +62,8 @@ pub(crate) struct Facts {
     pub(crate) authorities: BTreeMap<String, DateTime<Utc>>,
     /// How far the logged time is ahead of its clock.
     pub(crate) log_ahead: Duration,
+    /// How far the time that the leader would log is behind its clock.
+    pub(crate) log_behind: Duration,
 
     /// Whether authentication is disabled, and the password of `root` is locked.
     pub(crate) has_lost_root_password: bool,

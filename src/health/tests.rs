@@ -167,6 +167,14 @@ fn logged_time_may_be_a_minute_ahead() {
 }
 
 #[test]
+fn logged_time_may_be_a_minute_behind() {
+    let behind =
+        |seconds| texts(&Facts { log_behind: Duration::from_secs(seconds), ..Facts::default() });
+    assert_eq!(behind(60), [""; 0]);
+    assert!(behind(75)[0].starts_with("clock-ahead-of-log: the logged time is 75s behind"));
+}
+
+#[test]
 fn mirror_has_one_condition_for_how_it_records() {
     let of =
         |mirror| codes(&Facts { mirror: Some(mirror), has_mirror_flag: true, ..Facts::default() });

@@ -23,7 +23,7 @@ const CERTIFICATE_MARGIN: Duration = Duration::from_hours(7 * 24);
 /// How long after it was due a backup is reported, in seconds.
 const BACKUP_MARGIN_SECONDS: u64 = 300;
 
-/// How far the logged time may be ahead of a clock. Followers refuse a leader that is further ahead.
+/// How far the logged time may be from a clock. Followers refuse a leader that is further ahead.
 const MAX_CLOCK_DIFFERENCE: Duration = Duration::from_mins(1);
 
 /// The lag from which an interruption of a mirror counts. An election in the source is shorter.
@@ -340,12 +340,22 @@ impl Verdict<'_> {
     }
 
     fn clock(&mut self) {
+        const REMEDY: &str =
+            "set the clocks of all machines, and name points in time by their index";
         if self.facts.log_ahead > MAX_CLOCK_DIFFERENCE {
             let ahead = duration_text(self.facts.log_ahead.as_secs());
             self.add(
                 Code::ClockBehindLog,
                 format!("the logged time is {ahead} ahead of its clock, so the times of changes are wrong"),
-                "set the clocks of all machines, and name points in time by their index",
+                REMEDY,
+            );
+        }
+        if self.facts.log_behind > MAX_CLOCK_DIFFERENCE {
+            let behind = duration_text(self.facts.log_behind.as_secs());
+            self.add(
+                Code::ClockAheadOfLog,
+                format!("the logged time is {behind} behind its clock, so the times of changes are wrong"),
+                REMEDY,
             );
         }
     }

@@ -65,6 +65,7 @@ impl Node {
             certificates: dates(inner.metrics.certificate_expiries()),
             authorities: dates(inner.metrics.authority_expiries()),
             log_ahead: inner.log_clock.ahead_of_wall(inner.published.logged()),
+            log_behind: self.leader_lag(),
             has_lost_root_password: has_lost_root_password(&access),
             passwords_without_bcrypt: self.passwords_without_bcrypt(&access),
             open_joins: inner.members.join_warning().map(str::to_owned),

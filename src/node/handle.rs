@@ -71,6 +71,8 @@ pub(super) struct Inner {
     pub(super) recorder: OnceLock<Recorder>,
     /// Limits the log lines about the clock of a leader.
     pub(super) skew_warning: RateLimit,
+    /// How far the log clock of the leader was behind this follower's wall clock.
+    pub(super) leader_lag: Mutex<Duration>,
     pub(super) logged_conditions: Mutex<LoggedConditions>,
     pub(super) metrics: Metrics,
     pub(super) shutdown: latest::Sender<bool>,
@@ -144,6 +146,7 @@ impl Node {
             backup_task: parts.backup_task,
             recorder: OnceLock::new(),
             skew_warning: RateLimit::default(),
+            leader_lag: Mutex::default(),
             logged_conditions: Mutex::default(),
             metrics,
             shutdown,
@@ -151,6 +154,7 @@ impl Node {
         let node = Self { inner: Arc::new(inner) };
         task::spawn(node.clone().log_cluster_events());
         task::spawn(node.clone().enforce_retention());
+        task::spawn(node.clone().measure_leader_lag());
         node
     }
 

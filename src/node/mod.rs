@@ -18,6 +18,7 @@ mod erase;
 mod founding;
 mod handle;
 mod leader_clock;
+mod leader_lag;
 mod leases;
 mod login;
 mod members;

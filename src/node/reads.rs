@@ -35,7 +35,7 @@ pub(super) struct Reads {
     pub(super) views: Views,
     pub(super) startup_gate: StartupGate,
     consensus: Consensus,
-    leader_clock: LeaderClock,
+    pub(super) leader_clock: LeaderClock,
     log_clock: LogClock,
     published: StateReader,
 }

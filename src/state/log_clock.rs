@@ -73,6 +73,8 @@ struct ClockState {
     returned: Option<(LogTime, Duration)>,
     /// Whether the wall clock has jumped ahead, and the log clock has not caught up yet.
     has_jumped: bool,
+    /// How far it was behind the wall clock at the last reading.
+    lag: Duration,
 }
 
 impl LogClock {
@@ -94,14 +96,19 @@ impl LogClock {
             tracing::info!("log clock starts {seconds} s {side} the wall clock");
         }
         let ahead = (log > wall).then_some((log, now));
-        let state = ClockState { ahead, returned: Some((log, now)), has_jumped: log < wall };
+        let state = ClockState {
+            ahead,
+            returned: Some((log, now)),
+            has_jumped: log < wall,
+            lag: Duration::ZERO,
+        };
         Self { clock, state: Arc::new(Mutex::new(state)), jumped: Arc::default() }
     }
 
     /// Sets the log clock back to `time`, but not behind the wall clock or the logged time.
     pub(crate) fn set_back(&self, time: LogTime) {
         let set = Some((time.max(self.clock.now()), self.clock.uptime()));
-        *lock(&self.state) = ClockState { ahead: set, returned: set, has_jumped: false };
+        *lock(&self.state) = ClockState { ahead: set, returned: set, ..ClockState::default() };
     }
 
     /// Returns the time for a new batch, given the last logged time.
@@ -116,6 +123,7 @@ impl LogClock {
         let uptime = self.clock.uptime();
         let (wall, had_jumped) = (self.clock.now(), state.has_jumped);
         let log = advance(&mut state, wall, logged, uptime);
+        state.lag = Duration::from_nanos(wall.0.saturating_sub(log.0));
         if state.has_jumped && !had_jumped {
             self.jumped.notify_one();
         }
@@ -129,6 +137,16 @@ impl LogClock {
             ClockState { ahead: Some(_), .. } => Speed::Slower,
             ClockState { .. } => Speed::Normal,
         }
+    }
+
+    /// Returns how far the log clock was behind the wall clock at its last reading.
+    pub(crate) fn lag(&self) -> Duration {
+        lock(&self.state).lag
+    }
+
+    /// Returns the time of the wall clock.
+    pub(crate) fn wall(&self) -> LogTime {
+        self.clock.now()
     }
 
     /// Returns the uptime of the computer, which includes its suspensions.

@@ -26,6 +26,7 @@ use etcd_projections::{CheckpointItem, Position, State};
 
 use super::certificates::shell_word;
 use super::client::SERVER_TIMEOUT_SECONDS;
+use super::clock_gap::warn_of_clock_gap;
 use super::log::{LogPath, StateAt, ToolError, state_at};
 use super::new_cluster::warn_of_erased;
 use super::restore::{RestoreError, state_in_backups};
@@ -162,6 +163,7 @@ async fn state_of_machine(
     client: &mut Client,
     at: Option<PointInTime>,
 ) -> Result<StateAt, SnapshotError> {
+    warn_of_clock_gap(client, &[at]).await;
     let request = Request::new(Method::GET, "/v1/state").query_some("at", at);
     let request = request.query("timeout", SERVER_TIMEOUT_SECONDS).streamed();
     let request = request.timeout(REPLAY_TIMEOUT).retry_for(Duration::ZERO);

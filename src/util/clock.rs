@@ -30,7 +30,7 @@ impl Clock {
 
     /// Returns the real time since some fixed moment. Unlike the wall clock, it cannot be set. Unlike the
     /// monotonic clock of timers, it continues while the computer is suspended.
-    pub(crate) fn uptime(&self) -> Duration {
+    pub fn uptime(&self) -> Duration {
         (self.uptime)()
     }
 

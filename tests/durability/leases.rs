@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use etcd::health::Code;
 use etcd::node::{Client, Node, assemble};
 use etcd::security::Principal;
 use etcd::util::clock::Clock;
@@ -211,4 +212,22 @@ async fn client_has_time_to_reconnect_after_a_suspension() {
     // The lease had two seconds left.
     sleep(Duration::from_secs(4)).await;
     machine.keep_alive().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn jump_is_reported_until_logged_time_has_caught_up_and_a_suspension_is_not() {
+    timeout::begin();
+    let is_reported = async |machine: &Machine| {
+        sleep(Duration::from_secs(2)).await;
+        machine.node.conditions().iter().any(|it| it.is_any(&[Code::ClockAheadOfLog]))
+    };
+    let suspended = Machine::start().await;
+    suspended.suspend(75).await;
+    assert!(!is_reported(&suspended).await);
+
+    let jumped = Machine::start().await;
+    jumped.jump(75).await;
+    assert!(is_reported(&jumped).await);
+    sleep(Duration::from_secs(150)).await;
+    assert!(!is_reported(&jumped).await);
 }

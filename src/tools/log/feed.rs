@@ -18,6 +18,7 @@ use super::walk::Walk;
 use super::{ToolError, remote};
 use crate::api::v1::feed_lines;
 use crate::tools::client::follower;
+use crate::tools::clock_gap::warn_of_clock_gap;
 use crate::util::point_in_time::{Bound, PointInTime, StartPoint};
 use crate::util::scope::Scope;
 
@@ -90,6 +91,11 @@ pub async fn feed_of_cluster(
     if !follows {
         // A follower would wait for a cluster that is down.
         remote::check(&mut client, &all).await?;
+    }
+    if let StartPoint::At(point) = query.start
+        && query.needs_first_state()
+    {
+        warn_of_clock_gap(&mut client, &[Some(point)]).await;
     }
     let first_state = query.needs_first_state().then(|| query.start.to_string());
     let mut lines = FeedWriter::new(query, !follows, out);

@@ -182,6 +182,8 @@ impl SpanWalk {
         if matches!(self.span.asked, (Some(PointInTime::Index(_)), None)) {
             return Ok(());
         }
+        self.walk.warn_of_early_time(self.span.asked.0);
+        self.walk.warn_of_early_time(self.span.asked.1);
         self.span.check_end(self.reached, self.walk.continues())
     }
 }

@@ -5,11 +5,12 @@
 
 use std::sync::Arc;
 
-use etcd_log::{Batch, End, IndexedBatch, LogId, LogTime, Payload};
-use etcd_projections::{Commit, Position, Redaction, Skipped, State};
+use etcd_log::{Batch, Command, End, IndexedBatch, LogId, LogTime, Payload};
+use etcd_projections::{Commit, LeaseClock, Position, Redaction, Skipped, State};
 
 use super::ToolError;
 use super::progress::Progress;
+use crate::tools::clock_gap::EarlyTimes;
 use crate::util::clock::Clock;
 use crate::util::point_in_time::{Bound, PointInTime};
 
@@ -42,6 +43,7 @@ pub(in crate::tools) struct Walk {
     pending: Option<PartlyApplied>,
     /// Whether the clock has advanced since the last command.
     has_ticked: bool,
+    early_times: EarlyTimes,
     redaction: Option<Redaction>,
     progress: Option<Progress>,
     /// The current time. For a time before it that is after the end of the log, the replay ends
@@ -60,11 +62,15 @@ impl Walk {
     /// Starts a replay from the state before the first item.
     pub(in crate::tools) fn new(state: State, reads: Reads) -> Self {
         let now = Clock::default().now();
+        let lease_clock = LeaseClock::of(state.tree());
+        let mut early_times = EarlyTimes::default();
+        early_times.note_shift(lease_clock.shifted_to, lease_clock.is_fast);
         Self {
             state,
             reads,
             pending: None,
             has_ticked: false,
+            early_times,
             redaction: None,
             progress: None,
             now,
@@ -181,6 +187,9 @@ impl Walk {
         let index = self.position().index.next();
         let next = IndexedBatch { index, entry, batch: Arc::clone(&part) };
         let commits = self.state.commit_next(&next)?;
+        if let [Command::ShiftLeases(shift)] = &part.commands[..] {
+            self.early_times.note_shift(shift.to, shift.fast);
+        }
         // Expiries come before the commits of the batch's commands.
         if !part.commands.is_empty() || !commits.is_empty() {
             self.has_ticked = part.commands.is_empty();
@@ -227,12 +236,18 @@ impl Walk {
         check_start(self.position(), point, bound)
     }
 
-    /// Returns an error if the log ends before a point in time.
+    /// Logs a warning if a point in time is a time of day at which changes were logged too early.
+    pub(super) fn warn_of_early_time(&self, point: Option<PointInTime>) {
+        self.early_times.warn_of(point);
+    }
+
+    /// Returns an error if the log ends before a point in time, and warns if its times are wrong there.
     pub(in crate::tools) fn check_end(
         &self,
         point: Option<PointInTime>,
         bound: Option<Bound>,
     ) -> Result<(), ToolError> {
+        self.warn_of_early_time(point);
         check_end((self.position(), self.continues()), point, bound, self.now)
     }
 }

@@ -6,6 +6,10 @@ use std::process::Command;
 use std::thread;
 use std::time::Duration;
 
+use etcd::storage::clock_file::{ClockFile, ClockReading};
+use etcd::util::clock::Clock;
+use etcd_log::LogTime;
+
 use super::home::{BASES, Home, flip_bit, get, index_of, set};
 use crate::support::Server;
 
@@ -127,6 +131,41 @@ fn time_after_a_clock_was_ahead_is_refused() {
     }
     assert!(home.try_run("restore place -d restored --at -1h").unwrap_err().contains("was ahead"));
     assert_eq!(get(&home.restored("restored", &format!("--at {last}")), "a"), "after");
+}
+
+#[test]
+fn time_at_which_the_log_was_behind_the_clock_gets_a_warning() {
+    const EARLY: &str = "were logged too early";
+    let home = Home::new(false);
+    fs::create_dir(home.path("data")).unwrap();
+    let clock = ClockFile::of(&home.path("data"));
+    let wall = Clock::default().now();
+    let log = LogTime(wall.0 - 3_600_000_000_000);
+    clock.write(Some(ClockReading { wall, log })).unwrap();
+
+    let server = home.start("");
+    let index = set(&server, "a", "early");
+    let time = server.get("/v1/keys/a").header("x-etcd-time").to_owned();
+    home.until("status -d data", "behind its clock");
+    for line in ["get /a --at", "diff /a --from", "undo /a --dry-run --at"] {
+        let printed = home.run(&format!("{line} {time} -d data"));
+        assert!(printed.contains("differs from the clock"), "{line}: {printed}");
+    }
+    assert_eq!(home.run(&format!("get /a --at {index} -d data")), "early\n");
+    server.kill();
+
+    // The gap has closed.
+    clock.write(None).unwrap();
+    let server = home.start("");
+    home.back_up(&server, "a", "in time");
+    let later = server.get("/v1/keys/a").header("x-etcd-time").to_owned();
+    for (at, is_early) in [(time, true), (later, false)] {
+        let restore = format!("restore place -d restored-{is_early}");
+        for line in ["get /a -d data", "log replay data", restore.as_str()] {
+            let printed = home.run(&format!("{line} --at {at}"));
+            assert_eq!(printed.contains(EARLY), is_early, "{line}: {printed}");
+        }
+    }
 }
 
 #[test]

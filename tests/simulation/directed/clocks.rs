@@ -4,6 +4,8 @@ use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use etcd::health::Code;
+
 use super::LONG;
 use crate::config::Config;
 use crate::faults::{Fault, YEAR};
@@ -156,6 +158,20 @@ fn suspension_counts_on_the_leader_and_on_its_successor() {
         suspend(&simulation);
         simulation.run_for(LONG / 4);
         assert!(simulation.time_of_write(&follower) >= after_first + SUSPENSION);
+    });
+}
+
+#[test]
+#[ignore = "slow_computing"]
+fn follower_reports_that_its_clock_is_ahead_of_the_leaders() {
+    in_own_process(|| {
+        let mut simulation = Simulation::at_rest();
+        let (leader, follower) = simulation.leader_and_follower();
+        let is_reported = |this: &Simulation| this.reports(&follower, Code::ClockAheadOfLog);
+        simulation.for_some_time(Fault::ClockJumps(follower.clone(), 300), LONG / 2);
+        assert!(is_reported(&simulation) && !simulation.reports(&leader, Code::ClockAheadOfLog));
+        simulation.run_until("the warning ends", |this| !is_reported(this));
+        simulation.finish_and_check();
     });
 }
 
