@@ -9,20 +9,24 @@
 //! when its log clock begins to catch up, and when it has.
 //!
 //! *Limits*: Logs before format 9, and those of mirrors, have no shifts. On a running cluster, only users who may
-//! read the keys of the system see them.
+//! read the keys of the system see them, and a gap that lasts needs permission for the metrics. A shift is only
+//! written before another batch, so a period includes the idle time after the log clock has caught up.
 
 use std::ops::Range;
+use std::time::Duration;
 
 use etcd_follow::{Client, Method, Request};
 use etcd_log::LogTime;
 use serde::Deserialize;
 
-use super::client::ask;
 use crate::health::Code;
 use crate::util::point_in_time::PointInTime;
 
 /// The conditions under which the times of changes are wrong.
 const GAPS: [Code; 2] = [Code::ClockAheadOfLog, Code::ClockBehindLog];
+
+/// The timeout of the requests for a warning. It is short, since the command waits for a hanging machine again.
+const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The periods in which a log clock was catching up, so that changes were logged too early.
 #[derive(Debug, Default)]
@@ -88,8 +92,8 @@ pub(crate) async fn warn_of_clock_gap(client: &mut Client, points: &[Option<Poin
     }
 
     // Unlike the status, the metrics wait for no other machine.
-    let asked = Box::pin(ask(client, Request::new(Method::GET, "/metrics"))).await;
-    let Ok(metrics) = asked else { return };
+    let request = Request::new(Method::GET, "/metrics").timeout(TIMEOUT).retry_for(Duration::ZERO);
+    let Ok(metrics) = Box::pin(client.send(request)).await else { return };
     if !metrics.is_ok() {
         return;
     }
@@ -112,11 +116,14 @@ fn reports_gap(metrics: &str) -> bool {
     holding.any(|line| GAPS.iter().any(|code| line.contains(code.name())))
 }
 
-/// Asks a cluster for the last shift before a time.
+/// Asks the machine in use for the last shift before a time. That needs no majority, and does not change which
+/// machines the command asks.
 async fn early_times_near(client: &mut Client, time: LogTime) -> Option<EarlyTimes> {
     let request = Request::new(Method::GET, "/v1/history/_etcd/shifted").query("to", time);
     let request = request.query("reverse", true).query("limit", 1).query("timeout", 1);
-    EarlyTimes::around_shift(&ask(client, request).await.ok()?.body)
+    let request = request.query("stale", true).timeout(TIMEOUT);
+    let response = client.send_once(&request).await.ok()?;
+    EarlyTimes::around_shift(&response.body)
 }
 
 #[cfg(test)]
