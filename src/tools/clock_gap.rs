@@ -16,7 +16,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use etcd_follow::{Client, Method, Request};
-use etcd_log::LogTime;
+use etcd_log::{Batch, Command, LogTime};
 use serde::Deserialize;
 
 use crate::health::Code;
@@ -41,6 +41,13 @@ struct ShiftEvent {
 }
 
 impl EarlyTimes {
+    /// Notes the next batch of a log. A shift is always alone in its batch.
+    pub(super) fn note_batch(&mut self, batch: &Batch) {
+        if let [Command::ShiftLeases(shift)] = batch.commands.as_slice() {
+            self.note_shift(shift.to, shift.fast);
+        }
+    }
+
     /// Notes a shift of the leases: its end, and whether the log clock catches up from then on.
     pub(super) fn note_shift(&mut self, to: LogTime, is_fast: bool) {
         if let Some(open) = self.0.last_mut().filter(|period| period.end == LogTime::MAX) {

@@ -25,6 +25,7 @@ use super::progress::Progress;
 use super::source::Source;
 use super::span::{self, Span};
 use super::walk::{Read, Walk};
+use crate::tools::clock_gap::EarlyTimes;
 use crate::util::error_chain::ErrorChain;
 use crate::util::point_in_time::{Bound, PointInTime};
 
@@ -151,6 +152,8 @@ fn part_with_state(
     lines.begin_with_state(walk.position().index, walk.state())?;
     let mut walk = walk.shown(Progress::of("export", source));
     lines.batches(&mut walk, span.to)?;
+    walk.warn_of_early_time(from);
+    walk.warn_of_early_time(to);
     span.check_end(walk.position(), walk.continues())?;
     Ok(walk.state().digest())
 }
@@ -165,6 +168,7 @@ fn part(
     let (before, reads) = source.unfolded()?;
     let mut reached = Position { index: before, ..Position::default() };
     let (mut has_begun, mut continues) = (false, false);
+    let mut early_times = EarlyTimes::default();
     for read in reads {
         let Read::Entry { payload: Payload::Batch(batch), .. } = read? else { continue };
         let next = Position { time: reached.time.max(batch.time), ..reached };
@@ -181,9 +185,12 @@ fn part(
         if continues {
             break;
         }
+        early_times.note_batch(&batch);
         let taken = lines.part_of(&span, next, &batch)?;
         reached = Position { index: Index(next.index.0 + taken), ..next };
     }
+    early_times.warn_of(from);
+    early_times.warn_of(to);
     span.check_end(reached, continues)
 }
 

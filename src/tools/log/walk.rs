@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use etcd_log::{Batch, Command, End, IndexedBatch, LogId, LogTime, Payload};
+use etcd_log::{Batch, End, IndexedBatch, LogId, LogTime, Payload};
 use etcd_projections::{Commit, LeaseClock, Position, Redaction, Skipped, State};
 
 use super::ToolError;
@@ -187,9 +187,7 @@ impl Walk {
         let index = self.position().index.next();
         let next = IndexedBatch { index, entry, batch: Arc::clone(&part) };
         let commits = self.state.commit_next(&next)?;
-        if let [Command::ShiftLeases(shift)] = &part.commands[..] {
-            self.early_times.note_shift(shift.to, shift.fast);
-        }
+        self.early_times.note_batch(&part);
         // Expiries come before the commits of the batch's commands.
         if !part.commands.is_empty() || !commits.is_empty() {
             self.has_ticked = part.commands.is_empty();

@@ -165,6 +165,10 @@ fn time_at_which_the_log_was_behind_the_clock_gets_a_warning() {
             let printed = home.run(&format!("{line} --at {at}"));
             assert_eq!(printed.contains(EARLY), is_early, "{line}: {printed}");
         }
+        for line in ["log export data", "log export data --with-state"] {
+            let printed = home.run(&format!("{line} --from {at}"));
+            assert_eq!(printed.contains(EARLY), is_early, "{line}: {printed}");
+        }
     }
 }
 
