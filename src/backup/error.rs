@@ -53,6 +53,14 @@ pub enum BackupError {
     /// A file of the backup is damaged or missing.
     #[error("{0}")]
     Damaged(String),
+    /// The destination refuses to read a file of the backup, which may be intact.
+    #[error("cannot read {location}: {reason}")]
+    Unreadable {
+        /// The URL of the file.
+        location: String,
+        /// What the destination has responded.
+        reason: String,
+    },
     /// A file begins after the entry that has to come next.
     #[error("entry {1} is missing before {0}")]
     Lacks(String, RaftIndex),
@@ -122,9 +130,31 @@ impl BackupError {
         error.path.ends_with(name) && Errno::from_io_error(&error.source) == Some(Errno::IO)
     }
 
-    /// Returns whether a file of the backup is at fault, so that others may still be of use.
-    pub(crate) fn is_damage(&self) -> bool {
+    /// Returns the reason, if the destination refuses to read the file with a name. S3 refuses an archived object
+    /// as it does a forbidden one.
+    pub(super) fn refusal_of(&self, name: &str) -> Option<String> {
+        match self {
+            Self::Io(IoError { path, source, .. })
+                if path.ends_with(name) && source.kind() == io::ErrorKind::PermissionDenied =>
+            {
+                Some(source.to_string())
+            }
+            #[cfg(feature = "s3")]
+            Self::Bucket {
+                error: error @ object_store::Error::PermissionDenied { .. }, ..
+            } => Some(super::bucket::reason(error)),
+            _ => None,
+        }
+    }
+
+    /// Returns whether a file of the backup is damaged or missing, so that nothing is lost by replacing it.
+    pub(super) fn is_damage(&self) -> bool {
         matches!(self, Self::Damaged(_) | Self::Lacks(..))
+    }
+
+    /// Returns whether a file of the backup is at fault, so that others may still be of use.
+    pub(crate) fn is_fault_of_file(&self) -> bool {
+        self.is_damage() || matches!(self, Self::Unreadable { .. })
     }
 }
 

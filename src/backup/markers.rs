@@ -50,8 +50,16 @@ struct OldVersion {
 }
 
 impl StoredSeries {
-    /// Returns the line in a file, which is empty if the file is missing.
+    /// Returns the line in a file, which is empty if the file is missing or unreadable.
     pub(super) fn read_text(&self, path: &str) -> Result<String, BackupError> {
+        match self.read_text_strictly(path) {
+            Err(error) if error.refusal_of(path).is_some() => Ok(String::new()),
+            read => read,
+        }
+    }
+
+    /// The same, but fails for an unreadable file. Without its line, a series would pass for unclaimed or clean.
+    fn read_text_strictly(&self, path: &str) -> Result<String, BackupError> {
         let mut bytes = Vec::new();
         let read = self.destination.read(&self.below(path), &mut |piece| {
             bytes.extend_from_slice(piece);
@@ -96,7 +104,7 @@ impl StoredSeries {
 
     /// Fails if the series no longer has a token: it was emptied or swapped, or has another writer.
     pub(super) fn check_claim(&self, token: &str) -> Result<(), BackupError> {
-        if self.read_text(WRITER)? == token {
+        if self.read_text_strictly(WRITER)? == token {
             Ok(())
         } else {
             Err(BackupError::Replaced(self.location.clone()))
@@ -108,7 +116,7 @@ impl StoredSeries {
     }
 
     pub(super) fn is_closed(&self) -> Result<bool, BackupError> {
-        Ok(self.read_text(WRITER)? == CLOSED)
+        Ok(self.read_text_strictly(WRITER)? == CLOSED)
     }
 
     pub(super) fn start(&self) -> Result<Index, BackupError> {
@@ -184,7 +192,7 @@ impl StoredSeries {
     /// Returns those that have not expired.
     fn old_versions(&self) -> Result<Vec<OldVersion>, BackupError> {
         let recorded: Vec<OldVersion> =
-            serde_json::from_str(&self.read_text(OLD_VERSIONS)?).unwrap_or_default();
+            serde_json::from_str(&self.read_text_strictly(OLD_VERSIONS)?).unwrap_or_default();
         let mut kept = Vec::new();
         for old in recorded {
             if self.destination.has_version(&self.below(ERASURES), &old.version)? {

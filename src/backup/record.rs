@@ -42,9 +42,16 @@ pub(super) enum Finding {
     /// It has not changed since its first check. A release before 0.8.0 has encrypted it, and recorded nothing.
     Unchanged,
     Damaged,
+    /// The destination refuses to read it. Nothing relies on it, but it is not replaced: it may be intact.
+    Unreadable,
 }
 
 impl Finding {
+    /// Returns whether a restore would fail at the file.
+    pub(super) fn is_unusable(self) -> bool {
+        matches!(self, Self::Damaged | Self::Unreadable)
+    }
+
     fn of<T>(read: Result<T, BackupError>) -> Result<Self, BackupError> {
         Ok(if if_intact(read)?.is_some() { Self::Intact } else { Self::Damaged })
     }
@@ -105,7 +112,9 @@ impl StoredSeries {
     ) -> Result<Option<Mark>, BackupError> {
         let Some(part) = listing.part_of(command) else { return Ok(None) };
         match self.fetch_part_or_successor(part).and_then(|part| part.mark_of(command)) {
-            Err(BackupError::NoIdentity(_) | BackupError::Damaged(_)) => {
+            Err(error)
+                if error.is_fault_of_file() || matches!(error, BackupError::NoIdentity(_)) =>
+            {
                 let extent = self.record(&part.file.name)?.extent;
                 Ok(extent.filter(|_| part.last == command).map(|extent| extent.last))
             }
@@ -118,11 +127,21 @@ impl StoredSeries {
         if self.recipient.is_some() {
             return Ok(self.record(&part.file.name)?.extent);
         }
-        Ok(if_intact(self.fetch_part(&part.file).and_then(|local| local.extent()))?.flatten())
+        match self.fetch_part(&part.file).and_then(|local| local.extent()) {
+            Err(error) if error.is_fault_of_file() => Ok(None),
+            extent => extent,
+        }
     }
 
     /// Reads a file back, without a private key.
     pub(super) fn read_back(&self, file: &StoredFile) -> Result<Finding, BackupError> {
+        match self.verify_file(file) {
+            Err(BackupError::Unreadable { .. }) => Ok(Finding::Unreadable),
+            finding => finding,
+        }
+    }
+
+    fn verify_file(&self, file: &StoredFile) -> Result<Finding, BackupError> {
         let name = &file.name;
         if !self.needs_record(name) {
             return Finding::of(self.fetch_part(file).and_then(|part| part.verify()));

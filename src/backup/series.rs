@@ -110,7 +110,13 @@ impl StoredSeries {
             Err(error) if error.is_bad_sector_in(name) => {
                 Err(BackupError::Damaged(ErrorChain(&error).to_string()))
             }
-            read => read,
+            Err(error) => match error.refusal_of(name) {
+                Some(reason) => {
+                    Err(BackupError::Unreadable { location: self.location_of(name), reason })
+                }
+                None => Err(error),
+            },
+            Ok(()) => Ok(()),
         }
     }
 
@@ -132,7 +138,7 @@ impl StoredSeries {
         let mut part = listed.clone();
         loop {
             let error = match self.fetch_part(&part.file) {
-                Err(error) if error.is_damage() => error,
+                Err(error) if error.is_fault_of_file() => error,
                 fetched => return fetched,
             };
             match self.list()?.part_of(part.last) {

@@ -61,7 +61,7 @@ impl Parts {
             }
             let local = match self.series.fetch_part_or_successor(&part) {
                 // The next part shows whether this one is needed.
-                Err(error) if error.is_damage() && !has_new_commands => continue,
+                Err(error) if error.is_fault_of_file() && !has_new_commands => continue,
                 fetched => fetched?,
             };
             if local.file.entries().end <= self.next && !has_new_commands {

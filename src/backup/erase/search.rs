@@ -41,8 +41,9 @@ impl Cleaning<'_> {
         let beginning = listing.runs().first().map_or(Index(0), |run| run.before);
         for other in self.others.iter().filter(|_| beginning > Index(0)) {
             match self.first_trace(other, &other.list()?, erasures, beginning) {
-                Ok(Some(_)) => return Ok(Some(Index(0))),
-                // What cannot be read confirms nothing.
+                // A file that is unreadable now may have a trace, and be read later.
+                Ok(Some(_)) | Err(BackupError::Unreadable { .. }) => return Ok(Some(Index(0))),
+                // What cannot be decoded confirms nothing.
                 Ok(None) | Err(BackupError::NoIdentity(_) | BackupError::Damaged(_)) => {}
                 Err(error) => return Err(error),
             }

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::{Current, PAUSE_FACTOR, TICKS_AFTER_REFUSAL, Upkeep};
 use crate::backup::BackupError;
 use crate::backup::listing::{Base, Run};
-use crate::backup::source::bytes_of;
+use crate::backup::source::{bytes_of, name_of};
 use crate::redaction::LogFiles;
 use crate::storage::checkpoint::{CheckpointFile, read_position};
 
@@ -68,12 +68,17 @@ impl Upkeep {
         Ok(())
     }
 
-    /// Stores a checkpoint, unless it is damaged or an erasure is in the way. Returns whether it has.
+    /// Stores a checkpoint, unless it is damaged, or an erasure or an unreadable copy is in the way. Returns whether it has.
     pub(super) fn add_base(
         &mut self,
         current: &mut Current,
         file: &CheckpointFile,
     ) -> Result<bool, BackupError> {
+        let name = name_of(file);
+        if current.listing.files().any(|it| it.name == name && self.checker.is_unreadable(it)) {
+            return Ok(false);
+        }
+
         let series = &current.series;
         let source = &self.task.source;
         let own = source.erasures();

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | of the newest chain | when they are new, and again after each interval |
 //! | all others | evenly over seven intervals; in a random order, since a restart forgets what was read |
+//! | unreadable ones | also in turn, one in each call, since neither size nor time shows that one is readable again |
 //!
 //! An encrypted file is compared with the hash that it had when it was stored, so the machine needs no private key.
 
@@ -68,6 +69,15 @@ impl Checker {
         self.finding(file) == Some(Finding::Damaged)
     }
 
+    pub(super) fn is_unreadable(&self, file: &StoredFile) -> bool {
+        self.finding(file) == Some(Finding::Unreadable)
+    }
+
+    /// Returns whether a file is known to be damaged or unreadable.
+    pub(super) fn is_unusable(&self, file: &StoredFile) -> bool {
+        self.finding(file).is_some_and(Finding::is_unusable)
+    }
+
     /// Returns whether a file may have been damaged before its first check.
     pub(super) fn is_doubtful(&self, file: &StoredFile) -> bool {
         self.finding(file) == Some(Finding::Unchanged)
@@ -82,9 +92,9 @@ impl Checker {
         self.readings.retain(|file, _| file.name != name);
     }
 
-    /// Returns the run that ends with the last command and has no known damage.
+    /// Returns the run that ends with the last command and has no file that is known to be unusable.
     pub(super) fn newest_run(&self, listing: &Listing) -> Option<Run> {
-        let newest = listing.without(|file| self.is_damaged(file)).runs().pop()?;
+        let newest = listing.without(|file| self.is_unusable(file)).runs().pop()?;
         (newest.last == listing.last()).then_some(newest)
     }
 
@@ -123,8 +133,27 @@ impl Checker {
         self.readings.retain(|file, _| listed.contains(file));
         self.times.retain(|file, _| listed.contains(file));
         self.is_behind = false;
+        self.retry_unreadable(series, listing)?;
         self.read_newest_chain(series, listing)?;
         self.read_history(series, listing)
+    }
+
+    /// Reads the unreadable files again, up to the first one that still is.
+    fn retry_unreadable(
+        &mut self,
+        series: &StoredSeries,
+        listing: &Listing,
+    ) -> Result<(), BackupError> {
+        let unreadable =
+            self.due(listing.files().filter(|file| self.is_unreadable(file)), Duration::ZERO);
+        let mut bytes = 0;
+        for file in unreadable {
+            if bytes >= MAX_BYTES || self.read(series, file)? == Finding::Unreadable {
+                break;
+            }
+            bytes += file.bytes;
+        }
+        Ok(())
     }
 
     fn read_newest_chain(
@@ -140,7 +169,7 @@ impl Checker {
                 break;
             }
             bytes += file.bytes;
-            if self.read(series, file)? == Finding::Damaged {
+            if self.read(series, file)?.is_unusable() {
                 // The chain is another one now.
                 self.is_behind = true;
                 break;
@@ -200,7 +229,7 @@ impl Checker {
         let paced = StoredSeries { time_per_mib: TIME_PER_MIB, ..series.clone() };
         let finding = paced.read_back(file)?;
         // The writer or an erasure may have replaced it since it was listed.
-        if finding != Finding::Damaged || series.list()?.files().any(|listed| listed == file) {
+        if !finding.is_unusable() || series.list()?.files().any(|listed| listed == file) {
             self.readings.insert(file.clone(), Reading { at, finding });
         }
         Ok(finding)

@@ -1,7 +1,8 @@
 //! Carrying a machine's erasures over to its series.
 //!
 //! A series with a damaged file is not clean until that file is repaired or deleted. The log from there to the next
-//! base is then deleted too. While the destination hangs, `drafts/` may keep a value until the backup is clean.
+//! base is then deleted too. An unreadable file that may have a value stops the cleaning, and stays as it is.
+//! While the destination hangs, `drafts/` may keep a value until the backup is clean.
 
 use etcd_log::Index;
 use etcd_projections::Erasures;

@@ -35,7 +35,10 @@ impl Upkeep {
     }
 
     fn cause_of_loss(&self, Current { series, listing, .. }: &Current) -> String {
-        match listing.files().filter(|file| self.checker.is_damaged(file)).last() {
+        match listing.files().filter(|file| self.checker.is_unusable(file)).last() {
+            Some(file) if self.checker.is_unreadable(file) => {
+                format!("{} cannot be read", series.location_of(&file.name))
+            }
             Some(file) => format!("{} is damaged", series.location_of(&file.name)),
             None => format!("files are missing in {}", series.location),
         }

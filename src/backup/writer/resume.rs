@@ -30,7 +30,7 @@ pub(super) enum Ending {
     OtherHistory,
     #[error("the log no longer has its last command")]
     Gap,
-    #[error("its newest files are missing or damaged")]
+    #[error("its newest files are missing, damaged or unreadable")]
     LostEnd,
     #[error("it no longer names its public key")]
     LostKey,
@@ -65,6 +65,8 @@ type Continuation = Result<Boundary, Ending>;
 pub(super) fn examine(task: &BackupTask, series: &StoredSeries) -> Result<Found, BackupError> {
     let source = &task.source;
     let listing = series.list()?;
+    // This comes first, since it fails if the destination refuses every read. That must not end the series.
+    let is_closed = series.is_closed()?;
     let other = |how| Err(BackupError::OtherRecipient(series.location.clone(), how));
     match (&series.recipient, &task.recipient) {
         (Some(_), None) => return other("encrypted, and this backup is not"),
@@ -74,7 +76,7 @@ pub(super) fn examine(task: &BackupTask, series: &StoredSeries) -> Result<Found,
         (None, Some(_)) => return Ok(Found::Ended(Ending::LostKey)),
         _ => {}
     }
-    if series.is_closed()? {
+    if is_closed {
         return Ok(Found::Ended(Ending::Closed));
     }
     if listing.last() > source.log.last_command() {
@@ -100,7 +102,7 @@ fn is_plain(series: &StoredSeries, listing: &Listing) -> Result<bool, BackupErro
     }
 }
 
-/// Returns the newest part that is intact, or whose commands the log cannot replace.
+/// Returns the newest part that is not known to be damaged, or whose commands the log cannot replace.
 fn newest_intact<'l>(
     source: &BackupSource,
     series: &StoredSeries,
@@ -126,6 +128,9 @@ fn end_of(
     };
     let after_command = own.id.index.next();
     let Some(extent) = series.extent(part)? else {
+        if series.read_back(&part.file)? == Finding::Unreadable {
+            return Ok(Err(Ending::LostEnd));
+        }
         // A release before 0.8.0 has encrypted it. At least, it cannot have a command that was logged later.
         let is_later = SystemTime::from(own.time.to_utc()) > part.file.written + TIME_RESOLUTION;
         return Ok(if is_later {

@@ -111,7 +111,7 @@ impl Found {
 /// Returns whether an error is the fault of the files of a series. A full disk or a lost connection is not.
 pub(in crate::tools) fn is_damage(error: &ToolError) -> bool {
     match error {
-        ToolError::Backup(error) => error.is_damage(),
+        ToolError::Backup(error) => error.is_fault_of_file(),
         other => matches!(other, ToolError::Replay(_) | ToolError::Differs { .. }),
     }
 }

@@ -34,7 +34,10 @@ pub fn verify_all(
             Ok(verification) => verification.write(out)?,
             Err(error @ ToolError::Backup(BackupError::NoIdentity(_))) => return Err(error.into()),
             Err(error) => {
-                let verdict = if is_damage(&error) { "damaged" } else { "not verified" };
+                let is_unreadable =
+                    matches!(error, ToolError::Backup(BackupError::Unreadable { .. }));
+                let verdict =
+                    if is_damage(&error) && !is_unreadable { "damaged" } else { "not verified" };
                 writeln!(out, "{verdict}: {}", ErrorChain(&error))?;
                 bad += 1;
             }

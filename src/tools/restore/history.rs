@@ -165,7 +165,9 @@ impl<'f> Fetch<'f> {
                 continue;
             }
             match self.copy_after_start(start) {
-                Err(error) if error.is_damage() => damage = Some(ErrorChain(&error).to_string()),
+                Err(error) if error.is_fault_of_file() => {
+                    damage = Some(ErrorChain(&error).to_string());
+                }
                 copied => return Ok(copied.map(|()| LeftOut { upto, damage })?),
             }
         }
@@ -207,7 +209,7 @@ impl<'f> Fetch<'f> {
                 self.run.parts_after(self.copied).first().map_or(self.last, |it| it.last);
             while let Some(base) = bases.next_if(|base| base.index < end_of_part) {
                 match series.keep_base_in(&base, &self.checkpoints) {
-                    Err(error) if error.is_damage() => {
+                    Err(error) if error.is_fault_of_file() => {
                         tracing::warn!("skipping a checkpoint: {error}");
                     }
                     kept => kept?,

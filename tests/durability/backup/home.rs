@@ -14,7 +14,7 @@ use etcd_log::LogTime;
 use memchr::memmem;
 use tempfile::TempDir;
 
-use crate::support::{Server, etcd, eventually};
+use crate::support::{Server, etcd, eventually, program};
 
 pub(super) const SECRET: &str = "hunter2-hunter2";
 
@@ -30,11 +30,14 @@ pub(super) struct Home {
     pub(super) dir: TempDir,
     /// The flag for the public key, if the backup is encrypted.
     pub(super) encryption: String,
+    /// Whether the permissions of files apply to its commands, even if the tests run as root.
+    pub(super) obeys_permissions: bool,
 }
 
 impl Home {
     pub(super) fn new(is_encrypted: bool) -> Self {
-        let mut home = Self { dir: TempDir::new().unwrap(), encryption: String::new() };
+        let dir = TempDir::new().unwrap();
+        let mut home = Self { dir, encryption: String::new(), obeys_permissions: false };
         fs::create_dir(home.path("tmp")).unwrap();
         let recipient = home.run("backup keygen key");
         if is_encrypted {
@@ -52,7 +55,15 @@ impl Home {
     }
 
     pub(super) fn command(&self, line: &str) -> Command {
-        let mut command = etcd(&line.split_whitespace().collect::<Vec<_>>());
+        let mut command = if self.obeys_permissions && rustix::process::geteuid().is_root() {
+            let limits = ["--bounding-set=-dac_override,-dac_read_search", "--inh-caps=-all"];
+            let mut limited = program(Path::new("setpriv"), &limits);
+            limited.arg(env!("CARGO_BIN_EXE_etcd"));
+            limited
+        } else {
+            etcd(&[])
+        };
+        command.args(line.split_whitespace());
         command.current_dir(&self.dir).env("TMPDIR", self.path("tmp"));
         command
     }

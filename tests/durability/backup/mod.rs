@@ -10,4 +10,5 @@ mod home;
 mod mixtures;
 mod restoring;
 mod space;
+mod unreadable;
 mod upkeep;

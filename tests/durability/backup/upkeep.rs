@@ -2,7 +2,7 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs::{self, File};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, SystemTime};
 
@@ -12,7 +12,7 @@ use etcd_log::LogTime;
 
 use super::home::{Home, SECRET, SHORT_HISTORY, files, get, index_of, set, with_secret};
 use crate::support::cluster::Cluster;
-use crate::support::{Server, etcd, eventually, program};
+use crate::support::{Server, eventually};
 
 impl Home {
     /// Starts a machine whose backup has two complete files, and then a base with the secret.
@@ -264,20 +264,12 @@ fn plain_backup_of_a_machine_that_encrypts_gets_a_warning() {
 
 #[test]
 fn read_only_directory_is_backed_up() {
-    let home = Home::new(false);
+    let mut home = Home::new(false);
     home.start("").stop("-TERM");
     let chmod = |mode| Command::new("chmod").args(["-R", mode]).arg(home.path("data")).status();
     assert!(chmod("a-w").unwrap().success());
-    let mut make = if rustix::process::geteuid().is_root() {
-        // Without this capability, permissions also apply to root.
-        let limits =
-            ["--bounding-set=-dac_override", "--inh-caps=-all", env!("CARGO_BIN_EXE_etcd")];
-        program(Path::new("setpriv"), &limits)
-    } else {
-        etcd(&[])
-    };
-    make.args(["backup", "make", "copy", "-d", "data"]).env("TMPDIR", home.path("tmp"));
-    let output = make.current_dir(&home.dir).output().unwrap();
+    home.obeys_permissions = true;
+    let output = home.command("backup make copy -d data").output().unwrap();
     assert!(chmod("u+w").unwrap().success());
     assert!(output.status.success(), "{output:?}");
     home.run("backup verify copy");
