@@ -38,6 +38,9 @@ pub enum BackupError {
     /// The URL of a bucket, or a variable of the environment, is invalid.
     #[error("{0}")]
     Setting(String),
+    /// The destination was on a file system at this mount point.
+    #[error("{0} is not mounted")]
+    NotMounted(PathBuf),
     /// The destination has no room for a file.
     #[error("the destination is full: {0}")]
     Full(String),

@@ -72,7 +72,7 @@ impl StoredSeries {
     }
 
     pub(super) fn write_text(&self, path: &str, line: &str) -> Result<(), BackupError> {
-        self.destination.write_text(&self.below(path), line, &self.drafts)
+        self.writable()?.write_text(&self.below(path), line, &self.drafts)
     }
 
     fn read_index(&self, path: &str) -> Result<Option<Index>, BackupError> {

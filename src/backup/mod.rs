@@ -16,6 +16,7 @@
 //! | `series`, `markers`, `record`, `part`, `stream` | reading and writing the files of a series |
 //! | `erase` | removing erased values from a series |
 //! | `source`, `task`, `shared` | the machine that is backed up, its settings, and its status |
+//! | `reach_file`, `mount` | what the machine remembers of its destination |
 //! | `writer` | copying new commands |
 //! | `upkeep` | checks, repairs, bases, retention and erasures of a continuous backup |
 //!
@@ -25,6 +26,8 @@
 //! | A series is one history, with one writer | `writer::resume`, `tools::backup::histories` |
 //! | The status says what was listed and read back | `upkeep::check`, `upkeep::report` |
 //! | History goes only with `--backup-retain`, before a base that was just read | `upkeep::retain`, `upkeep::full` |
+//! | The loss of history that the settings would keep is reported | `upkeep::report`, `upkeep::reach` |
+//! | Nothing is written into a mount point that has lost its file system | `mount` |
 //!
 //! A new series after a rollback corresponds to a generation of Litestream, or a timeline in `pgBackRest`. Unlike in
 //! `pgBackRest`, a series has no manifest, which would be one more file that everything depends on. Unlike in
@@ -44,7 +47,9 @@ mod folder;
 mod layout;
 mod listing;
 mod markers;
+mod mount;
 mod part;
+mod reach_file;
 mod record;
 mod series;
 mod shared;

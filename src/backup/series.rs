@@ -14,6 +14,7 @@ use super::encryption::{Identities, Recipient, encrypted, is_encrypted};
 use super::error::if_intact;
 use super::layout::{DIRECTORIES, commands_of, is_base, path_of, record_of};
 use super::listing::{Base, Listing, Part};
+use super::mount::Mount;
 use super::part::{LocalPart, keep};
 use super::record::{Record, hash_of, hash_of_file};
 use super::store::{BackupStore, BackupUrl, Sink, StoredFile};
@@ -31,6 +32,8 @@ pub(crate) type OnProgress = Arc<dyn Fn(&'static str, u64, u64) + Send + Sync>;
 #[derive(Clone)]
 pub(crate) struct StoredSeries {
     pub(crate) destination: Arc<dyn BackupStore>,
+    /// Where the destination has to be mounted for a write.
+    pub(super) mount: Option<Mount>,
     /// Its directory at the destination.
     pub(crate) folder: String,
     /// The URL of that directory.
@@ -64,6 +67,7 @@ impl StoredSeries {
     ) -> Result<Self, BackupError> {
         let series = Self {
             destination,
+            mount: None,
             location: url.below(&folder),
             folder,
             recipient: None,
@@ -79,6 +83,14 @@ impl StoredSeries {
     /// Returns the name at the destination of a path in the series.
     pub(super) fn below(&self, path: &str) -> String {
         format!("{}/{path}", self.folder)
+    }
+
+    /// Returns the destination for a write, which creates missing directories. Fails if it is no longer mounted.
+    pub(super) fn writable(&self) -> Result<&dyn BackupStore, BackupError> {
+        if let Some(mount) = &self.mount {
+            mount.check()?;
+        }
+        Ok(&*self.destination)
     }
 
     /// Returns the URL of a part or a base.
@@ -252,8 +264,8 @@ impl StoredSeries {
             }
             let path = self.below(&path_of(name));
             match existing {
-                Existing::Refuse => self.destination.put(&path, file),
-                Existing::Replace => self.destination.replace(&path, file),
+                Existing::Refuse => self.writable()?.put(&path, file),
+                Existing::Replace => self.writable()?.replace(&path, file),
             }
         })
     }

@@ -33,6 +33,8 @@ pub struct Checked {
     pub unusable: Option<String>,
     /// Why earlier states cannot be.
     pub damage: Option<String>,
+    /// Why no series has the oldest states that the backup has had, and that its settings would keep.
+    pub loss: Option<String>,
     /// Why the last round of upkeep has failed.
     pub failure: Option<String>,
 }

@@ -25,6 +25,8 @@ pub struct BackupSource {
     pub replaces: Vec<ClusterId>,
     /// Its id.
     pub node: NodeId,
+    /// Its data directory.
+    pub dir: PathBuf,
     /// Its log.
     pub log: LogReader,
     /// Its checkpoints.

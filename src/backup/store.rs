@@ -236,7 +236,7 @@ impl fmt::Display for BackupUrl {
 }
 
 /// Returns an absolute path without links. Its last parts need not exist yet.
-fn resolved(path: &Path) -> Option<PathBuf> {
+pub(super) fn resolved(path: &Path) -> Option<PathBuf> {
     let path = std::path::absolute(path).ok()?;
     let through =
         |above: &Path| Some(above.canonicalize().ok()?.join(path.strip_prefix(above).ok()?));

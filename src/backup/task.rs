@@ -12,7 +12,9 @@ use tokio::time::Instant;
 use super::BackupError;
 use super::encryption::Recipient;
 use super::layout::Series;
+use super::mount::Mount;
 use super::part::PartSizes;
+use super::reach_file::ReachFile;
 use super::series::StoredSeries;
 use super::shared::{Checked, Cleanliness, Shared};
 use super::source::BackupSource;
@@ -68,6 +70,8 @@ pub struct BackupStatus {
 #[derive(Clone)]
 pub(super) struct Place {
     pub(super) destination: Arc<dyn BackupStore>,
+    /// Where it was mounted when it was opened.
+    pub(super) mount: Option<Mount>,
     url: BackupUrl,
     source: BackupSource,
     drafts: PathBuf,
@@ -118,11 +122,19 @@ impl BackupTask {
         self.shared.wake.notify_one();
     }
 
-    /// Opens a destination, with a directory for the temporary files of the calling thread.
+    /// Opens a destination, with a directory for the temporary files of the calling thread. Fails if it is that of
+    /// the continuous backup, and is no longer mounted.
     pub(super) fn place(&self, url: &BackupUrl, drafts: &Path) -> Result<Place, BackupError> {
+        let mount = Mount::of(url);
+        let recorded = ReachFile::read(&self.source, url);
+        if let (Some(mount), Some(earlier)) = (&mount, recorded.mount_point()) {
+            mount.require(earlier)?;
+        }
+
         fs::create_dir_all(drafts).map_err(IoError::at("create", drafts))?;
         Ok(Place {
             destination: (self.open)(url)?,
+            mount,
             url: url.clone(),
             source: self.source.clone(),
             drafts: drafts.to_owned(),
@@ -134,6 +146,11 @@ impl Place {
     /// Returns the series of another cluster at the same destination.
     pub(super) fn of_cluster(&self, cluster: ClusterId) -> Self {
         Self { source: BackupSource { cluster, ..self.source.clone() }, ..self.clone() }
+    }
+
+    /// Reads what the machine has recorded of this destination.
+    pub(super) fn reach_file(&self) -> ReachFile {
+        ReachFile::read(&self.source, &self.url)
     }
 
     /// Returns all series, by machine and oldest first.
@@ -155,6 +172,7 @@ impl Place {
         let destination = Arc::clone(&self.destination);
         let folder = series.folder(self.source.cluster);
         let stored = StoredSeries::open(destination, &self.url, folder, &self.drafts)?;
-        Ok(StoredSeries { disk: self.source.checkpoints.disk().clone(), ..stored })
+        let disk = self.source.checkpoints.disk().clone();
+        Ok(StoredSeries { disk, mount: self.mount.clone(), ..stored })
     }
 }

@@ -184,7 +184,7 @@ codes! {
     RetainDoesNotFit = "retain-does-not-fit", Warning,
         noticed "a second for a size; a day for `30d`",
         see "operate/disk.md#how-much-history-to-keep";
-    /// The continuous backup has lost history that the machine cannot replace.
+    /// The continuous backup has lost history that its settings would keep.
     BackupDamaged = "backup-damaged", Warning,
         noticed "the next check of the backup",
         see "runbooks.md#the-backup-is-damaged";

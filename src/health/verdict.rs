@@ -262,7 +262,7 @@ impl Verdict<'_> {
             self.add(
                 Code::BackupUpkeepFails,
                 facts,
-                "check the space and the permissions of its destination",
+                "check the mount, the space and the permissions of its destination",
             );
         }
     }

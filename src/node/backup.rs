@@ -60,7 +60,7 @@ impl Node {
             unverified_seconds: checked.verified.unwrap_or(backup.started).elapsed().as_secs(),
             check_seconds: settings.check_interval.as_secs(),
             unusable: checked.unusable,
-            damage: checked.damage,
+            damage: checked.damage.or(checked.loss),
             failure: checked.failure,
         })
     }

@@ -396,6 +396,7 @@ fn backup_task(
         cluster: identity.cluster,
         replaces: replaced::clusters(data_dir.path()),
         node: identity.node,
+        dir: data_dir.path().to_owned(),
         log: wal.reader(),
         checkpoints: checkpoints.clone(),
         end: None,

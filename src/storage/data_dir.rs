@@ -28,6 +28,7 @@
 //!   is-mirror         the machine is of a mirror, and leaves port 2379 to etcd
 //!   is-protected      the source of that mirror needs credentials, so the peer port needs TLS
 //!   backup-recipient  the public key of the last start, if backups are encrypted
+//!   backup.json       how far back the continuous backup has reached, and where its destination was mounted
 //!   ballast           disk space that is released when the disk is nearly full
 //! ```
 //!

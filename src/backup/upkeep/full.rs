@@ -1,7 +1,7 @@
 //! Making room at a full destination, one step at a time, the cheapest first.
 //!
 //! Without `--backup-retain`, only surplus bases go. With it, the newest writes matter more than the oldest, so
-//! history goes before its time. A newest chain goes only once that of a later series is verified.
+//! history goes before its time, which `reach` reports. A newest chain goes only once that of a later series is verified.
 //!
 //! With that setting, a destination needs room for two checkpoints and the log between them.
 

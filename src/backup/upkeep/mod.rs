@@ -4,13 +4,14 @@
 //! list ─▶ check ─▶ refill ─▶ add a base ─▶ retention ─▶ report ─▶ erase
 //! ```
 //!
-//! It runs beside the writer, so new commands are backed up however long it takes. It keeps nothing on disk:
-//! each round decides by what the destination lists, so each step can be interrupted.
+//! It runs beside the writer, so new commands are backed up however long it takes. Each round decides by what the
+//! destination lists, so each step can be interrupted. The only record on the machine's disk is that of `reach`.
 
 mod bases;
 mod check;
 mod clean;
 mod full;
+mod reach;
 mod refill;
 mod report;
 mod retain;
@@ -175,12 +176,13 @@ impl Upkeep {
             self.checker.read_due(&current.series, &current.listing)?;
             self.report(&current)?;
         }
+        let compared = self.check_reach(&place, &current);
         self.schedule(&current.listing);
 
         if !self.can_refill(&current)? {
             self.clean(&place, pauses);
         }
-        made_room.and(repaired).and(checked).and(retained)
+        made_room.and(repaired).and(checked).and(retained).and(compared)
     }
 
     /// Lists the series of the writer; `None` if the writer has to look at it first.

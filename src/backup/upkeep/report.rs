@@ -28,7 +28,9 @@ impl Upkeep {
         let mut facts = self.task.shared.facts();
         // The writer may have turned to another series meanwhile.
         if facts.claim == self.claim {
-            facts.checked = Checked { failure: facts.checked.failure.take(), ..checked };
+            checked.loss = facts.checked.loss.take();
+            checked.failure = facts.checked.failure.take();
+            facts.checked = checked;
             facts.newest_base = newest_base;
         }
         Ok(())

@@ -13,6 +13,7 @@ use std::time::{Duration, SystemTime};
 
 use etcd_log::{Index, LogTime, Retain};
 
+use super::reach::release_history;
 use super::{Current, Upkeep};
 use crate::backup::BackupError;
 use crate::backup::listing::{Base, Listing, Run};
@@ -41,6 +42,9 @@ impl Upkeep {
             Retain::Bytes(limit) => self.retain_bytes(place, current, &run, limit)?,
             Retain::Forever => None,
         };
+        if let Some(base) = start {
+            release_history(place, base.index)?;
+        }
         if let Some(base) = start.filter(|base| has_history_before(&current.listing, base))
             && self.checker.read(&current.series, &base.file)? == Finding::Intact
         {
@@ -82,6 +86,7 @@ impl Upkeep {
         let limit = LogTime(self.ages.trusted(end.time).0.saturating_sub(nanos));
         for (series, listing) in self.earlier_series(place)? {
             if self.ends_before(&series, &listing, limit)? {
+                release_history(place, run.reach().unwrap_or_default())?;
                 remove_series(&series)?;
             }
         }
@@ -106,9 +111,13 @@ impl Upkeep {
         let is_over = total > limit;
         for (series, listing) in self.earlier_series(place)?.iter().rev() {
             total += listing.bytes();
+            if total <= limit {
+                continue;
+            }
+            release_history(place, run.reach().unwrap_or_default())?;
             if is_over && self.supersedes(run, listing) {
                 remove_series(series)?;
-            } else if total > limit {
+            } else {
                 remove_oldest_history(series, listing)?;
             }
         }

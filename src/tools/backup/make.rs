@@ -51,6 +51,7 @@ pub async fn back_up(
                 cluster: identity.cluster,
                 replaces: Vec::new(),
                 node: identity.node,
+                dir: dir.to_owned(),
                 log: opened.log.clone(),
                 checkpoints: CheckpointStore::new(dir.join("checkpoints"), 1),
                 end: Some(opened.settled.end),

@@ -3,6 +3,7 @@
 use std::fs;
 
 use super::home::{BASES, Home, SHORT_HISTORY, flip_bit, get, set};
+use crate::support::conditions::until_condition;
 use crate::support::eventually;
 
 const CHECKS: &str = "--backup-check 200ms";
@@ -27,6 +28,7 @@ fn emptied_destination_is_filled_again_without_a_write() {
         fs::rename(home.path("place"), home.path("gone")).unwrap();
         home.until("backup list place", &format!(" 1 to {last} "));
         assert_eq!(get(&home.restored("restored", ""), "a"), "kept");
+        assert!(!home.try_run("status -d data").unwrap_or_else(|it| it).contains("lacks history"));
     }
 }
 
@@ -65,9 +67,38 @@ fn loss_that_the_machine_cannot_repair_is_reported_until_it_is_accepted() {
             home.try_run("backup verify place -i key").unwrap_err().contains("files are missing")
         );
         fs::remove_file(home.series().join("reach")).unwrap();
-        eventually("the warning ends", || !home.run("status -d data").contains("lacks history"));
         home.run("backup verify place -i key");
+
+        // A rule that expires old objects would delete that file too.
+        home.until("status -d data", "or files were deleted");
+        fs::remove_file(home.path("data/backup.json")).unwrap();
+        eventually("the warning ends", || !home.run("status -d data").contains("lacks history"));
     }
+}
+
+#[test]
+#[ignore = "slow_machine"]
+fn history_that_went_with_an_emptied_destination_is_reported_until_the_retention_passes_it() {
+    let home = Home::new(false);
+    let server = home.start(SHORT_HISTORY);
+    home.outgrow(&server, home.back_up(&server, "first", "x"));
+    eventually("the reach is recorded", || home.path("data/backup.json").exists());
+    server.kill();
+    fs::remove_dir_all(home.path("place")).unwrap();
+    for retain in ["forever", "30d"] {
+        let server = home.start(&format!("{SHORT_HISTORY} --backup-retain {retain}"));
+        until_condition(&server, "data", "backup-damaged");
+    }
+
+    let server = home.start(&format!("{SHORT_HISTORY} --backup-retain 1s"));
+    eventually("the retention moves the record", || {
+        set(&server, "clock", "tick");
+        !fs::read_to_string(home.path("data/backup.json")).unwrap().contains(r#""reach":0"#)
+    });
+    eventually("the warning ends", || {
+        let status = home.run("status -d data");
+        status.contains("restores back to") && !status.contains("lacks history")
+    });
 }
 
 #[test]

@@ -1,8 +1,9 @@
-//! Backups that are larger than a volume, and destinations that fill up.
+//! Backups that are larger than a volume, and destinations that fill up or are unmounted.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::os::unix::fs::symlink;
+use std::path::PathBuf;
 use std::process::Command;
 
 use super::home::{Home, SECRET, files, get, random_value, set, with_secret};
@@ -23,6 +24,24 @@ fn mount(home: &Home, name: &str, free_bytes: u64) -> SmallDisk {
     let _existing = fs::remove_dir(home.path(name));
     symlink(disk.data(), home.path(name)).unwrap();
     disk
+}
+
+/// A second mount point of a volume, which is bare again after a drop.
+struct BindMount(PathBuf);
+
+impl BindMount {
+    fn of(disk: &SmallDisk, point: PathBuf) -> Self {
+        let mounted = Command::new("mount").arg("--bind").arg(disk.path()).arg(&point).status();
+        assert!(mounted.unwrap().success());
+        Self(point)
+    }
+}
+
+impl Drop for BindMount {
+    fn drop(&mut self) {
+        // The machine may have a file open.
+        let _unmounted = Command::new("umount").arg("--lazy").arg(&self.0).status();
+    }
 }
 
 fn stored_bytes(home: &Home) -> u64 {
@@ -71,6 +90,8 @@ fn backup_stays_near_its_size() {
     set(&server, "first", "x");
     overwrite(&home, &server, 10 << 20);
     eventually("it is shortened", || stored_bytes(&home) <= 4 << 20);
+    overwrite(&home, &server, 1 << 20);
+    assert!(!home.try_run("status -d data").unwrap_or_else(|it| it).contains("lacks history"));
     server.kill();
     assert!(stored_bytes(&home) > 1 << 20);
     home.run("backup verify place");
@@ -96,6 +117,7 @@ fn full_destination_gives_up_history_only_with_a_retention() {
     let server = home.start(&format!("{SMALL} --backup-retain 90d"));
     overwrite(&home, &server, 10 << 20);
     home.back_up(&server, "last", "y");
+    home.until("status -d data", "its destination was full");
     server.kill();
     let restored = home.restored("newest", "");
     assert_eq!([get(&restored, "first"), get(&restored, "last")], ["x", "y"]);
@@ -119,4 +141,37 @@ fn refused_deletion_is_reported() {
     eventually("it is deleted", || {
         !piece.exists() && !home.run("status -d data").contains("cannot")
     });
+}
+
+#[test]
+#[ignore = "slow_machine: needs root"]
+fn bare_mount_point_is_never_written_to() {
+    let home = Home::new(false);
+    let disk = SmallDisk::mount();
+    let place = home.path("place");
+    fs::create_dir(&place).unwrap();
+    let mounted = BindMount::of(&disk, place.clone());
+    let server = home.start("");
+    home.back_up(&server, "a", "mounted");
+    eventually("the mount point is recorded", || home.path("data/backup.json").exists());
+
+    drop(mounted);
+    set(&server, "a", "unmounted");
+    home.until("status -d data", "/place is not mounted");
+    server.kill();
+    let refused = home.try_run("backup make place -d data").unwrap_err();
+    assert!(refused.contains("/place is not mounted"), "{refused}");
+    let server = home.start("");
+    home.until("status -d data", "/place is not mounted");
+    assert_eq!(fs::read_dir(&place).unwrap().count(), 0);
+
+    let mounted = BindMount::of(&disk, place.clone());
+    let last = home.back_up(&server, "a", "mounted again");
+    assert!(home.run("backup list place").contains(&format!(" 1 to {last} ")));
+
+    // The operator gives up that volume.
+    server.kill();
+    drop(mounted);
+    fs::remove_file(home.path("data/backup.json")).unwrap();
+    home.back_up(&home.start(""), "a", "without it");
 }

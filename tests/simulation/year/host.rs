@@ -176,6 +176,7 @@ impl Host {
             cluster: identity.cluster,
             replaces: Vec::new(),
             node: identity.node,
+            dir: self.data.clone(),
             log: log.reader(),
             checkpoints: checkpoints.clone(),
             end: None,
