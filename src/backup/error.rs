@@ -86,8 +86,13 @@ pub enum BackupError {
     #[error(transparent)]
     Erase(#[from] EraseError),
     /// The machine cannot remove erased values, since it cannot read the backup.
-    #[error("it is encrypted; run etcd backup erase {0} --identity FILE")]
-    Encrypted(BackupUrl),
+    #[error("it is encrypted; run etcd backup erase {url} --identity FILE")]
+    Encrypted {
+        /// The destination.
+        url: BackupUrl,
+        /// Whether all erasures that it lacks are those of a retention by prefix.
+        is_retention: bool,
+    },
     /// A series that its machine may continue does not reach an erasure.
     #[error("it ends before the erasure {0}; bring it up to date, or delete it")]
     EndsBefore(Index),
@@ -100,7 +105,7 @@ pub enum BackupError {
     /// A damaged file may have erased values.
     #[error("{0}; delete that file")]
     Unerasable(String),
-    /// A series has erased values, and no machine that removes them.
+    /// A series may have erased values, and has no machine that removes them.
     #[error("{0} is the backup of a removed machine; delete it, or run etcd backup erase")]
     OfRemoved(String),
     /// The same for the series of an earlier cluster.
@@ -125,6 +130,12 @@ impl BackupError {
             Self::Bucket { error, .. } => matches!(error, object_store::Error::NotFound { .. }),
             _ => false,
         }
+    }
+
+    /// Returns whether it is an obstacle to cleaning that later erasures meet again, however often an operator
+    /// cleans the series.
+    pub(super) fn is_recurring_obstacle(&self) -> bool {
+        matches!(self, Self::Encrypted { is_retention: true, .. } | Self::OfRemoved(_))
     }
 
     /// Returns whether the disk cannot read the file with a name.

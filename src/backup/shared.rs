@@ -18,6 +18,8 @@ pub struct Cleanliness {
     pub is_rewriting: bool,
     /// Why a later one is not done, if waiting does not help.
     pub obstacle: Option<String>,
+    /// Whether it has only obstacles that return with later erasures, however often an operator cleans it.
+    pub is_recurring: bool,
 }
 
 /// What the last check has found.

@@ -192,6 +192,11 @@ codes! {
     BackupUpkeepFails = "backup-upkeep-fails", Warning,
         noticed "the next check of the backup",
         see "runbooks.md#the-backup-is-damaged";
+    /// No machine can carry out an erasure in a backup: it is that of a removed machine, or it is encrypted and
+    /// lacks only erasures of `etcd retain`.
+    BackupNotCleaned = "backup-not-cleaned", Warning,
+        noticed "its next attempt",
+        see "operate/erasing.md#clean-a-backup";
     /// A trusted CA has expired, or expires within a week.
     CaExpires = "ca-expires", Warning,
         noticed "10 s",

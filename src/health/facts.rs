@@ -45,6 +45,8 @@ pub(crate) struct Facts {
     pub(crate) erasure_failure: Option<String>,
     /// Why they stay in its backup.
     pub(crate) backup_obstacle: Option<String>,
+    /// Whether that reason returns with later erasures, each time that an operator removes it.
+    pub(crate) is_obstacle_recurring: bool,
     pub(crate) backup: Option<BackupFacts>,
 
     /// Its own data limit.

@@ -95,6 +95,17 @@ fn current_backup_needs_a_check() {
 }
 
 #[test]
+fn recurring_obstacle_to_cleaning_a_backup_is_only_a_warning() {
+    let severity = |is_obstacle_recurring| {
+        let backup_obstacle = Some("it is encrypted".to_owned());
+        conditions(&Facts { backup_obstacle, is_obstacle_recurring, ..Facts::default() })[0]
+            .severity
+    };
+    assert_eq!(severity(false), Severity::Problem);
+    assert_eq!(severity(true), Severity::Warning);
+}
+
+#[test]
 fn certificate_is_a_problem_a_week_ahead_and_a_ca_a_warning() {
     let expiring_in = |hours| {
         let expiry = [("peers".to_owned(), DateTime::default() + TimeDelta::hours(hours))];

@@ -220,8 +220,15 @@ impl Verdict<'_> {
     }
 
     fn backup(&mut self) {
-        if let Some(why) = &self.facts.backup_obstacle {
-            self.add_text(Code::NotErased, &format!("its backup keeps erased values: {why}"));
+        match &self.facts.backup_obstacle {
+            Some(why) if self.facts.is_obstacle_recurring => {
+                let text = format!("a backup may keep erased values: {why}");
+                self.add_text(Code::BackupNotCleaned, &text);
+            }
+            Some(why) => {
+                self.add_text(Code::NotErased, &format!("its backup keeps erased values: {why}"));
+            }
+            None => {}
         }
 
         let Some(backup) = &self.facts.backup else { return };

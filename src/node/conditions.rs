@@ -56,6 +56,7 @@ impl Node {
             refused_deletion: inner.upkeep.refused_deletion().map(|loss| loss.to_string()),
             retain_shortfall: inner.upkeep.history_status().shortfall,
             erasure_failure: inner.upkeep.erasure_failure(),
+            is_obstacle_recurring: cleanliness.as_ref().is_some_and(|backup| backup.is_recurring),
             backup_obstacle: cleanliness.and_then(|backup| backup.obstacle),
             backup: self.backup_facts(),
             data_limit: Some(inner.data_limits.binding(self.memory().plan())),

@@ -21,6 +21,9 @@ impl Upkeep {
     /// Cleans what needs it, and publishes how far that has got.
     pub(super) fn clean(&mut self, place: &Place, pauses: &mut Pace) {
         let progress = self.task.source.erasures();
+        for erasure in progress.erasures.iter().filter(|it| !it.command.retention) {
+            self.requested_erasure = self.requested_erasure.max(erasure.command.index);
+        }
         let begun = Instant::now();
         if progress.done == Index(0) || begun < self.next_cleaning {
             return;
@@ -41,10 +44,12 @@ impl Upkeep {
             }
         }
         facts.cleanliness.obstacle = obstacle;
+        facts.cleanliness.is_recurring =
+            failure.as_ref().is_some_and(BackupError::is_recurring_obstacle);
     }
 
     /// Cleans all series of this machine, the newest first. Fails if one of them, or that of a removed machine,
-    /// is not clean then.
+    /// is not clean then. A recurring obstacle hides no other one.
     fn clean_all(
         &self,
         place: &Place,
@@ -57,7 +62,7 @@ impl Upkeep {
         names.retain(|name| name.node == current.node || !members.contains(&name.node));
         names.sort_by_key(|name| (name.node == current.node, *name == current));
 
-        let mut result = Ok(());
+        let mut failures = Vec::new();
         let mut done = progress.done;
         for name in names.into_iter().rev() {
             let series = place.open(name)?;
@@ -66,7 +71,7 @@ impl Upkeep {
                 self.limit_done(erased);
                 if let Err(error) = self.clean_series(place, name, &series, progress, pauses) {
                     done = done.min(erased);
-                    result = result.and(Err(error));
+                    failures.push(error);
                 }
             }
             if let Err(error) = series.check_old_versions() {
@@ -74,15 +79,15 @@ impl Upkeep {
                     BackupError::OldVersions(_, after) => done.min(after),
                     _ => Index(0),
                 };
-                result = result.and(Err(error));
+                failures.push(error);
             }
         }
         if let Some((location, erased)) = self.unclean_predecessor(place, progress.done)? {
             done = done.min(erased);
-            result = result.and(Err(BackupError::OfReplaced(location)));
+            failures.push(BackupError::OfReplaced(location));
         }
         self.task.shared.facts().cleanliness.done = done;
-        result
+        failures.into_iter().min_by_key(BackupError::is_recurring_obstacle).map_or(Ok(()), Err)
     }
 
     /// Returns the backups of a cluster that this one replaces, and their last erasure, if that precedes one. They
@@ -130,7 +135,8 @@ impl Upkeep {
             }
         }
         if series.recipient.is_some() {
-            return Err(BackupError::Encrypted(self.settings.url.clone()));
+            let is_retention = self.requested_erasure <= series.erased()?;
+            return Err(BackupError::Encrypted { url: self.settings.url.clone(), is_retention });
         }
 
         // An ended series may have erasures that the machine has postponed.

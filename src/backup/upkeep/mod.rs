@@ -69,6 +69,8 @@ struct Upkeep {
     claim: Option<Claim>,
     /// The last command of the machine when that claim was new.
     first_goal: Index,
+    /// The newest erasure that a user has asked for. The state forgets it once a retention erases the same range.
+    requested_erasure: Index,
     /// The logged times at which earlier series end, by their directories.
     ends: BTreeMap<String, Option<LogTime>>,
     next_round: Instant,
@@ -105,6 +107,7 @@ impl BackupTask {
             ages: AgeClock::new(age, reached),
             claim: None,
             first_goal: Index(0),
+            requested_erasure: Index(0),
             ends: BTreeMap::new(),
             next_round: Instant::now(),
             next_cleaning: Instant::now(),

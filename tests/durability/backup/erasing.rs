@@ -3,7 +3,8 @@
 use std::fs;
 
 use super::home::{BASES, Home, SECRET, SHORT_HISTORY, get, set, with_secret};
-use crate::support::{Server, eventually};
+use crate::support::conditions::until_condition;
+use crate::support::{Server, WAIT_TIMEOUT, agent, eventually};
 
 #[test]
 fn files_before_the_value_stay_as_they_are() {
@@ -46,6 +47,27 @@ fn restore_before_an_erasure_has_its_effect_although_the_backup_is_not_clean() {
     let snapshot = fs::read(home.path("then.db")).unwrap();
     let snapshot = String::from_utf8_lossy(&snapshot);
     assert!(snapshot.contains("alice") && !snapshot.contains(SECRET));
+}
+
+#[test]
+fn encrypted_backup_is_a_problem_only_for_a_requested_erasure() {
+    let home = Home::new(true);
+    let server = home.start("");
+    home.run("retain /db/ 0 -d data");
+    for value in ["1", "2", "3"] {
+        set(&server, "db/a", value);
+    }
+    let compaction = agent(WAIT_TIMEOUT).post(format!("{}/v3/kv/compaction", server.url));
+    assert_eq!(compaction.send(r#"{"revision":4}"#).unwrap().status(), 200);
+    until_condition(&server, "data", "backup-not-cleaned");
+    home.run("status -d data");
+
+    set(&server, "password", SECRET);
+    set(&server, "password", "rotated");
+    home.run("erase /password -d data");
+    until_condition(&server, "data", "not-erased");
+    home.run("backup erase place -i key");
+    home.until("status -d data", "done, backup clean");
 }
 
 #[test]

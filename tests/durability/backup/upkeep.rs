@@ -206,6 +206,8 @@ fn status_names_the_backup_of_a_removed_machine() {
     let left = with_secret(&place).remove(0);
     let series = left.ancestors().nth(2).unwrap();
     home.until(&status, &format!("backup not clean: {} is", series.display()));
+    let printed = home.run(&status);
+    assert!(printed.contains("a backup may keep erased values"), "{printed}");
     home.run("backup erase place");
     home.until(&status, "done, backup clean");
     assert!(with_secret(&place).is_empty());
