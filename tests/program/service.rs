@@ -151,10 +151,19 @@ fn unit_restarts_the_service_unless_an_operator_must_act() {
     assert_eq!(setting("Service", "RestartPreventExitStatus"), ["2 3"]);
     let pauses = ["RestartSec", "RestartSteps", "RestartMaxDelaySec"];
     assert_eq!(pauses.map(|name| setting("Service", name)[0]), ["1", "5", "10"], "pauses grow");
-    // A network share is mounted before the start, and can be written without changing its owner.
-    let share = setting("Unit", "RequiresMountsFor");
-    assert_eq!(setting("Service", "ReadWritePaths"), [format!("-{}", share[0])]);
-    assert!(!setting("Service", "StateDirectory")[0].contains(share[0]));
+}
+
+/// After a power cut, a slow file server must not keep the members down.
+#[test]
+fn unit_does_not_wait_for_the_share_of_the_backups() {
+    assert!(setting("Unit", "Wants").contains(&r"mnt-etcd\x2dbackups.mount"));
+    assert_eq!(setting("Unit", "After"), ["network-online.target"]);
+    for name in ["Requires", "RequiresMountsFor", "WantsMountsFor"] {
+        assert!(setting("Unit", name).is_empty(), "{name}");
+    }
+    // It may be missing, and is written without changing its owner.
+    assert_eq!(setting("Service", "ReadWritePaths"), ["-/mnt/etcd-backups"]);
+    assert!(!setting("Service", "StateDirectory")[0].contains("/mnt/"));
 }
 
 /// Backups to S3 verify the certificate of the server.
