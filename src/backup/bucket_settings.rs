@@ -26,6 +26,8 @@ pub(super) fn configured(
     mut builder: AmazonS3Builder,
     variables: impl Iterator<Item = (OsString, OsString)>,
 ) -> Result<AmazonS3Builder, String> {
+    // Some providers lack the request for several objects, which the library would also use for one.
+    builder = builder.with_disable_bulk_delete(true);
     let mut is_forbidden = false;
     let mut plain = None;
     for (name, value) in variables {
@@ -120,6 +122,11 @@ mod tests {
         }
         let refused = value_of(ALLOW_HTTP, &[("AWS_ALLOW_HTTP", "false"), plain]).unwrap_err();
         assert!(refused.contains("set AWS_ALLOW_HTTP to true"), "{refused}");
+    }
+
+    #[test]
+    fn objects_are_deleted_singly() {
+        assert_eq!(value_of(Key::DisableBulkDelete, &[]).unwrap(), "true");
     }
 
     #[test]
