@@ -132,6 +132,14 @@ impl StoredSeries {
         }
     }
 
+    /// Returns whether the destination refuses to read a part or a base.
+    pub(super) fn is_unreadable(&self, name: &str) -> Result<bool, BackupError> {
+        match self.read(name, &mut |_| Ok(())) {
+            Err(BackupError::Unreadable { .. }) => Ok(true),
+            read => if_intact(read).map(|_| false),
+        }
+    }
+
     /// Fetches a part. Its blocks are verified when they are read.
     pub(super) fn fetch_part(&self, file: &StoredFile) -> Result<LocalPart, BackupError> {
         let location = self.location_of(&file.name);

@@ -34,18 +34,24 @@ impl Upkeep {
             Err(error) => Some(error),
         };
 
-        let obstacle = failure.as_ref().map(|error| ErrorChain(error).to_string());
+        if failure.is_some() {
+            self.next_cleaning = Instant::now() + begun.elapsed() * PAUSE_FACTOR;
+        }
+        self.report_obstacle(failure.as_ref());
+    }
+
+    /// Publishes why an erasure is not done, or that nothing is in its way.
+    pub(super) fn report_obstacle(&self, failure: Option<&BackupError>) {
+        let obstacle = failure.map(|error| ErrorChain(error).to_string());
         let mut facts = self.task.shared.facts();
         facts.is_full |= matches!(failure, Some(BackupError::Full(_)));
-        if let Some(why) = &obstacle {
-            self.next_cleaning = Instant::now() + begun.elapsed() * PAUSE_FACTOR;
-            if facts.cleanliness.obstacle.is_none() {
-                tracing::warn!("the backup still has erased values: {why}");
-            }
+        if let Some(why) = &obstacle
+            && facts.cleanliness.obstacle.is_none()
+        {
+            tracing::warn!("the backup is not clean: {why}");
         }
         facts.cleanliness.obstacle = obstacle;
-        facts.cleanliness.is_recurring =
-            failure.as_ref().is_some_and(BackupError::is_recurring_obstacle);
+        facts.cleanliness.is_recurring = failure.is_some_and(BackupError::is_recurring_obstacle);
     }
 
     /// Cleans all series of this machine, the newest first. Fails if one of them, or that of a removed machine,

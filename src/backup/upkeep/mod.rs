@@ -234,16 +234,18 @@ impl Upkeep {
     fn repair(&mut self, current: &mut Current) -> Result<(), BackupError> {
         let refilled = self.refill(current);
         self.add_bases(current)?;
-        if matches!(refilled, Err(BackupError::Erasing)) {
-            return Ok(());
+        match &refilled {
+            Err(BackupError::Erasing) => return Ok(()),
+            // A file may stay unreadable for good.
+            Ok(()) | Err(BackupError::Unreadable { .. }) => {}
+            Err(_) => return refilled,
         }
-        refilled?;
         let erasures = self.task.source.erasures();
         let is_settled = erasures.files == LogFiles::Uniform;
         if is_settled && self.checker.restorable(&current.listing).is_none() {
             self.task.shared.redirect(Course::NewSeries);
         }
-        Ok(())
+        refilled
     }
 
     /// Sets the time of the next round, so that the requests of an hour do not grow with the backup.

@@ -2,7 +2,7 @@
 //!
 //! The log and the series may be redacted for different erasures. If the log is behind, it would bring erased
 //! values back, so the refill waits. If it is ahead, originals would follow redacted entries, so the later parts
-//! up to that erasure are written again first.
+//! up to that erasure are written again first. If one of those cannot be read, the refill waits for it.
 
 use std::cmp::Reverse;
 
@@ -11,6 +11,7 @@ use etcd_log::{Index, RaftIndex};
 use super::{Current, Upkeep};
 use crate::backup::BackupError;
 use crate::backup::listing::Part;
+use crate::backup::record::Finding;
 use crate::backup::series::Existing;
 use crate::backup::shared::Course;
 use crate::redaction::{LogFiles, Progress};
@@ -31,7 +32,7 @@ impl Stretch {
 }
 
 impl Upkeep {
-    /// Fails with [`BackupError::Erasing`] if it has to wait.
+    /// Fails with [`BackupError::Erasing`] or [`BackupError::Unreadable`] if it has to wait.
     pub(super) fn refill(&mut self, current: &mut Current) -> Result<(), BackupError> {
         let holes = self.holes(current)?;
         let mut stretches = [&holes[..], &self.doubtful_parts(current)?].concat();
@@ -44,9 +45,14 @@ impl Upkeep {
             return Err(BackupError::Erasing);
         }
         if own.done > erased {
-            let later =
-                current.listing.parts.iter().filter(|it| (oldest..own.done).contains(&it.before));
-            stretches.extend(later.map(Stretch::of));
+            let mut later = current.listing.parts.clone();
+            later.retain(|part| (oldest..own.done).contains(&part.before));
+            if let Err(error) = self.require_readable(current, &later) {
+                // The erasure waits for the refill.
+                self.report_obstacle(Some(&error));
+                return Err(error);
+            }
+            stretches.extend(later.iter().map(Stretch::of));
         }
         stretches.sort_by_key(|stretch| Reverse(stretch.last));
         stretches.dedup();
@@ -74,6 +80,22 @@ impl Upkeep {
         Ok(!self.holes(current)?.is_empty())
     }
 
+    /// Fails if one of some parts cannot be read, and so must not be replaced.
+    fn require_readable(&mut self, current: &Current, parts: &[Part]) -> Result<(), BackupError> {
+        let mut files: Vec<_> = parts.iter().map(|part| &part.file).collect();
+        // While the refill waits, it must not fetch all the others in each round.
+        files.sort_by_key(|file| !self.checker.is_unreadable(file));
+        for file in files {
+            if self.checker.read(&current.series, file)? == Finding::Unreadable {
+                return Err(BackupError::Unreadable {
+                    location: current.series.location_of(&file.name),
+                    reason: "access is denied".to_owned(),
+                });
+            }
+        }
+        Ok(())
+    }
+
     /// Returns the parts that cannot be verified, and that the machine's newest checkpoint does not replace.
     fn doubtful_parts(&self, current: &Current) -> Result<Vec<Stretch>, BackupError> {
         let source = &self.task.source;
@@ -88,8 +110,11 @@ impl Upkeep {
         Ok(doubtful)
     }
 
-    /// Returns whether an erasure has cut off the beginning of a part.
+    /// Returns whether an erasure has cut off the beginning of a part that can be replaced.
     fn is_cut(&self, current: &Current, part: &Part) -> Result<bool, BackupError> {
+        if self.checker.is_unreadable(&part.file) {
+            return Ok(false);
+        }
         let (first_command, _) = self.task.source.log.find(part.before.next())?;
         Ok(current.series.extent(part)?.is_some_and(|extent| extent.entries.start > first_command))
     }

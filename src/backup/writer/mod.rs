@@ -140,7 +140,7 @@ impl Writer {
         let mut new = source.write_part(drafts, self.end.next..end, self.end.last, is_long)?;
         let end = Boundary { last: new.part.file.last(), next: new.part.file.entries().end };
 
-        let joined = self.tail.take_if_due(&new);
+        let joined = self.tail.take_if_due(&self.series, &new)?;
         if let Some(first) = joined.first() {
             drop(new);
             let Boundary { last, next } = first.start;

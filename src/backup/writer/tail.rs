@@ -6,7 +6,8 @@
 //! ```
 //!
 //! The joined part is written from the machine's log, which needs no private key. So a part with an erasure is
-//! never joined again, nor any before it: that would bring back what was erased in the series.
+//! never joined again, nor any before it: that would bring back what was erased in the series. Pieces also stay as
+//! they are if one of them cannot be read, since such a file is not replaced.
 
 use etcd_log::RaftIndex;
 
@@ -68,21 +69,36 @@ impl Tail {
         }
 
         // The first part of a series, or one of a release before 0.8.0, may begin at any entry.
-        if let Some(first) = parts.get(parts.len() - tail.pieces.len()) {
-            match series.extent(first)? {
-                Some(extent) => tail.pieces[0].start.next = extent.entries.start,
-                None => drop(tail.pieces.remove(0)),
+        while let Some(first) = parts.get(parts.len() - tail.pieces.len()) {
+            if let Some(extent) = series.extent(first)? {
+                tail.pieces[0].start.next = extent.entries.start;
+                break;
             }
+            tail.pieces.remove(0);
         }
         Ok(tail)
     }
 
     /// Returns the pieces if they are to be joined with a new part, and otherwise none.
-    pub(super) fn take_if_due(&mut self, new: &NewPart) -> Vec<Piece> {
+    pub(super) fn take_if_due(
+        &mut self,
+        series: &StoredSeries,
+        new: &NewPart,
+    ) -> Result<Vec<Piece>, BackupError> {
         let is_due = new.has_erasure
             || self.pieces.len() >= self.max_pieces
             || self.is_long_with(new.part.file.bytes(), new.entry_bytes);
-        if is_due { std::mem::take(&mut self.pieces) } else { Vec::new() }
+        if !is_due {
+            return Ok(Vec::new());
+        }
+
+        let pieces = std::mem::take(&mut self.pieces);
+        for piece in &pieces {
+            if series.is_unreadable(&piece.name)? {
+                return Ok(Vec::new());
+            }
+        }
+        Ok(pieces)
     }
 
     /// Notes a part that is stored.

@@ -99,3 +99,55 @@ fn another_series_begins_after_an_unreadable_newest_part() {
     assert!(newest.exists());
     assert_eq!(get(&home.restored("restored", ""), "a"), "later");
 }
+
+#[test]
+fn short_parts_are_not_joined_over_an_unreadable_one() {
+    for mut home in Home::plain_and_encrypted() {
+        home.obeys_permissions = true;
+        let server = home.start(BASES);
+        home.back_up(&server, "a", "earlier");
+        home.back_up(&server, "a", "later");
+        let piece = home.stored("archive").pop().unwrap();
+        write_newer_base(&home, &server);
+        set_mode(&piece, 0o000);
+
+        // That is more than a part that is joined for good.
+        for _ in 0..4 {
+            home.write_random(&server, 400_000);
+        }
+        assert!(piece.exists());
+        server.kill();
+        set_mode(&piece, 0o600);
+        home.run("backup verify place -i key");
+    }
+}
+
+#[test]
+fn repair_during_an_erasure_waits_for_an_unreadable_part() {
+    let mut home = Home::new(false);
+    home.obeys_permissions = true;
+    let server = home.start(BASES);
+    for value in [SECRET, "rotated", "rotated again"] {
+        home.back_up(&server, "password", value);
+    }
+    let mut parts = home.stored("archive");
+    write_newer_base(&home, &server);
+    server.kill();
+
+    let unreadable = parts.pop().unwrap();
+    set_mode(&unreadable, 0o000);
+    let inode = unreadable.metadata().unwrap().ino();
+    fs::remove_file(parts.pop().unwrap()).unwrap();
+    let server = home.start_with("");
+    home.run("erase /password -d data");
+    home.until("status -d data", ": done");
+    server.kill();
+
+    let _server = home.start(&format!("{BASES} --backup-check 200ms"));
+    home.until("status -d data", "its backup keeps erased values: cannot read place/");
+    assert_eq!(unreadable.metadata().unwrap().ino(), inode);
+    set_mode(&unreadable, 0o600);
+    home.until("status -d data", "done, backup clean");
+    home.until("status -d data", "restores back to #1 ");
+    assert!(with_secret(&home.path("place")).is_empty());
+}
