@@ -52,6 +52,7 @@ impl Parts {
 
     /// Fetches the next part. Returns it with the first of its entries that is new.
     pub(crate) fn next_part(&mut self) -> Result<Option<(LocalPart, RaftIndex)>, BackupError> {
+        let mut unreadable = None;
         while let Some(part) = self.unread.pop_front() {
             (self.series.on_progress)("the log", self.read_bytes, self.total_bytes);
             self.read_bytes += part.file.bytes;
@@ -61,14 +62,21 @@ impl Parts {
             }
             let local = match self.series.fetch_part_or_successor(&part) {
                 // The next part shows whether this one is needed.
-                Err(error) if error.is_fault_of_file() && !has_new_commands => continue,
+                Err(error) if error.is_damage() && !has_new_commands => continue,
+                Err(error @ BackupError::Unreadable { .. }) if !has_new_commands => {
+                    unreadable = Some(error);
+                    continue;
+                }
                 fetched => fetched?,
             };
             if local.file.entries().end <= self.next && !has_new_commands {
                 continue;
             }
 
-            self.check_order(&local)?;
+            if let Err(error) = self.check_order(&local) {
+                // An erasure would take its entries for lost, and delete the files that need them.
+                return Err(unreadable.unwrap_or(error));
+            }
             let from = std::mem::replace(&mut self.next, local.file.entries().end);
             self.last = local.file.last();
             self.previous = Some(local.file.clone());
