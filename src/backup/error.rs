@@ -108,7 +108,12 @@ pub enum BackupError {
     /// A series may have erased values, and has no machine that removes them.
     #[error("{0} is the backup of a removed machine; delete it, or run etcd backup erase")]
     OfRemoved(String),
-    /// The same for the series of an earlier cluster.
+    /// Such a series was searched, and has none.
+    #[error(
+        "{0} is the backup of a removed machine, and has none of the erased values; delete it, or run etcd backup erase"
+    )]
+    OfRemovedWithoutValues(String),
+    /// The series of an earlier cluster may have erased values.
     #[error(
         "{0} has the backups of the cluster that this one replaces; delete it once that is gone for good"
     )]
@@ -135,7 +140,7 @@ impl BackupError {
     /// Returns whether it is an obstacle to cleaning that later erasures meet again, however often an operator
     /// cleans the series.
     pub(super) fn is_recurring_obstacle(&self) -> bool {
-        matches!(self, Self::Encrypted { is_retention: true, .. } | Self::OfRemoved(_))
+        matches!(self, Self::Encrypted { is_retention: true, .. } | Self::OfRemovedWithoutValues(_))
     }
 
     /// Returns whether the disk cannot read the file with a name.

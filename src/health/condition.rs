@@ -192,8 +192,8 @@ codes! {
     BackupUpkeepFails = "backup-upkeep-fails", Warning,
         noticed "the next check of the backup",
         see "runbooks.md#the-backup-is-damaged";
-    /// No machine can carry out an erasure in a backup: it is that of a removed machine, or it is encrypted and
-    /// lacks only erasures of `etcd retain`.
+    /// No machine can carry out an erasure in a backup: it is that of a removed machine and has none of the
+    /// values, or it is encrypted and lacks only erasures of `etcd retain`.
     BackupNotCleaned = "backup-not-cleaned", Warning,
         noticed "its next attempt",
         see "operate/erasing.md#clean-a-backup";

@@ -222,8 +222,7 @@ impl Verdict<'_> {
     fn backup(&mut self) {
         match &self.facts.backup_obstacle {
             Some(why) if self.facts.is_obstacle_recurring => {
-                let text = format!("a backup may keep erased values: {why}");
-                self.add_text(Code::BackupNotCleaned, &text);
+                self.add_text(Code::BackupNotCleaned, &format!("a backup is not cleaned: {why}"));
             }
             Some(why) => {
                 self.add_text(Code::NotErased, &format!("its backup keeps erased values: {why}"));

@@ -143,6 +143,6 @@ fn after_end(erasure: &Erasure, last: Index, covers_all: bool) -> Erasure {
     moved
 }
 
-fn hash_of(value: &Value) -> u128 {
+pub(super) fn hash_of(value: &Value) -> u128 {
     xxh3_128(value.as_bytes())
 }

@@ -9,6 +9,7 @@
 
 mod goal;
 mod pass;
+mod remains;
 mod search;
 
 use std::collections::{BTreeSet, HashSet};
@@ -26,6 +27,7 @@ use crate::storage::value_file::ValueFile;
 
 use goal::Goal;
 use pass::Pass;
+pub(crate) use remains::Remains;
 
 /// How a series relates to the history that has the erasures.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

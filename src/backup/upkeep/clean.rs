@@ -4,7 +4,7 @@
 //! base is then deleted too. An unreadable file that may have a value stops the cleaning, and stays as it is.
 //! While the destination hangs, `drafts/` may keep a value until the backup is clean.
 
-use etcd_log::Index;
+use etcd_log::{Index, KeyPath};
 use etcd_projections::Erasures;
 use tokio::time::Instant;
 
@@ -21,9 +21,6 @@ impl Upkeep {
     /// Cleans what needs it, and publishes how far that has got.
     pub(super) fn clean(&mut self, place: &Place, pauses: &mut Pace) {
         let progress = self.task.source.erasures();
-        for erasure in progress.erasures.iter().filter(|it| !it.command.retention) {
-            self.requested_erasure = self.requested_erasure.max(erasure.command.index);
-        }
         let begun = Instant::now();
         if progress.done == Index(0) || begun < self.next_cleaning {
             return;
@@ -57,7 +54,7 @@ impl Upkeep {
     /// Cleans all series of this machine, the newest first. Fails if one of them, or that of a removed machine,
     /// is not clean then. A recurring obstacle hides no other one.
     fn clean_all(
-        &self,
+        &mut self,
         place: &Place,
         progress: &Progress,
         pauses: &mut Pace,
@@ -67,6 +64,7 @@ impl Upkeep {
         let mut names = place.all()?;
         names.retain(|name| name.node == current.node || !members.contains(&name.node));
         names.sort_by_key(|name| (name.node == current.node, *name == current));
+        self.remains.retain(|name, _| names.contains(name));
 
         let mut failures = Vec::new();
         let mut done = progress.done;
@@ -121,17 +119,27 @@ impl Upkeep {
     }
 
     fn clean_series(
-        &self,
+        &mut self,
         place: &Place,
         name: Series,
         series: &StoredSeries,
         progress: &Progress,
         pauses: &mut Pace,
     ) -> Result<(), BackupError> {
-        // Several machines would rewrite it at the same time.
-        if name.node != self.task.source.node {
-            return Err(BackupError::OfRemoved(series.location.clone()));
+        let erased = series.erased()?;
+        let pending: Erasures =
+            progress.erasures.iter().filter(|it| it.command.index > erased).cloned().collect();
+        // Several machines would rewrite it at the same time. An encrypted one cannot even be searched.
+        if name.node != self.task.source.node && series.recipient.is_none() {
+            let remains = self.remains.entry(name).or_default();
+            let current_value = |key: &KeyPath| self.cluster.value(key);
+            let location = series.location.clone();
+            if remains.has_erased_values(series, &pending, &current_value, pauses)? {
+                return Err(BackupError::OfRemoved(location));
+            }
+            return Err(BackupError::OfRemovedWithoutValues(location));
         }
+
         let current = self.claim.as_ref().map_or(name, |claim| claim.series);
         let is_current = name == current;
         {
@@ -141,7 +149,7 @@ impl Upkeep {
             }
         }
         if series.recipient.is_some() {
-            let is_retention = self.requested_erasure <= series.erased()?;
+            let is_retention = pending.iter().all(|erasure| erasure.command.retention);
             return Err(BackupError::Encrypted { url: self.settings.url.clone(), is_retention });
         }
 

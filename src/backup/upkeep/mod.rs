@@ -25,6 +25,8 @@ use etcd_projections::Erasures;
 use tokio::time::Instant;
 
 use super::BackupError;
+use super::erase::Remains;
+use super::layout::Series;
 use super::listing::Listing;
 use super::series::StoredSeries;
 use super::shared::{Claim, Course};
@@ -69,8 +71,8 @@ struct Upkeep {
     claim: Option<Claim>,
     /// The last command of the machine when that claim was new.
     first_goal: Index,
-    /// The newest erasure that a user has asked for. The state forgets it once a retention erases the same range.
-    requested_erasure: Index,
+    /// What was found in the series of removed machines.
+    remains: BTreeMap<Series, Remains>,
     /// The logged times at which earlier series end, by their directories.
     ends: BTreeMap<String, Option<LogTime>>,
     next_round: Instant,
@@ -107,7 +109,7 @@ impl BackupTask {
             ages: AgeClock::new(age, reached),
             claim: None,
             first_goal: Index(0),
-            requested_erasure: Index(0),
+            remains: BTreeMap::new(),
             ends: BTreeMap::new(),
             next_round: Instant::now(),
             next_cleaning: Instant::now(),

@@ -12,6 +12,7 @@ use etcd_log::LogTime;
 
 use super::home::{Home, SECRET, SHORT_HISTORY, files, get, index_of, set, with_secret};
 use crate::support::cluster::Cluster;
+use crate::support::conditions::until_condition;
 use crate::support::{Server, eventually};
 
 impl Home {
@@ -193,6 +194,7 @@ fn status_names_the_backup_of_a_removed_machine() {
     let flags = ["--backup-to", place.to_str().unwrap(), "--backup-interval", "50ms"];
     let mut cluster = Cluster::start(2, &flags);
     let url = cluster.server(0).url.clone();
+    set(cluster.server(0), "db/user", "alice");
     set(cluster.server(0), "password", SECRET);
     let last = format!(" to {} ", set(cluster.server(0), "password", "rotated"));
     eventually("both have backed it up", || {
@@ -200,17 +202,37 @@ fn status_names_the_backup_of_a_removed_machine() {
     });
     cluster.machine("remove", 1, 0).unwrap();
     cluster.kill(1);
-    home.run(&format!("erase /password -u {url}"));
     let status = format!("status -u {url}");
+
+    // Of these keys, its series has only a value that is still current.
+    set(cluster.server(0), "db/token", "first");
+    set(cluster.server(0), "db/token", "second");
+    home.run(&format!("erase /db/ --prefix -u {url}"));
+    until_condition(cluster.server(0), "node1", "backup-not-cleaned");
+    let printed = home.run(&status);
+    assert!(printed.contains("has none of the erased values"), "{printed}");
+
+    home.run(&format!("erase /password -u {url}"));
     home.until(&status, "is the backup of a removed machine; delete it");
     let left = with_secret(&place).remove(0);
     let series = left.ancestors().nth(2).unwrap();
     home.until(&status, &format!("backup not clean: {} is", series.display()));
-    let printed = home.run(&status);
-    assert!(printed.contains("a backup may keep erased values"), "{printed}");
+    until_condition(cluster.server(0), "node1", "not-erased");
     home.run("backup erase place");
     home.until(&status, "done, backup clean");
     assert!(with_secret(&place).is_empty());
+
+    // The value that it was left with is erased too.
+    set(cluster.server(0), "password", "rotated again");
+    home.run(&format!("erase /password -u {url}"));
+    until_condition(cluster.server(0), "node1", "not-erased");
+    home.run("backup erase place");
+    home.until(&status, "done, backup clean");
+
+    // From then on, it has only placeholders for this key.
+    set(cluster.server(0), "password", "rotated once more");
+    home.run(&format!("erase /password -u {url}"));
+    until_condition(cluster.server(0), "node1", "backup-not-cleaned");
 }
 
 #[test]
@@ -268,7 +290,8 @@ fn plain_backup_of_a_machine_that_encrypts_gets_a_warning() {
 fn read_only_directory_is_backed_up() {
     let mut home = Home::new(false);
     home.start("").stop("-TERM");
-    let chmod = |mode| Command::new("chmod").args(["-R", mode]).arg(home.path("data")).status();
+    let data = home.path("data");
+    let chmod = |mode| Command::new("chmod").args(["-R", mode]).arg(&data).status();
     assert!(chmod("a-w").unwrap().success());
     home.obeys_permissions = true;
     let output = home.command("backup make copy -d data").output().unwrap();
