@@ -18,7 +18,9 @@ impl Upkeep {
     pub(super) fn check_reach(&self, place: &Place, current: &Current) -> Result<(), BackupError> {
         let file = place.reach_file();
         let mut reach = current.expected_reach;
-        if file.reach().is_none_or(|recorded| recorded < reach) {
+        // An earlier series does not make up for what the current one has given up.
+        let is_shortened = current.listing.start > Index(0);
+        if !is_shortened && file.reach().is_none_or(|recorded| recorded < reach) {
             for (_, listing) in self.earlier_series(place)? {
                 reach = reach.min(listing.reach().unwrap_or(reach));
             }
