@@ -185,7 +185,7 @@ pub struct BackupFacts {
     /// Why the newest state cannot be restored.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unusable: Option<String>,
-    /// Why earlier states cannot be.
+    /// Why earlier states cannot be. A remedy may follow a semicolon.
     #[serde(skip)]
     pub damage: Option<String>,
     /// Why it cannot be checked, repaired or shortened.

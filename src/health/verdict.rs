@@ -257,11 +257,9 @@ impl Verdict<'_> {
             self.add(Code::BackupUnusable, facts, "run etcd backup verify");
         }
         if let Some(damage) = &backup.damage {
-            self.add(
-                Code::BackupDamaged,
-                format!("backup {damage}"),
-                "see \"The backup is damaged\" in the runbooks",
-            );
+            let runbook = "see \"The backup is damaged\" in the runbooks";
+            let (facts, remedy) = damage.split_once("; ").unwrap_or((damage.as_str(), runbook));
+            self.add(Code::BackupDamaged, format!("backup {facts}"), remedy);
         }
         if let Some(why) = &backup.failure {
             let facts = format!("cannot check, repair or shorten the backup: {why}");

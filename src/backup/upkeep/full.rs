@@ -48,6 +48,7 @@ impl Upkeep {
         if let Some((series, listing)) = self.earlier_series(place)?.first()
             && self.verified_run(&current)?.is_some_and(|run| self.supersedes(&run, listing))
         {
+            self.has_given_up_history = true;
             return remove_series(series).map(|()| true);
         }
         match self.add_newer_chain(&mut current) {
@@ -67,6 +68,7 @@ impl Upkeep {
             return self.remove_spare_base(series, &listing);
         }
         let Some(start) = remove_oldest_history(series, &listing)? else { return Ok(false) };
+        self.has_given_up_history = true;
         tracing::warn!(
             "the destination of the backup is full: {} now begins at command {start}, in spite of --backup-retain",
             series.location

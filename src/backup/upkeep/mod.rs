@@ -71,6 +71,8 @@ struct Upkeep {
     claim: Option<Claim>,
     /// The last command of the machine when that claim was new.
     first_goal: Index,
+    /// Whether a full destination has cost history since the backup last had its whole reach.
+    has_given_up_history: bool,
     /// What was found in the series of removed machines.
     remains: BTreeMap<Series, Remains>,
     /// The logged times at which earlier series end, by their directories.
@@ -109,6 +111,7 @@ impl BackupTask {
             ages: AgeClock::new(age, reached),
             claim: None,
             first_goal: Index(0),
+            has_given_up_history: false,
             remains: BTreeMap::new(),
             ends: BTreeMap::new(),
             next_round: Instant::now(),

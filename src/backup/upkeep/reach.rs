@@ -15,7 +15,11 @@ use crate::backup::task::Place;
 
 impl Upkeep {
     /// Compares the reach of the machine's series with the recorded one, and publishes a loss.
-    pub(super) fn check_reach(&self, place: &Place, current: &Current) -> Result<(), BackupError> {
+    pub(super) fn check_reach(
+        &mut self,
+        place: &Place,
+        current: &Current,
+    ) -> Result<(), BackupError> {
         let file = place.reach_file();
         let mut reach = current.expected_reach;
         // An earlier series does not make up for what the current one has given up.
@@ -27,9 +31,13 @@ impl Upkeep {
         }
 
         let recorded = file.reach().unwrap_or(reach);
-        let loss = (reach > recorded).then(|| {
-            format!("lacks history before {reach}: its destination was full, or files were deleted")
-        });
+        let cause = if self.has_given_up_history {
+            "its destination is too small; enlarge that, or lower --backup-retain"
+        } else {
+            "its destination was full, or files were deleted"
+        };
+        let loss = (reach > recorded).then(|| format!("lacks history before {reach}: {cause}"));
+        self.has_given_up_history &= loss.is_some();
         self.task.shared.facts().checked.loss = loss;
         Ok(file.update(recorded, place.mount.as_ref())?)
     }

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use super::home::{Home, SECRET, files, get, random_value, set, with_secret};
+use crate::support::conditions::until_condition;
 use crate::support::small_disk::SmallDisk;
 use crate::support::{Server, eventually};
 
@@ -117,10 +118,32 @@ fn full_destination_gives_up_history_only_with_a_retention() {
     let server = home.start(&format!("{SMALL} --backup-retain 90d"));
     overwrite(&home, &server, 10 << 20);
     home.back_up(&server, "last", "y");
-    home.until("status -d data", "its destination was full");
     server.kill();
     let restored = home.restored("newest", "");
     assert_eq!([get(&restored, "first"), get(&restored, "last")], ["x", "y"]);
+}
+
+#[test]
+#[ignore = "slow_machine: needs root"]
+fn destination_that_is_too_small_for_the_retention_is_reported() {
+    for has_earlier_series in [false, true] {
+        let home = Home::new(false);
+        let _disk = mount(&home, "place", 8 << 20);
+        let flags = format!("{SMALL} --backup-retain 30d");
+        if has_earlier_series {
+            home.back_up(&home.start(&flags), "first", "x");
+            fs::write(home.series().join("writer"), "closed").unwrap();
+        }
+        let server = home.start(&flags);
+        eventually("the reach is recorded", || home.path("data/backup.json").exists());
+        overwrite(&home, &server, 10 << 20);
+
+        let condition = until_condition(&server, "data", "backup-damaged");
+        let facts = condition["facts"].as_str().unwrap();
+        assert!(facts.starts_with("backup lacks history before #"), "{facts}");
+        assert!(facts.ends_with(": its destination is too small"), "{facts}");
+        assert_eq!(condition["remedy"], "enlarge that, or lower --backup-retain");
+    }
 }
 
 #[test]
