@@ -38,6 +38,9 @@ const SMALL_UPLOAD_BYTES: u64 = 512 << 10;
 /// The codes with which servers refuse an object for lack of space. The library shows them only as text.
 const FULL: [&str; 3] = ["StorageFull", "QuotaExceeded", "507 Insufficient Storage"];
 
+/// The same for a request that they do not implement.
+const NOT_IMPLEMENTED: [&str; 2] = ["NotImplemented", "501 Not Implemented"];
+
 /// A bucket with backups.
 #[derive(Debug)]
 pub(super) struct Bucket {
@@ -142,6 +145,13 @@ pub(super) fn reason(error: &Error) -> String {
     cause.to_string().chars().take(MAX_MESSAGE_CHARS).collect()
 }
 
+/// Returns whether the server lacks a request, or the settings of the client say so.
+fn is_not_implemented(error: &Error) -> bool {
+    let text = error.to_string();
+    matches!(error, Error::NotImplemented { .. })
+        || NOT_IMPLEMENTED.iter().any(|code| text.contains(code))
+}
+
 fn name_of(path: &Path) -> String {
     path.filename().unwrap_or_default().to_owned()
 }
@@ -177,6 +187,12 @@ impl BackupStore for Bucket {
                     Error::AlreadyExists { .. } | Error::Precondition { .. } | Error::NotModified { .. },
                 ..
             }) => hash_of(|sink| self.read(name, sink))? == hash_of_file(file)?,
+            Err(BackupError::Bucket { url, error }) if is_not_implemented(&error) => {
+                let reason = reason(&error);
+                return Err(BackupError::Setting(format!(
+                    "{url} lacks conditional writes (If-None-Match), which a backup needs: {reason}"
+                )));
+            }
             stored => return stored,
         };
         let name = || format!("{}/{name}", self.url).into();
@@ -211,5 +227,19 @@ impl BackupStore for Bucket {
             Err(error) if error.is_missing() => Ok(()),
             removed => removed,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn missing_request_is_told_from_a_failure_of_the_server() {
+        let is_missing =
+            |text: &str| is_not_implemented(&Error::Generic { store: "S3", source: text.into() });
+        assert!(is_missing("Server returned non-2xx status code: 501 Not Implemented: "));
+        assert!(is_missing("400 Bad Request: <Error><Code>NotImplemented</Code></Error>"));
+        assert!(!is_missing("Server returned non-2xx status code: 503 Service Unavailable: "));
     }
 }

@@ -35,7 +35,7 @@ pub enum BackupError {
         /// The error, with all its causes.
         error: object_store::Error,
     },
-    /// The URL of a bucket, or a variable of the environment, is invalid.
+    /// The URL of a bucket, or a variable of the environment, is invalid, or names a provider that cannot be used.
     #[error("{0}")]
     Setting(String),
     /// The destination was on a file system at this mount point.

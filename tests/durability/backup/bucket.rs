@@ -283,6 +283,7 @@ fn no_setting_of_a_bucket_ends_the_machine() {
             "AWS_ENDPOINT must be a URL",
         ),
         ("AWS_SESSION_TOKEN", "two\nlines", "AWS_SESSION_TOKEN must be one word"),
+        ("AWS_CONDITIONAL_PUT", "disabled", "s3://backups lacks conditional writes"),
     ] {
         let dir = TempDir::new().unwrap();
         let mut command =
