@@ -2201,7 +2201,7 @@ components:
       content:
         text/plain: {schema: {type: string}}
     NoSpace:
-      description: The disk is nearly full, the data limit is reached, or a quota would be exceeded.
+      description: The disk of the leader is nearly full, the data limit is reached, or a quota would be exceeded.
       headers:
         X-Etcd-Error: {$ref: '#/components/headers/X-Etcd-Error'}
         X-Etcd-Hint: {$ref: '#/components/headers/X-Etcd-Hint'}
@@ -2556,6 +2556,7 @@ components:
         harms: {type: object, additionalProperties: {type: string}, description: What each of its hazards may cause.}
         lostAfter: {$ref: '#/components/schemas/Count', description: 'With `lost`, the revision before the restore.'}
         source: {$ref: '#/components/schemas/Source'}
+        refusal: {type: string, description: 'The error that applying it would get, for lack of permission or of room.'}
     Source:
       type: object
       description: On a mirror, the etcd that a plan is for.
