@@ -160,10 +160,10 @@ impl Past {
         };
         hold.release(Hold::BASE_BYTES - CHUNK_BYTES);
         Ok(PastEvents {
+            upto,
             hold,
             gaps,
             oldest,
-            upto,
             ..PastEvents::new(reader, query, end, (newest, applied))
         })
     }

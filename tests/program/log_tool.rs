@@ -243,10 +243,10 @@ fn checkpoint_proves_that_its_entries_are_committed() {
     assert!(tool(&["show"], dir.path()).contains("set /late"));
 
     // An entry that a checkpoint has and the log lacks is lost.
-    let lost = LogId { index: last.index.next(), ..last };
-    store.write(&Checkpoint { applied: Some(lost), ..checkpoint }).unwrap();
+    let beyond = LogId { index: last.index.next(), ..last };
+    store.write(&Checkpoint { applied: Some(beyond), ..checkpoint }).unwrap();
     let error = refused(&["log", "verify"], dir.path());
-    assert!(error.contains(&format!("but the log ends before {}", lost.index)), "{error}");
+    assert!(error.contains(&format!("but the log ends before {}", beyond.index)), "{error}");
 }
 
 #[test]

@@ -17,7 +17,7 @@
 
 use std::convert::Infallible;
 use std::ffi::{OsStr, OsString};
-use std::pin::pin;
+use std::pin::Pin;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
@@ -97,7 +97,7 @@ impl Registration {
     ) -> Result<u8, KeyError> {
         // Without another machine, the key would expire with the one in use.
         client.learn_machines().await;
-        self.run_beside(self.keep_alive(client, sent), signals).await
+        self.run_beside(Box::pin(self.keep_alive(client, sent)), signals).await
     }
 
     /// Runs the command, and keeps the key from the first success of `check` until the command ends.
@@ -126,7 +126,7 @@ impl Registration {
             }
             self.keep_alive(client, sent).await
         };
-        let ended = self.run_beside(announcing, signals).await;
+        let ended = self.run_beside(Box::pin(announcing), signals).await;
         if is_announced {
             self.delete(client).await;
         }
@@ -136,13 +136,12 @@ impl Registration {
     /// Runs the command to its end, beside the work for its key.
     async fn run_beside(
         &self,
-        work: impl Future<Output = Infallible>,
+        mut work: Pin<Box<impl Future<Output = Infallible>>>,
         signals: &mut Signals,
     ) -> Result<u8, KeyError> {
         let grace = self.interval();
         let guarded = Guarded { words: &self.command, variables: &[], grace, deadline: None };
         let mut guard = Guard::start(guarded).await?;
-        let mut work = pin!(work);
         loop {
             tokio::select! {
                 outcome = guard.wait() => match outcome? {
