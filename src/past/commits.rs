@@ -40,7 +40,9 @@ pub enum CommitsError {
     #[error("the bookmark {0} is not in the history of this cluster")]
     UnknownBookmark(Bookmark),
     /// Retention has deleted the next commits.
-    #[error("the commits after the bookmark {0} are no longer kept")]
+    #[error(
+        "the commits after the bookmark {0} are no longer kept; begin without a bookmark, and with the start \"oldest\""
+    )]
     Gone(Bookmark),
     /// The machine has joined recently.
     #[error("this machine is still fetching the earlier log")]
