@@ -268,6 +268,16 @@ impl Scattered {
         self.wait_for_descendants();
     }
 
+    /// Checks that nothing is left when the holder has exited after a signal.
+    fn assert_ends_after(mut self, name: &str, target: &str, status: i32) {
+        assert!(Command::new("kill").args([name, "--", target]).status().unwrap().success());
+        assert_eq!(self.holder.wait().unwrap().code(), Some(status));
+        for process in &self.descendants {
+            assert!(!process.exists(), "{}", process.display());
+        }
+        assert_eq!(self.server.get("/v1/keys/lock").status, 404);
+    }
+
     fn wait_for_descendants(&self) {
         for process in &self.descendants {
             until_ended(process);
@@ -304,6 +314,26 @@ fn all_descendants_end_with_a_killed_holder_without_a_terminal() {
 #[test]
 fn all_descendants_end_with_a_killed_holder_on_a_terminal() {
     Scattered::start(terminal(), "4").assert_ends_with_the_group_of_its_holder();
+}
+
+#[test]
+fn all_descendants_end_with_a_holder_that_is_asked_to_end() {
+    for input in [Stdio::null(), terminal()] {
+        let job = Scattered::start(input, "4");
+        let holder = job.holder.id().to_string();
+        job.assert_ends_after("-TERM", &holder, 143);
+    }
+}
+
+/// As with Ctrl-C, the signal reaches the holder and the command at once.
+#[test]
+fn all_descendants_end_after_a_signal_for_the_group_on_a_terminal() {
+    let job = Scattered::start(terminal(), "4");
+    let index = || job.server.get("/v1/keys/lock").number("x-etcd-index");
+    let first = index();
+    eventually("the holder has finished its start, and renews the lock", || index() > first);
+    let group = format!("-{}", job.holder.id());
+    job.assert_ends_after("-TERM", &group, 143);
 }
 
 #[test]

@@ -2,6 +2,7 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io::{BufRead as _, BufReader, Write as _};
+use std::path::Path;
 use std::process::{Child, Stdio};
 
 use serde_json::Value;
@@ -109,6 +110,23 @@ fn signals_reach_the_command() {
     let _input = running.stdin.take();
     signal(running.id(), "-TERM");
     assert_eq!(running.wait().unwrap().code(), Some(9));
+    assert_eq!(server.get(KEY).status, 404);
+}
+
+/// `timeout` has a process group of its own, which the signal does not reach.
+#[test]
+fn all_descendants_end_after_a_signal_that_asks_to_end() {
+    let dir = TempDir::new().unwrap();
+    let server = Server::start(dir.path());
+    let script = "timeout 60 sh -c 'echo $$; exec sleep 60'; true";
+    let mut command = etcd(&["register", "/service", "x", "-u", &server.url]);
+    command.args(["--", "sh", "-c", script]).stdin(Stdio::null());
+    let mut running = command.spawn().unwrap();
+    let id = BufReader::new(running.stdout.as_mut().unwrap()).lines().next().unwrap().unwrap();
+
+    signal(running.id(), "-TERM");
+    assert_eq!(running.wait().unwrap().code(), Some(143));
+    assert!(!Path::new("/proc").join(id).exists());
     assert_eq!(server.get(KEY).status, 404);
 }
 

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! holder ◀── channel ──▶ guard ─▶ command ─▶ its descendants
-//!                          ├─ the holder orders it: the lock is lost
+//!                          ├─ the holder orders it
 //!                          ├─ the channel closes: the holder was killed     ─▶ TERM, and then KILL
 //!                          └─ the deadline passes: the holder is stopped
 //! ```
@@ -13,6 +13,7 @@
 //!
 //! The guard is not in the process group of the holder, so a signal for that group does not reach it. A holder that
 //! has seen its command exit kills the guard before the channel closes. What the command has left running then stays.
+//! But if a signal has asked the holder to end, it first orders the end of the job, as it does when its lock is lost.
 //!
 //! This file is the holder's side, and `program` is the guard's.
 //!
@@ -74,6 +75,8 @@ pub(super) struct Guard {
     channel: Channel,
     /// The process of the command, if it can be recognised.
     command: Option<Identity>,
+    /// Whether a signal that asks to end was passed on.
+    is_asked_to_end: bool,
 }
 
 impl Guard {
@@ -109,7 +112,16 @@ impl Guard {
 
     /// Passes a signal on that the holder has received.
     pub(super) async fn pass_on(&mut self, signal: Signal) {
+        self.is_asked_to_end |=
+            matches!(signal, Signal::TERM | Signal::INT | Signal::QUIT | Signal::HUP);
         self.send(Order::PassOn { signal: signal.as_raw() }).await;
+    }
+
+    /// Returns whether a signal has asked the job to end. Nothing of it may then outlast the command.
+    ///
+    /// A terminal signals the holder and the command at once, so pass signals on before you take an [`Outcome`].
+    pub(super) fn is_asked_to_end(&self) -> bool {
+        self.is_asked_to_end
     }
 
     /// Ends the command and its descendants: with TERM, and at this time with KILL.
@@ -146,7 +158,7 @@ impl Guard {
         let mut command = Command::new(own_program()?);
         command.arg0("etcd").arg(ARGUMENT).envs(variables.iter().copied()).stdin(other_end);
         let (process, _) = spawn(&mut command)?;
-        Ok(Self { process, channel, command: None })
+        Ok(Self { process, channel, command: None, is_asked_to_end: false })
     }
 
     async fn send(&mut self, order: Order) {

@@ -155,25 +155,26 @@ async fn run(client: &mut Client, held: &Held<'_>, signals: &mut Signals) -> Res
     let lost = |why| KeyError::LockLost { key: lock.key.clone(), why };
     let mut renewals = held.until.subscribe();
     let mut renewing = pin!(renew(client, held));
-    let why = loop {
+    let ended = loop {
         let until = *renewals.borrow_and_update();
         guard.move_deadline(lock.deadline(until)).await;
         tokio::select! {
             biased;
             _ = renewals.changed() => {}
+            signal = signals.next() => guard.pass_on(signal).await,
             outcome = guard.wait() => match outcome? {
+                Outcome::Exited(status) if guard.is_asked_to_end() => break Ok(status),
                 Outcome::Exited(status) => return Ok(status),
                 Outcome::Ended => return Err(lost(NOT_RENEWED.to_owned())),
             },
-            signal = signals.next() => guard.pass_on(signal).await,
-            () = sleep_until(until - grace) => break NOT_RENEWED.to_owned(),
-            why = &mut renewing => break why,
+            () = sleep_until(until - grace) => break Err(lost(NOT_RENEWED.to_owned())),
+            why = &mut renewing => break Err(lost(why)),
         }
     };
-    // If the key belongs to another client already, each moment counts.
+    // The lock is no longer renewed. If the key belongs to another client already, each moment counts.
     let kill_at = (*held.until.borrow() - grace / 5).min(Instant::now() + grace);
     guard.end(kill_at).await?;
-    Err(lost(why))
+    ended
 }
 
 /// Renews the lock for as long as it is held. Returns why it is lost. Logs the first of a series of failures.

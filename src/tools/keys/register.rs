@@ -142,16 +142,21 @@ impl Registration {
         let grace = self.interval();
         let guarded = Guarded { words: &self.command, variables: &[], grace, deadline: None };
         let mut guard = Guard::start(guarded).await?;
-        loop {
+        let status = loop {
             tokio::select! {
+                biased;
+                signal = signals.next() => guard.pass_on(signal).await,
                 outcome = guard.wait() => match outcome? {
-                    Outcome::Exited(status) => return Ok(status),
+                    Outcome::Exited(status) => break status,
                     Outcome::Ended => unreachable!("the job has no deadline, and no order ends it"),
                 },
-                signal = signals.next() => guard.pass_on(signal).await,
                 never = &mut work => match never {},
             }
+        };
+        if guard.is_asked_to_end() {
+            guard.end(Instant::now() + grace).await?;
         }
+        Ok(status)
     }
 
     /// Renews the key for ever. A series of failures of one kind is logged at its start and at its end.
