@@ -90,7 +90,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "the disk of {{ $labels.instance }} is nearly full: it rejects writes if it leads, and stops once its log has no space"
-          todo: "Free some space, or restart the machine with a lower --retain. Writes are accepted again automatically."
+          todo: "Free some space, or enlarge the volume. If the history fills it, restart the machine with a lower --retain. Writes are accepted again automatically."
           runbook: docs/runbooks.md#the-disk-is-full
 
       - alert: EtcdDiskStalled

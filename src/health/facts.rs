@@ -114,7 +114,10 @@ pub(crate) struct DiskForData {
     pub(crate) needed: u64,
     /// The part of that which an empty store would need too.
     pub(crate) fixed: u64,
+    /// Its own files and the free space, less the reserve.
     pub(crate) available: u64,
+    /// Whether `--retain` is set, and history takes a part of that space.
+    pub(crate) retains_history: bool,
 }
 
 /// Another member, and what is wrong with it.

@@ -54,9 +54,23 @@ fn full_disk_says_what_becomes_of_requests() {
 }
 
 #[test]
+fn lower_retention_is_advised_only_if_that_makes_room() {
+    let of = |retains_history| {
+        let disk_for_data =
+            Some(DiskForData { needed: 500, fixed: 100, available: 0, retains_history });
+        let full_disk = Some(FullDisk::ForwardsWrites);
+        texts(&Facts { full_disk, disk_for_data, ..Facts::default() }).join("\n")
+    };
+    assert!(of(true).contains("restart the machine with a lower --retain"));
+    assert!(!of(false).contains("--retain"));
+    assert!(of(false).contains("it needs about 500 B of disk and has 0 B outside the reserve"));
+}
+
+#[test]
 fn deleting_keys_is_advised_only_if_that_makes_room() {
     let remedy = |available| {
-        let disk_for_data = Some(DiskForData { needed: 500, fixed: 100, available });
+        let disk_for_data =
+            Some(DiskForData { needed: 500, fixed: 100, available, retains_history: false });
         conditions(&Facts { disk_for_data, ..Facts::default() }).remove(0).remedy
     };
     assert_eq!(remedy(101), "enlarge the volume, or delete keys");

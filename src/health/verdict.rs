@@ -150,13 +150,14 @@ impl Verdict<'_> {
             );
         }
         if let Some(full_disk) = facts.full_disk {
-            self.add(
-                Code::DiskFull,
-                full_disk.text(),
-                "free some space, or restart the machine with a lower --retain",
-            );
+            let remedy = if facts.disk_for_data.is_some_and(|disk| disk.retains_history) {
+                "free some space, or restart the machine with a lower --retain"
+            } else {
+                "free some space, or enlarge the volume"
+            };
+            self.add(Code::DiskFull, full_disk.text(), remedy);
         }
-        if let Some(DiskForData { needed, fixed, available }) = facts.disk_for_data
+        if let Some(DiskForData { needed, fixed, available, .. }) = facts.disk_for_data
             && needed > available
         {
             let (subject, remedy) = if fixed < available {
@@ -168,7 +169,7 @@ impl Verdict<'_> {
             self.add(
                 Code::DataOutgrowsDisk,
                 format!(
-                    "{subject} needs about {} of disk and has {}",
+                    "{subject} needs about {} of disk and has {} outside the reserve",
                     ByteSize(needed),
                     ByteSize(available)
                 ),

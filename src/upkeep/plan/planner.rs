@@ -91,6 +91,7 @@ pub(crate) fn plan_trim(settings: &Settings, has: &Inventory) -> TrimPlan {
             needed: space.need_of_data(),
             fixed: space.fixed,
             available: space.ceiling,
+            retains_history: settings.retain.is_some() && !has.sealed.is_empty(),
         },
         carryover,
     }
