@@ -36,10 +36,20 @@ impl Upkeep {
         } else {
             "its destination was full, or files were deleted"
         };
-        let loss = (reach > recorded).then(|| format!("lacks history before {reach}: {cause}"));
+        let loss = (reach > recorded)
+            .then(|| format!("{}: {cause}", lacking_text(reach, current.expected_reach)));
         self.has_given_up_history &= loss.is_some();
         self.task.shared.facts().checked.loss = loss;
         Ok(file.update(recorded, place.mount.as_ref())?)
+    }
+}
+
+/// Says what all series together lack. It also names the reach of the current one, which the status shows.
+fn lacking_text(of_all: Index, of_current: Index) -> String {
+    if of_all < of_current {
+        format!("lacks history before {of_current} (an earlier series begins at {of_all})")
+    } else {
+        format!("lacks history before {of_all}")
     }
 }
 
@@ -49,4 +59,18 @@ pub(super) fn release_history(place: &Place, before: Index) -> Result<(), Backup
     let file = place.reach_file();
     let reach = before.max(file.reach().unwrap_or_default());
     Ok(file.update(reach, place.mount.as_ref())?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn loss_names_the_reach_that_the_status_shows() {
+        assert_eq!(lacking_text(Index(194), Index(194)), "lacks history before #194");
+        assert_eq!(
+            lacking_text(Index(130), Index(194)),
+            "lacks history before #194 (an earlier series begins at #130)"
+        );
+    }
 }

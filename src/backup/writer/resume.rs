@@ -13,12 +13,12 @@ use super::{Boundary, Writer};
 use crate::backup::BackupError;
 use crate::backup::layout::Series;
 use crate::backup::listing::{Base, Listing, Part};
-use crate::backup::record::Finding;
+use crate::backup::record::{Finding, Mark};
 use crate::backup::series::StoredSeries;
 use crate::backup::shared::Claim;
 use crate::backup::source::{BackupSource, name_of};
 use crate::backup::task::BackupTask;
-use crate::storage::checkpoint::read_position;
+use crate::storage::checkpoint::{CheckpointFile, read_last_entry, read_position};
 
 /// By how much a destination may round the time of a file down.
 const TIME_RESOLUTION: Duration = Duration::from_secs(2);
@@ -124,7 +124,10 @@ fn end_of(
 ) -> Result<Continuation, BackupError> {
     let last = part.last;
     let Some(own) = source.mark_of(last)? else {
-        return Ok(Err(if last <= source.before() { Ending::Gap } else { Ending::OtherHistory }));
+        if last <= source.before() {
+            return end_before_log(source, series, part);
+        }
+        return Ok(Err(Ending::OtherHistory));
     };
     let after_command = own.id.index.next();
     let Some(extent) = series.extent(part)? else {
@@ -146,6 +149,33 @@ fn end_of(
         return Ok(Err(Ending::OtherHistory));
     }
     Ok(Ok(Boundary { last, next: extent.entries.end }))
+}
+
+/// The same for a part whose last command the log has dropped. The retention may delete all that is backed up, and
+/// then the checkpoint that the log continues has the mark.
+fn end_before_log(
+    source: &BackupSource,
+    series: &StoredSeries,
+    part: &Part,
+) -> Result<Continuation, BackupError> {
+    let mut checkpoints = source.usable_checkpoints()?;
+    checkpoints.retain(|file| file.index == part.last);
+    if checkpoints.is_empty() {
+        return Ok(Err(Ending::Gap));
+    }
+    let Some(extent) = series.extent(part)? else { return Ok(Err(Ending::Gap)) };
+    let next = extent.entries.end;
+    let is_continued = next == extent.last.id.index.next()
+        && next >= source.log.first()
+        && checkpoints.iter().any(|file| mark_of_checkpoint(file) == Some(extent.last));
+    Ok(if is_continued { Ok(Boundary { last: part.last, next }) } else { Err(Ending::Gap) })
+}
+
+/// Returns the last entry and the time of a checkpoint, if it can be read.
+fn mark_of_checkpoint(file: &CheckpointFile) -> Option<Mark> {
+    let id = read_last_entry(&file.path).ok()??;
+    let (_, position) = read_position(&file.path).ok()?;
+    Some(Mark { id, time: position.time })
 }
 
 /// The same for a series that has nothing but its first base.

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use super::home::{BASES, Home, SHORT_HISTORY, flip_bit, get, set};
+use super::home::{BASES, Home, SHORT_HISTORY, files, flip_bit, get, index_of, random_value, set};
 use crate::support::conditions::until_condition;
 use crate::support::eventually;
 
@@ -48,6 +48,34 @@ fn damaged_and_missing_files_are_written_again() {
         home.until("status -d data", "restores back to #1 ");
         assert_eq!(get(&home.restored("restored", "--at 3"), "a"), "0");
     }
+}
+
+#[test]
+#[ignore = "slow_machine"]
+fn series_is_continued_if_the_log_begins_directly_after_it() {
+    for home in Home::plain_and_encrypted() {
+        // Each of these values fills a sealed file, and only the newest file is kept.
+        let mut server = home.start(SHORT_HISTORY);
+        let first = home.back_up(&server, "filler", &random_value(30_000));
+        eventually("it has a checkpoint", || has_checkpoint(&home, first));
+        let last = home.back_up(&server, "filler", &random_value(30_000));
+        server.wait_for_log(&format!("dropped history up to command #{first}:"));
+        server.kill();
+
+        let mut server = home.start_with(SHORT_HISTORY);
+        set(&server, "filler", &random_value(30_000));
+        server.wait_for_log(&format!("dropped history up to command #{last}:"));
+        server.kill();
+
+        home.back_up(&home.start(SHORT_HISTORY), "a", "later");
+        assert_eq!(home.run("backup list place").lines().count(), 2);
+        home.run("backup verify place -i key");
+        assert_eq!(get(&home.restored("restored", ""), "a"), "later");
+    }
+}
+
+fn has_checkpoint(home: &Home, command: u64) -> bool {
+    files(&home.path("data/checkpoints")).iter().any(|file| index_of(file) == Some(command))
 }
 
 #[test]
