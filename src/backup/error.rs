@@ -45,7 +45,9 @@ pub enum BackupError {
     #[error("the destination is full: {0}")]
     Full(String),
     /// It stays full. A checkpoint has this size.
-    #[error("the destination is full, and nothing may be deleted there; a checkpoint needs {0}")]
+    #[error(
+        "the destination is full, and nothing may be deleted there; enlarge it, since a checkpoint needs {0}"
+    )]
     NoRoom(bytesize::ByteSize),
     /// Another process writes to this backup.
     #[error("{0} exists with other content: another process writes to this backup")]
@@ -106,13 +108,13 @@ pub enum BackupError {
     #[error("{0}; delete that file")]
     Unerasable(String),
     /// A series may have erased values, and has no machine that removes them.
-    #[error("{0} is the backup of a removed machine; delete it, or run etcd backup erase")]
-    OfRemoved(String),
+    #[error("{0} is the backup of a removed machine; delete it, or run etcd backup erase {1}")]
+    OfRemoved(String, String),
     /// Such a series was searched, and has none.
     #[error(
-        "{0} is the backup of a removed machine, and has none of the erased values; delete it, or run etcd backup erase"
+        "{0} is the backup of a removed machine, and has none of the erased values; delete it, or run etcd backup erase {1}"
     )]
-    OfRemovedWithoutValues(String),
+    OfRemovedWithoutValues(String, String),
     /// The series of an earlier cluster may have erased values.
     #[error(
         "{0} has the backups of the cluster that this one replaces; delete it once that is gone for good"
@@ -140,7 +142,10 @@ impl BackupError {
     /// Returns whether it is an obstacle to cleaning that later erasures meet again, however often an operator
     /// cleans the series.
     pub(super) fn is_recurring_obstacle(&self) -> bool {
-        matches!(self, Self::Encrypted { is_retention: true, .. } | Self::OfRemovedWithoutValues(_))
+        matches!(
+            self,
+            Self::Encrypted { is_retention: true, .. } | Self::OfRemovedWithoutValues(..)
+        )
     }
 
     /// Returns whether the disk cannot read the file with a name.

@@ -107,6 +107,8 @@ impl StoredSeries {
         if self.read_text_strictly(WRITER)? == token {
             Ok(())
         } else {
+            // A bare mount point looks like an emptied destination.
+            self.writable()?;
             Err(BackupError::Replaced(self.location.clone()))
         }
     }

@@ -134,10 +134,11 @@ impl Upkeep {
             let remains = self.remains.entry(name).or_default();
             let current_value = |key: &KeyPath| self.cluster.value(key);
             let location = series.location.clone();
+            let url = self.settings.url.to_string();
             if remains.has_erased_values(series, &pending, &current_value, pauses)? {
-                return Err(BackupError::OfRemoved(location));
+                return Err(BackupError::OfRemoved(location, url));
             }
-            return Err(BackupError::OfRemovedWithoutValues(location));
+            return Err(BackupError::OfRemovedWithoutValues(location, url));
         }
 
         let current = self.claim.as_ref().map_or(name, |claim| claim.series);

@@ -51,9 +51,12 @@ pub enum BackupCommandError {
     /// The response of the machine is malformed.
     #[error("cannot read the response")]
     Response(#[from] serde_json::Error),
-    /// Some of the backups are damaged or cannot be read: their number, and the total.
+    /// Some of the backups are damaged: their number, and the total.
     #[error("{0} of {1} backups are damaged")]
     Invalid(usize, usize),
+    /// No backup was found damaged, but some cannot be read to their end: their number, and the total.
+    #[error("{0} of {1} backups could not be verified")]
+    NotVerified(usize, usize),
     /// Some of the backups may still have erased values: their number, and the total.
     #[error("{0} of {1} backups are not clean")]
     NotClean(usize, usize),

@@ -17,7 +17,7 @@ use crate::util::error_chain::ErrorChain;
 ///
 /// # Errors
 ///
-/// If a backup is damaged. The others are verified too.
+/// If a backup is damaged, or cannot be read. The others are verified too.
 pub fn verify_all(
     from: &BackupUrl,
     identities: &Identities,
@@ -25,7 +25,8 @@ pub fn verify_all(
 ) -> Result<(), BackupCommandError> {
     let drafts = private_dir()?;
     let all = Found::all(from, identities, drafts.path())?;
-    let mut bad = 0;
+    let mut damaged = 0;
+    let mut unverified = 0;
     for found in &all {
         writeln!(out, "{}:", found.series.location)?;
         let verified = found.read(verify);
@@ -36,14 +37,22 @@ pub fn verify_all(
             Err(error) => {
                 let is_unreadable =
                     matches!(error, ToolError::Backup(BackupError::Unreadable { .. }));
-                let verdict =
-                    if is_damage(&error) && !is_unreadable { "damaged" } else { "not verified" };
+                let verdict = if is_damage(&error) && !is_unreadable {
+                    damaged += 1;
+                    "damaged"
+                } else {
+                    unverified += 1;
+                    "not verified"
+                };
                 writeln!(out, "{verdict}: {}", ErrorChain(&error))?;
-                bad += 1;
             }
         }
     }
-    if bad > 0 { Err(BackupCommandError::Invalid(bad, all.len())) } else { Ok(()) }
+    match (damaged, unverified) {
+        (0, 0) => Ok(()),
+        (0, _) => Err(BackupCommandError::NotVerified(unverified, all.len())),
+        _ => Err(BackupCommandError::Invalid(damaged, all.len())),
+    }
 }
 
 fn verify(found: &Found) -> Result<Verification, ToolError> {

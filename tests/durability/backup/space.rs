@@ -112,6 +112,7 @@ fn full_destination_gives_up_history_only_with_a_retention() {
         set(&server, "filler", &random_value(VALUE_BYTES));
     }
     home.until("status -d data", "the destination is full, and nothing may be deleted");
+    home.until("status -d data", "enlarge it, since a checkpoint needs ");
     server.kill();
     assert_eq!(get(&home.restored("oldest", "--at 3"), "first"), "x");
 
@@ -181,7 +182,8 @@ fn bare_mount_point_is_never_written_to() {
     drop(mounted);
     set(&server, "a", "unmounted");
     home.until("status -d data", "/place is not mounted");
-    server.kill();
+    let (_, lines) = server.stop("-TERM");
+    assert!(!lines.iter().any(|line| line.contains("emptied or replaced")), "{lines:?}");
     let refused = home.try_run("backup make place -d data").unwrap_err();
     assert!(refused.contains("/place is not mounted"), "{refused}");
     let server = home.start("");

@@ -69,6 +69,7 @@ fn restore_leaves_out_only_the_history_that_it_cannot_read() {
     assert_eq!(get(&Server::start(&home.path("restored")), "a"), "kept");
     let printed = home.try_run("backup verify place").unwrap_err();
     assert!(printed.contains("not verified: cannot read place/"), "{printed}");
+    assert!(printed.contains("etcd: 1 of 1 backups could not be verified"), "{printed}");
 }
 
 #[test]

@@ -214,6 +214,7 @@ fn status_names_the_backup_of_a_removed_machine() {
 
     home.run(&format!("erase /password -u {url}"));
     home.until(&status, "is the backup of a removed machine; delete it");
+    home.until(&status, &format!("or run etcd backup erase {}", place.display()));
     let left = with_secret(&place).remove(0);
     let series = left.ancestors().nth(2).unwrap();
     home.until(&status, &format!("backup not clean: {} is", series.display()));
