@@ -263,12 +263,10 @@ impl Verdict<'_> {
             self.add(Code::BackupDamaged, format!("backup {facts}"), remedy);
         }
         if let Some(why) = &backup.failure {
+            let usual = "check the mount, the space and the permissions of its destination";
+            let (why, remedy) = why.split_once("; ").unwrap_or((why.as_str(), usual));
             let facts = format!("cannot check, repair or shorten the backup: {why}");
-            self.add(
-                Code::BackupUpkeepFails,
-                facts,
-                "check the mount, the space and the permissions of its destination",
-            );
+            self.add(Code::BackupUpkeepFails, facts, remedy);
         }
     }
 
