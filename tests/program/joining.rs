@@ -59,7 +59,7 @@ fn joining_machine_responds_to_health_checks() {
     }
     for tool in [["machine", "list", "-u"], ["log", "show", "--url"]] {
         let printed = refusal(&[&tool[..], &[&server.url]].concat());
-        assert!(printed.contains(why), "{printed}");
+        assert!(printed.contains(&why.to_lowercase()), "{printed}");
     }
     let mut message = [0; 100];
     let length = socket.recv(&mut message).unwrap();
