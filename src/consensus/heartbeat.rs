@@ -74,8 +74,9 @@ pub(super) async fn run(consensus: Consensus) {
         // openraft's timer has work only if there are other members.
         let has_others = consensus.membership().nodes.keys().any(|node| *node != consensus.me);
         consensus.raft.runtime_config().tick(has_others);
-        // The timer takes up to one and a half intervals, or any time while this machine is alone.
-        consensus.pauses.note_running(has_others.then_some(consensus.timing.heartbeat * 2));
+        // The timer takes up to one and a half intervals, or any time while this machine leads alone.
+        let is_periodic = has_others || !consensus.leads();
+        consensus.pauses.note_running(is_periodic.then_some(consensus.timing.heartbeat * 2));
         timer.next(consensus.timing.heartbeat).await;
         // As after an election, nothing is decided on a state that lacks earlier proposals.
         if consensus.published.applied() >= consensus.last_entry() {
