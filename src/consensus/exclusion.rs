@@ -17,7 +17,7 @@
 //! up and restarted. Writes that were lost meanwhile do not come back.
 //!
 //! Not here: how a second process is found once consensus runs (`members::duplicates`), and the record on disk
-//! (`storage::excluded`).
+//! (`storage::marker`).
 //!
 //! *Limit*: only a running process that has led knows what was acknowledged to it. Without one, `longest_log`
 //! keeps the writes, if a voter that has them is in reach.

@@ -17,9 +17,9 @@ use crate::peers::Connect;
 use crate::storage::checkpoint::CheckpointStore;
 use crate::storage::data_dir::{DataDir, DataDirError, Identity};
 use crate::storage::founding_file::{Founding, FoundingFile};
+use crate::storage::marker::is_unstarted;
 use crate::storage::recovery::RecoveryError;
 use crate::storage::restored_file::RestoredFile;
-use crate::storage::unstarted::is_unstarted;
 
 /// Makes a machine that `etcd restore` has prepared join the members that were named there. Refuses
 /// to start one that was restored alone among others, which would each be a cluster, unless that is

@@ -16,7 +16,7 @@ use super::plan::PlanError;
 use crate::consensus::{Consensus, ConsensusError, Exclusion};
 use crate::health::remedy::START_EMPTY;
 use crate::storage::data_dir::{DataDir, DataDirError};
-use crate::storage::excluded;
+use crate::storage::marker;
 use crate::storage::recovery::RecoveryError;
 use crate::storage::release::Release;
 use crate::tls::{CertError, TlsFileError};
@@ -164,7 +164,7 @@ pub enum ServeError {
 
 /// Records an exclusion, so that it also prevents later starts. Returns the error that ends this one.
 fn exclude(data_dir: &DataDir, exclusion: Exclusion) -> ServeError {
-    if let Err(error) = excluded::record(data_dir.path(), &exclusion) {
+    if let Err(error) = marker::record_exclusion(data_dir.path(), &exclusion) {
         tracing::error!("cannot record that this machine must stay out: {}", ErrorChain(&error));
     }
     ServeError::Excluded(exclusion)

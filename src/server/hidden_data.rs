@@ -8,13 +8,13 @@ use std::path::{Path, PathBuf};
 
 use super::options::Options;
 use crate::storage::data_dir::DataDirError;
+use crate::storage::marker;
 use crate::storage::other_etcd::OtherEtcd;
-use crate::storage::unstarted;
 
 /// Refuses a new cluster where the operator most likely means data that exists.
 pub(super) fn check_hides_no_data(options: &Options) -> Result<(), DataDirError> {
     let dir = options.data_dir.clone();
-    if let Some(restored) = unstarted::next_to(&dir) {
+    if let Some(restored) = marker::unstarted_next_to(&dir) {
         return Err(DataDirError::NextToRestored { dir, restored });
     }
     match candidates(options).find(|it| may_have_data(it)) {
@@ -37,9 +37,7 @@ fn candidates(options: &Options) -> impl Iterator<Item = PathBuf> {
 
 fn may_have_data(dir: &Path) -> bool {
     match dir.join("node.json").try_exists() {
-        Ok(is_machine) => {
-            is_machine || unstarted::is_unstarted(dir) || OtherEtcd::find(dir).is_some()
-        }
+        Ok(is_machine) => is_machine || marker::is_unstarted(dir) || OtherEtcd::find(dir).is_some(),
         Err(error) => error.kind() == ErrorKind::PermissionDenied,
     }
 }

@@ -20,7 +20,7 @@ use crate::api::{Stage, Startup};
 use crate::metrics::Metrics;
 use crate::peers::{Connect, PROTOCOL_VERSION};
 use crate::storage::data_dir::{DataDir, DataDirError, Identity};
-use crate::storage::{excluded, forced};
+use crate::storage::marker;
 
 /// The local parts of a machine, before it contacts the others.
 pub(super) struct LocalParts {
@@ -100,7 +100,8 @@ impl LocalParts {
         preparation.run(plan, options).await?;
         let (identity, is_known) = identify(data_dir, options, &listeners, network).await?;
         *aside = None;
-        forced::record(data_dir.path(), options.force_new_cluster).map_err(DataDirError::from)?;
+        marker::record_forced(data_dir.path(), options.force_new_cluster)
+            .map_err(DataDirError::from)?;
         security.record(data_dir);
         startup.reach(Stage::Recovering);
         announce(&identity, &describe(&identity, &listeners.addresses), data_dir);
@@ -126,7 +127,9 @@ async fn identify(
     match data_dir.identity()? {
         Some(known) if known.removed => Err(ServeError::WasRemoved(data_dir.path().to_owned())),
         Some(known) => {
-            if let Some(reason) = excluded::reason(data_dir.path()).map_err(DataDirError::from)? {
+            if let Some(reason) =
+                marker::exclusion_reason(data_dir.path()).map_err(DataDirError::from)?
+            {
                 return Err(ServeError::WasExcluded { dir: data_dir.path().to_owned(), reason });
             }
             let known = name_restored(data_dir, options, known)?;

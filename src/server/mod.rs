@@ -62,12 +62,11 @@ use crate::storage::clock_file::ClockFile;
 use crate::storage::data_dir::{DataDir, DataDirError, Identity};
 use crate::storage::disk_space::DiskSpace;
 use crate::storage::events::EventStore;
-use crate::storage::excluded;
 use crate::storage::founding_file::FoundingFile;
 use crate::storage::identity::RequiredFormat;
 use crate::storage::machine_storage::MachineStorage;
+use crate::storage::marker::{self, Marker};
 use crate::storage::recovery::start_state;
-use crate::storage::{replaced, unfinished, unstarted};
 use crate::upkeep::BackfillSource;
 use crate::util::clock::Clock;
 use crate::util::error_chain::ErrorChain;
@@ -111,7 +110,7 @@ pub fn run(mut options: Options, tools: StartTools) -> Result<(), ServeError> {
     stderr::start_queue().map_err(system("start threads"))?;
     refuse_directory_of_etcd(&options)?;
     let data_dir = DataDir::open(&options.data_dir)?.with_log_format(options.log_format);
-    unfinished::refuse(data_dir.path())?;
+    marker::refuse_unfinished(data_dir.path())?;
     spare_port_of_etcd(&data_dir, &mut options);
     if let Err(error) = rlimit::increase_nofile_limit(u64::MAX) {
         tracing::warn!("cannot raise the limit of open files: {error}");
@@ -197,7 +196,7 @@ fn settle(
 ) -> Result<(), DataDirError> {
     if !is_known {
         // The finding was about the previous identity.
-        excluded::clear(data_dir.path())?;
+        Marker::Excluded.remove(data_dir.path())?;
         data_dir.claim(identity, LogFormat::FIRST)?;
     } else if let Err(error) = data_dir.keep_etcd_out() {
         // A machine has to start on a full disk, too.
@@ -212,7 +211,7 @@ fn settle(
             network,
         ));
     }
-    Ok(unstarted::clear(data_dir.path())?)
+    Ok(marker::clear_unstarted(data_dir.path())?)
 }
 
 impl Server {
@@ -394,7 +393,7 @@ fn backup_task(
     }
     let source = BackupSource {
         cluster: identity.cluster,
-        replaces: replaced::clusters(data_dir.path()),
+        replaces: marker::replaced_clusters(data_dir.path()),
         node: identity.node,
         dir: data_dir.path().to_owned(),
         log: wal.reader(),

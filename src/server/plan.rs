@@ -17,7 +17,7 @@ use super::error::ServeError;
 use super::options::Options;
 use crate::storage::data_dir::{DataDirError, check_other_etcd, identity_of};
 use crate::storage::etcd_member::{EtcdMember, RestoredMember, UnusableMember};
-use crate::storage::forced::was_forced;
+use crate::storage::marker::was_forced;
 use crate::storage::restored_file::RestoredFile;
 use crate::util::error_chain::ErrorChain;
 

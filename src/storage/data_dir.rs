@@ -43,12 +43,9 @@ use std::path::{Path, PathBuf};
 use etcd_log::{IoError, LogFormat, sync_dir, write_durably};
 
 use super::etcd_guard;
-use super::excluded::EXCLUDED;
-use super::forced::FORCED;
 use super::identity::{self, NewerLogFormat};
 use super::lock::{lock_now, lock_to_read};
-use super::replaced::REPLACES;
-use super::unstarted::UNSTARTED;
+use super::marker::Marker;
 use crate::util::files::if_found;
 
 pub use super::data_dir_error::DataDirError;
@@ -80,10 +77,10 @@ pub(super) const CONTENTS: [&str; 16] = [
     TLS_REQUIRED,
     MIRROR,
     PROTECTED,
-    UNSTARTED,
-    FORCED,
-    EXCLUDED,
-    REPLACES,
+    Marker::Unstarted.name(),
+    Marker::Forced.name(),
+    Marker::Excluded.name(),
+    Marker::Replaces.name(),
 ];
 
 /// A data directory that this process has locked.

@@ -25,9 +25,8 @@ use super::previous_tls::PreviousTls;
 use crate::backup::commands_of;
 use crate::storage::checkpoint::CheckpointStore;
 use crate::storage::data_dir::{DataDir, Identity};
-use crate::storage::excluded;
+use crate::storage::marker::{self, Marker};
 use crate::storage::recovery::{RecoveryError, start_state};
-use crate::storage::replaced;
 use crate::util::error_chain::ErrorChain;
 use crate::util::printable::Printable;
 
@@ -107,7 +106,7 @@ impl<'d> Survivor<'d> {
         let Self { data_dir, identity, mut log, survived } = self;
         let (state, unfetched) = (&survived.state, unfetched(&log.wal));
         let cluster = NewCluster::Replacement { reached: state.position().index };
-        replaced::add(data_dir.path(), identity.cluster)?;
+        marker::record_replaced(data_dir.path(), identity.cluster)?;
         // Write the identity before the log. After a crash in between, the machine has a new cluster ID
         // and no other members, and can be recovered again. In the other order, it would continue under
         // the old ID.
@@ -116,7 +115,7 @@ impl<'d> Survivor<'d> {
         data_dir.update_identity(&identity.clone().requiring(cluster.format(state)))?;
         log.begin(state.machines().iter().find(|machine| machine.node == identity.node))?;
         log.close(cluster.batches(state, &identity))?;
-        excluded::clear(data_dir.path())?;
+        Marker::Excluded.remove(data_dir.path())?;
         data_dir.restore_ownership();
         if let Some(commands) = unfetched {
             tracing::warn!(

@@ -20,7 +20,7 @@ use super::log::ToolError;
 use crate::server::end_process;
 use crate::storage::checkpoint::CheckpointStore;
 use crate::storage::data_dir::DataDir;
-use crate::storage::excluded;
+use crate::storage::marker;
 use crate::util::files::paths_in;
 
 /// The folder in the data directory that gets the original files.
@@ -110,7 +110,8 @@ impl Cutter<'_> {
     /// Keeps a machine from starting on what is left, before the first change.
     fn begin(&mut self) -> Result<(), IoError> {
         if !self.has_cut {
-            excluded::record(self.data_dir.path(), &"its log was cut back to the intact part")?;
+            let reason = "its log was cut back to the intact part";
+            marker::record_exclusion(self.data_dir.path(), &reason)?;
             fs::create_dir_all(&self.aside).map_err(IoError::at("create", &self.aside))?;
             self.has_cut = true;
         }

@@ -13,7 +13,8 @@ use etcd_projections::State;
 use super::batches::NewCluster;
 use super::log_writer::LogWriter;
 use crate::storage::data_dir::{DataDir, DataDirError, Identity, check_other_etcd};
-use crate::storage::{etcd_guard, unfinished};
+use crate::storage::etcd_guard;
+use crate::storage::marker::{self, Marker};
 use crate::tools::log::ToolError;
 use crate::util::files::paths_in;
 use crate::util::printable::Printable;
@@ -31,20 +32,20 @@ impl NewMachine {
     /// Locks an empty directory, and creates it if it does not exist.
     pub(crate) fn create(path: &Path, name: &str) -> Result<Self, DataDirError> {
         let dir = DataDir::open(path)?;
-        unfinished::refuse(path)?;
+        marker::refuse_unfinished(path)?;
         Self::in_locked(dir, name)
     }
 
     /// As [`Self::create`], for a restore, which may be killed and run again.
     pub(crate) fn for_restore(path: &Path, name: &str) -> Result<Self, DataDirError> {
-        if !unfinished::is_marked(path) {
+        if !marker::is_unfinished(path) {
             Self::check_unused(path)?;
         }
         let dir = DataDir::open(path)?;
-        unfinished::remove_files(&dir)?;
+        marker::remove_unfinished_files(&dir)?;
         let mut machine = Self::in_locked(dir, name)?;
         // The mark comes first, and goes last.
-        machine.missing.push(unfinished::mark(path)?);
+        machine.missing.push(marker::record_restoring(path)?);
         Ok(machine)
     }
 
@@ -82,7 +83,7 @@ impl NewMachine {
     pub(crate) fn finish(mut self, format: LogFormat) -> Result<Identity, DataDirError> {
         let _removed = fs::remove_dir_all(self.dir.drafts());
         self.dir.claim(&self.identity, format)?;
-        unfinished::unmark(self.dir.path())?;
+        Marker::Restoring.remove(self.dir.path())?;
         self.is_finished = true;
         Ok(self.identity.clone())
     }
@@ -104,7 +105,7 @@ impl NewMachine {
         self.dir.keep_etcd_out()?;
         self.dir.clear_pending_join()?;
         self.dir.restore_ownership();
-        unfinished::unmark(self.dir.path())?;
+        Marker::Restoring.remove(self.dir.path())?;
         self.is_finished = true;
         Ok(())
     }

@@ -27,7 +27,7 @@ use super::previous_tls::PreviousTls;
 use super::scratch_dir::ScratchDir;
 use crate::backup::{BackupError, BackupUrl, Identities, Series};
 use crate::storage::data_dir::{DataDir, Identity};
-use crate::storage::{replaced, unstarted};
+use crate::storage::marker;
 use crate::util::error_chain::ErrorChain;
 use crate::util::point_in_time::{Fixed, PointInTime};
 use crate::util::printable::Printable;
@@ -120,9 +120,9 @@ pub fn restore(restore: &Restore, out: &mut impl Write) -> Result<(), RestoreErr
     let cluster = NewCluster::Replacement { reached: backups.newest };
     log.close(cluster.batches(&state, &machine.identity))?;
     if let Some(lost) = found.cluster.parse().ok().or(state.cluster()) {
-        replaced::add(machine.dir.path(), lost)?;
+        marker::record_replaced(machine.dir.path(), lost)?;
     }
-    unstarted::mark(machine.dir.path())?;
+    marker::record_unstarted(machine.dir.path())?;
     let identity = machine.finish_after(&state, cluster)?;
     let restored = RestoredMachine { identity, position: state.position(), left_out, room, tls };
     Ok(report(&restored, &restore.into, out)?)
