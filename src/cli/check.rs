@@ -125,9 +125,9 @@ fn connection(urls: Vec<String>, trust: &TrustArgs) -> Result<Connection, Box<dy
 /// whether the flags of the client port are among those.
 fn read_settings(invocation: Invocation, report: &mut Report) -> (Option<Options>, bool) {
     let command = PathResolver::default().install(Cli::command());
-    let line = invocation.line.into_iter().map(current_flag).collect();
+    let line: Vec<_> = invocation.line.into_iter().map(current_flag).collect();
     let variables = environment::read(invocation.environment.into_iter());
-    let MergedSettings { line, warnings, errors, .. } = merge(&command, line, variables);
+    let MergedSettings { line, warnings, errors, .. } = merge(&command, &line, variables);
     for warning in warnings {
         report.add(Level::Warning, Subject::Settings, warning);
     }

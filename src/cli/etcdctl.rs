@@ -12,10 +12,11 @@ use std::error::Error;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt as _;
 
-use clap::{Arg, Command};
+use clap::{Arg, ArgAction, Command};
 
 use super::advice::Advised;
 use super::connection::Given;
+use super::scanner::{Scanner, split_flag};
 use crate::tools::reached_no_machine;
 
 /// The flag that uses the variables. It takes no value.
@@ -38,38 +39,56 @@ const FILES: [(&str, &str); 3] =
 /// The endpoint of etcdctl if no variable names one.
 const DEFAULT_ENDPOINT: &str = "127.0.0.1:2379";
 
-/// Returns a global flag with its name here, and whether the next word is its value; `None` for another word.
-pub(super) fn global_flag(word: &OsStr) -> Option<(OsString, bool)> {
-    let word = word.as_bytes();
-    let end = word.iter().position(|byte| *byte == b'=').unwrap_or(word.len());
-    let (name, rest) = word.split_at(end);
-    let (_, own) = GLOBAL_FLAGS.into_iter().find(|(flag, _)| flag.as_bytes() == name)?;
+/// Returns a global flag with its name here; `None` for another word.
+pub(super) fn global_flag(word: &OsStr) -> Option<OsString> {
+    let (name, value) = split_flag(word)?;
+    let (_, own) = GLOBAL_FLAGS.into_iter().find(|(flag, _)| *flag == name)?;
     let mut flag = OsString::from(own);
-    flag.push(OsStr::from_bytes(rest));
-    Some((flag, rest.is_empty() && own != USE_VARIABLES))
+    if let Some(value) = value {
+        flag.extend([OsStr::new("="), value]);
+    }
+    Some(flag)
+}
+
+/// Returns a command that has only the global flags, to scan a line for them.
+pub(super) fn global_flags() -> Command {
+    let flags = GLOBAL_FLAGS.map(|(flag, _)| definition(flag, flag != USE_VARIABLES));
+    Command::new("etcdctl").args(flags)
+}
+
+/// Defines a flag of etcdctl, which is written with its dashes. Any word can be its value.
+pub(super) fn definition(written: &'static str, has_value: bool) -> Arg {
+    let flag = match written.strip_prefix("--") {
+        Some(long) => Arg::new(written).long(long),
+        None => Arg::new(written).short(written.chars().nth(1)),
+    };
+    if has_value { flag.allow_hyphen_values(true) } else { flag.action(ArgAction::SetTrue) }
 }
 
 /// Moves global flags behind the names of the subcommands. Any other line stays as it is.
 pub(super) fn move_global_flags(mut command: &Command, line: Vec<OsString>) -> Vec<OsString> {
-    let (mut words, mut flags) = (line.iter().cloned(), Vec::new());
-    let mut names: Vec<_> = words.next().into_iter().collect();
+    let globals = global_flags();
+    let mut scanner = Scanner::new(&globals, &line);
+    let mut names: Vec<_> = line.first().cloned().into_iter().collect();
+    let mut flags = Vec::new();
     while command.has_subcommands() {
-        let Some(word) = words.next() else { return line };
-        if let Some((flag, has_value)) = global_flag(&word) {
+        let Some(part) = scanner.next() else { return line };
+        let word = &part.words[0];
+        if let Some(flag) = global_flag(word) {
             flags.push(flag);
-            flags.extend(words.by_ref().take(usize::from(has_value)));
-        } else if let Some(below) = command.find_subcommand(&word) {
-            names.push(word);
+            flags.extend_from_slice(&part.words[1..]);
+        } else if let Some(below) = command.find_subcommand(word) {
+            names.push(word.clone());
             command = below;
         } else if word.as_bytes().starts_with(b"-") {
             return line;
         } else {
             // The error then names this unknown command, and not a flag before it.
-            names.push(word);
+            names.push(word.clone());
             break;
         }
     }
-    names.into_iter().chain(flags).chain(words).collect()
+    [names.as_slice(), flags.as_slice(), scanner.rest()].concat()
 }
 
 /// Lets `--key` mean `--key-file` in the commands that connect, unless they have a `--key` of their own.

@@ -12,7 +12,8 @@ use std::ffi::{OsStr, OsString};
 use clap::Command;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
-use super::etcdctl::global_flag;
+use super::etcdctl::{definition, global_flags};
+use super::scanner::{Scanner, split_flag};
 
 /// A flag of etcdctl that this program lacks.
 #[derive(Clone, Copy, Debug)]
@@ -55,27 +56,15 @@ const FOREIGN_FLAGS: &[ForeignFlag] = &[
 
 /// Returns the arguments of a line, without the flags that etcdctl takes with any command.
 pub(super) fn without_global_flags(line: &[OsString]) -> Vec<&OsStr> {
-    let mut words = Vec::new();
-    let mut rest = line.iter().skip(1);
-    while let Some(word) = rest.next() {
-        let value_follows = if let Some((_, value_follows)) = global_flag(word) {
-            value_follows
-        } else if let Some(flag) = foreign_flag(word) {
-            flag.has_value && word == flag.name
-        } else {
-            words.push(word.as_os_str());
-            false
-        };
-        if value_follows {
-            rest.next();
-        }
-    }
-    words
+    let foreign = FOREIGN_FLAGS.iter().map(|flag| definition(flag.name, flag.has_value));
+    let etcdctl = global_flags().args(foreign);
+    let others = Scanner::new(&etcdctl, line).filter(|part| part.flags().is_empty());
+    others.map(|part| line[part.place].as_os_str()).collect()
 }
 
 /// Returns the flag that a word names, with or without `=VALUE`.
 fn foreign_flag(word: &OsStr) -> Option<ForeignFlag> {
-    let name = word.to_str()?.split('=').next()?;
+    let (name, _) = split_flag(word)?;
     FOREIGN_FLAGS.iter().find(|flag| flag.name == name).copied()
 }
 

@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 use clap::{Arg, Args, Command};
 
 use super::environment::{DATA_DIR, Variable};
+use super::scanner::{Flag, Kind, Part, Scanner};
 use super::when::reads_as_point;
 use crate::tools::log::LogPath;
 
@@ -75,14 +76,34 @@ pub(super) fn as_flag(
     mut line: Vec<OsString>,
     variables: &[Variable],
 ) -> Vec<OsString> {
+    let Some(place) = place_of_log(root, &line, variables) else { return line };
+    let is_name = |part: &Part<'_>| matches!(part.kind, Kind::Subcommand(_));
+    let start = 1 + Scanner::new(root, &line).take_while(is_name).count();
+    let mut flag = OsString::from(format!("--{DATA_DIR}="));
+    flag.push(line.remove(place));
+    line.insert(start, flag);
+    line
+}
+
+/// Returns the position of the argument that is the log; `None` if a flag tells where the command reads.
+fn place_of_log(root: &Command, line: &[OsString], variables: &[Variable]) -> Option<usize> {
     let mut command = root;
     let mut names = Vec::new();
-    while let Some(below) = line.get(1 + names.len()).and_then(|it| command.find_subcommand(it)) {
-        command = below;
-        names.push(below.get_name());
+    let mut places = Vec::new();
+    for part in Scanner::new(root, line) {
+        match part.kind {
+            // After `help`, the names run no command.
+            Kind::Subcommand(below) if places.is_empty() => {
+                command = below;
+                names.push(below.get_name());
+            }
+            Kind::Flags(flags) if flags.iter().any(is_source) => return None,
+            // For such a flag, clap prints the help or an error.
+            Kind::UnknownFlag => break,
+            Kind::Positional => places.push(part.place),
+            _ => {}
+        }
     }
-    let start = 1 + names.len();
-    let Some(places) = places_of_arguments(command, &line, start) else { return line };
 
     let words: Vec<&OsStr> = places.iter().map(|place| &*line[*place]).collect();
     let found = match names[..] {
@@ -91,12 +112,11 @@ pub(super) fn as_flag(
         ["snapshot"] if words.len() == 2 && may_be_log(words[0]) => Some(0),
         _ => None,
     };
-    if let Some(found) = found {
-        let mut flag = OsString::from(format!("--{DATA_DIR}="));
-        flag.push(line.remove(places[found]));
-        line.insert(start, flag);
-    }
-    line
+    Some(places[found?])
+}
+
+fn is_source(flag: &Flag<'_>) -> bool {
+    flag.definition.get_long().is_some_and(|name| SOURCES.contains(&name))
 }
 
 /// Returns which argument of `log history` is the log. The other one is the key.
@@ -141,44 +161,4 @@ fn has_default_log(command: &Command, variables: &[Variable]) -> bool {
     let defaults = flag.map(Arg::get_default_values).unwrap_or_default();
     defaults.iter().any(|path| Path::new(path).exists())
         || variables.iter().any(|variable| variable.flag_of_tools() == Some("url"))
-}
-
-/// Returns the places of the words that are neither flags nor their values; `None` if a flag tells where
-/// the command reads.
-fn places_of_arguments(command: &Command, line: &[OsString], start: usize) -> Option<Vec<usize>> {
-    let mut places = Vec::new();
-    let mut words = line.iter().enumerate().skip(start);
-    while let Some((place, word)) = words.next() {
-        let word = word.to_string_lossy();
-        if word == "--" {
-            places.extend(words.map(|(place, _)| place));
-            break;
-        }
-        // Neither `-` nor `-10m` is a flag.
-        let name = word.trim_start_matches('-');
-        if !word.starts_with('-') || !name.starts_with(char::is_alphabetic) {
-            places.push(place);
-            continue;
-        }
-
-        let flags: Vec<_> = command.get_arguments().filter(|flag| is_named(flag, &word)).collect();
-        if flags.iter().filter_map(|flag| flag.get_long()).any(|name| SOURCES.contains(&name)) {
-            return None;
-        }
-        // For any other flag, clap prints the help or an error.
-        let Some(flag) = flags.first() else { break };
-        if flag.get_action().takes_values() && !word.contains('=') {
-            words.next();
-        }
-    }
-    Some(places)
-}
-
-/// Returns whether a word has this flag: `--limit`, `--limit=2`, `-r` or `-rdnode1`.
-fn is_named(flag: &Arg, word: &str) -> bool {
-    let Some(long) = word.strip_prefix("--") else {
-        return flag.get_short().is_some_and(|short| word.contains(short));
-    };
-    let name = long.split_once('=').map_or(long, |(name, _)| name);
-    flag.get_long() == Some(name) || flag.get_all_aliases().is_some_and(|all| all.contains(&name))
 }

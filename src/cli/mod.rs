@@ -40,6 +40,7 @@ mod register;
 mod restore;
 mod retain_arg;
 mod revert;
+mod scanner;
 mod secrets_arg;
 mod serve;
 mod settings;
@@ -247,7 +248,7 @@ impl Cli {
         } else {
             let merged = stray_mirror::settings_without_it(&command, &line, &variables);
             let MergedSettings { line, warnings, errors, overridden_dirs } =
-                merged.unwrap_or_else(|| merge(&command, line, variables));
+                merged.unwrap_or_else(|| merge(&command, &line, variables));
             let asks = line.iter().any(|word| INFORMING_FLAGS.iter().any(|flag| word == flag));
             if !errors.is_empty() && !asks {
                 return Err(SettingError(itertools::join(errors, "; ")).into());

@@ -23,11 +23,11 @@ pub(super) fn settings_without_it(
 ) -> Option<MergedSettings> {
     let stray = variables.iter().find(|it| it.flag == "mirror")?;
     let others = variables.iter().filter(|it| !it.flag.starts_with("mirror"));
-    let mut without = merge(command, line.to_vec(), others.cloned().collect());
+    let mut without = merge(command, line, others.cloned().collect());
     let store = parse(command, &without).filter(|it| !it.is_mirror() && !it.ignore)?;
     let (_, dir) = store.name_and_data_dir();
 
-    let mirror = parse(command, &merge(command, line.to_vec(), variables.to_vec()));
+    let mirror = parse(command, &merge(command, line, variables.to_vec()));
     let exists_apart = |own: &Path| own != dir && matches!(identity_of(own), Ok(Some(_)));
     if mirror.is_some_and(|it| exists_apart(&it.name_and_data_dir().1)) || !is_ordinary_store(&dir)
     {

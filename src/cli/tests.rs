@@ -16,8 +16,8 @@ fn merged(line: &str, variables: &str, file: &str) -> String {
     let expand = |word: &str| OsString::from(word.replace("FILE", path.to_str().unwrap()));
     let variables = variables.split(' ').filter_map(|it| it.split_once('='));
     let variables = environment::read(variables.map(|(name, it)| (name.into(), expand(it))));
-    let line = ["etcd"].into_iter().chain(line.split_whitespace()).map(expand).collect();
-    let MergedSettings { line, errors, .. } = merge(&Cli::command(), line, variables);
+    let line: Vec<_> = ["etcd"].into_iter().chain(line.split_whitespace()).map(expand).collect();
+    let MergedSettings { line, errors, .. } = merge(&Cli::command(), &line, variables);
     let words = line[1..].iter().map(|it| it.to_string_lossy().into_owned());
     words
         .chain(errors.iter().map(|it| format!("! {it}")))

@@ -1,14 +1,17 @@
 //! The arguments of `etcd undo`: those of `etcd revert`, and a few more.
 
 use std::error::Error;
+use std::ffi::OsString;
 use std::time::Duration;
 
 use clap::error::ErrorKind;
-use clap::{Arg, Args, Command};
+use clap::{Args, Command};
 use etcd_log::Revision;
 
+use super::etcdctl::with_key_alias;
 use super::keys::run;
 use super::revert::{Prepared, RevertArgs, check_names};
+use super::scanner::Scanner;
 use super::trust_args::CONNECTION;
 use super::values::parse_wait;
 use super::write_args::MIRROR;
@@ -82,15 +85,15 @@ impl UndoArgs {
             skip(&mut query.keys, pattern)?;
         }
         let basis = self.plan.map_or(Basis::Fresh, Basis::Exactly);
-        let line = || std::env::args_os().map(|word| word.to_string_lossy().into_owned());
+        let line: Vec<_> = std::env::args_os().collect();
         let command = UndoCommand {
             query: query.into_undo(Undo { included: self.include.into_iter().collect(), basis }),
             shown,
             write_to,
             consent,
             settle: self.settle,
-            connection: words_of(&[CONNECTION, MIRROR], line()),
-            connection_to_etcd: words_of(&[MIRROR], line()),
+            connection: words_of(&[CONNECTION, MIRROR], &line),
+            connection_to_etcd: words_of(&[MIRROR], &line),
         };
         run(async |out| {
             check_names(&mut client, &names, &command.query).await?;
@@ -126,47 +129,24 @@ fn skip(keys: &mut KeySelection, written: KeyPattern) -> Result<(), clap::Error>
 }
 
 /// Returns the words of a command line for the flags under some headings of the help, without passwords.
-fn words_of(headings: &[&str], line: impl Iterator<Item = String>) -> Vec<String> {
-    let command = UndoArgs::augment_args(Command::new("undo"));
-    let connects = |arg: &&Arg| arg.get_help_heading().is_some_and(|it| headings.contains(&it));
-    let mut line = line.take_while(|word| word != "--");
+fn words_of(headings: &[&str], line: &[OsString]) -> Vec<String> {
+    let command = with_key_alias(UndoArgs::augment_args(Command::new("undo")));
     let mut words = Vec::new();
-    while let Some(word) = line.next() {
-        let word = word.strip_prefix("-y").map_or_else(|| word.clone(), |rest| format!("-{rest}"));
-        let (flag, joined) = split_flag(&word);
-        let Some(arg) = command.get_arguments().filter(connects).find(|arg| is_named(arg, flag))
-        else {
-            continue;
-        };
-        words.push(flag.to_owned());
-        if arg.get_action().takes_values() {
-            let mut value = joined.map(str::to_owned).or_else(|| line.next()).unwrap_or_default();
-            if let Some(password) = value.find(':').filter(|_| flag.ends_with("-user")) {
+    for part in Scanner::new(&command, line) {
+        for flag in part.flags() {
+            if !flag.definition.get_help_heading().is_some_and(|it| headings.contains(&it)) {
+                continue;
+            }
+            words.push(flag.written.clone());
+            let Some(value) = flag.value else { continue };
+            let mut value = value.to_string_lossy().into_owned();
+            if let Some(password) = value.find(':').filter(|_| flag.written.ends_with("-user")) {
                 value.truncate(password);
             }
             words.push(value);
         }
     }
     words
-}
-
-/// Splits `--name=value` or `-nvalue`.
-fn split_flag(word: &str) -> (&str, Option<&str>) {
-    if word.starts_with("--") {
-        return word.split_once('=').map_or((word, None), |(flag, value)| (flag, Some(value)));
-    }
-    match word.split_at_checked(2) {
-        Some((_, "")) | None => (word, None),
-        Some((flag, value)) => (flag, Some(value.strip_prefix('=').unwrap_or(value))),
-    }
-}
-
-fn is_named(arg: &Arg, flag: &str) -> bool {
-    // As in etcdctl.
-    let flag = if flag == "--key" { "--key-file" } else { flag };
-    let mut longs = arg.get_all_aliases().into_iter().flatten().chain(arg.get_long());
-    longs.any(|long| flag.strip_prefix("--") == Some(long))
-        || arg.get_short().is_some_and(|short| flag == format!("-{short}"))
 }
 
 #[cfg(test)]
@@ -176,7 +156,16 @@ mod tests {
     #[test]
     fn way_back_keeps_the_connection_and_no_password() {
         let line = "etcd undo /a -yua:1 --at -1h --user=bob:secret --in-parts --write-user eve:secret -- -d";
-        let words = words_of(&[CONNECTION, MIRROR], line.split(' ').map(String::from));
+        let line: Vec<_> = line.split(' ').map(OsString::from).collect();
+        let words = words_of(&[CONNECTION, MIRROR], &line);
         assert_eq!(words.join(" "), "-u a:1 --user bob --in-parts --write-user eve");
+    }
+
+    #[test]
+    fn way_back_keeps_the_flags_of_etcdctl_before_the_command() {
+        let line = "etcd --cacert c --key=k --etcdctl-env undo --lost --cert d";
+        let line: Vec<_> = line.split(' ').map(OsString::from).collect();
+        let words = words_of(&[CONNECTION], &line);
+        assert_eq!(words.join(" "), "--cacert c --key k --etcdctl-env --cert d");
     }
 }

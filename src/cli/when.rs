@@ -25,6 +25,7 @@ use clap::builder::{StringValueParser, TypedValueParser, ValueParserFactory};
 use clap::{Arg, Command};
 use etcd_log::{LogTime, Revision};
 
+use super::scanner::{Flag, Scanner};
 use crate::util::point_in_time::{PointInTime, StartPoint};
 
 /// The reason why a text is not a point in time.
@@ -189,37 +190,26 @@ fn either([earlier, later]: &[DateTime<FixedOffset>; 2]) -> String {
 
 /// Joins a day and a time that follow a flag without quotes: `--at 2026-12-26 02:00`. Otherwise the time
 /// would be taken for a key.
-pub(super) fn join_day_and_time(mut command: &Command, mut line: Vec<OsString>) -> Vec<OsString> {
-    // What follows these belongs to another program.
-    let is_own = |word: &&OsString| *word != "--" && *word != "--exec" && *word != "--sync";
-    let mut at = 1;
-    while let Some(word) = line.get(at).filter(is_own) {
-        command = command.find_subcommand(word).unwrap_or(command);
-        let word = word.to_str().unwrap_or_default();
-        let (flag, day_at) = word.split_once('=').map_or((word, at + 1), |(flag, _)| (flag, at));
-        let text = |at: usize| Some(line.get(at)?.to_str()?.to_ascii_uppercase());
-        let is_day = |word: String| {
-            let day = word.rsplit('=').next().and_then(|day| split_day(day, NaiveDate::MAX));
-            day.is_some_and(|(_, rest)| rest.is_empty())
-        };
-        if takes_point(command, flag)
-            && text(day_at).is_some_and(is_day)
-            && text(day_at + 1).is_some_and(|time| time_of_day(&time).is_some())
-        {
-            let time = line.remove(day_at + 1);
-            line[day_at].extend([OsStr::new(" "), &time]);
+pub(super) fn join_day_and_time(command: &Command, mut line: Vec<OsString>) -> Vec<OsString> {
+    let days = Scanner::new(command, &line).filter(|part| part.flags().iter().any(has_only_day));
+    let places_after_days: Vec<_> = days.map(|part| part.place + part.words.len()).collect();
+    // From the end, so that the other places stay valid.
+    for place in places_after_days.into_iter().rev() {
+        let word = line.get(place).and_then(|word| word.to_str());
+        if word.is_some_and(|word| time_of_day(&word.to_ascii_uppercase()).is_some()) {
+            let time = line.remove(place);
+            line[place - 1].extend([OsStr::new(" "), &time]);
         }
-        at += 1;
     }
     line
 }
 
-/// Returns whether the value of a flag is a point in time.
-fn takes_point(command: &Command, flag: &str) -> bool {
-    let Some(name) = flag.strip_prefix("--") else { return false };
-    command.get_arguments().filter(|arg| is_point(arg)).any(|arg| {
-        arg.get_long() == Some(name) || arg.get_all_aliases().is_some_and(|all| all.contains(&name))
-    })
+/// Returns whether the value of a flag is a point in time that is a day without a time.
+fn has_only_day(flag: &Flag<'_>) -> bool {
+    let Some(value) = flag.value.and_then(OsStr::to_str) else { return false };
+    let value = value.to_ascii_uppercase();
+    is_point(flag.definition)
+        && split_day(&value, NaiveDate::MAX).is_some_and(|(_, rest)| rest.is_empty())
 }
 
 fn is_point(arg: &Arg) -> bool {

@@ -6,76 +6,84 @@
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt as _;
 
-use clap::{Arg, Command};
+use clap::Command;
 
-use super::table::{Fate, Kind, rule};
+use super::table::{Fate, Kind, Rule, rule};
 use super::{MergedSettings, Setting, SettingError, Source, flag};
+use crate::cli::scanner::{Flag, Scanner, split_flag};
 
 /// Returns the settings. All words but the flags of etcd are added to the merged line.
 pub(super) fn read(
     command: &Command,
-    line: Vec<OsString>,
+    line: &[OsString],
     merged: &mut MergedSettings,
 ) -> Vec<Setting> {
-    let (mut words, mut settings) = (line.into_iter().peekable(), Vec::new());
-    merged.line.extend(words.next());
-    while let Some(word) = words.next().filter(|it| it != "--" || words.peek().is_some()) {
-        let Some((written, value)) = split(&word) else {
-            merged.line.push(word);
-            continue;
-        };
-        let (name, value) = (written.trim_start_matches('-'), value.map(OsStr::to_owned));
-        // This flag of ours may have one dash, too.
-        let name =
-            if written == "-watch-progress" { "watch-progress-notify-interval" } else { name };
-        if let Some(rule) = rule(name) {
-            let value = value.or_else(|| match rule.kind {
-                Kind::Switch => Some("true".into()),
-                Kind::Place => {
-                    words.next_if(|next| next == "-" || !next.as_bytes().starts_with(b"-"))
-                }
-                _ => words.next(),
-            });
-            if value.is_some() || rule.fate != Fate::Followed {
-                settings.push(Setting::new(Source::Line, name, value.unwrap_or_default(), written));
-                continue;
+    let mut settings = Vec::new();
+    let mut scanner = Scanner::new(command, line);
+    merged.line.extend(line.first().cloned());
+    while let Some(word) = scanner.rest().first() {
+        // The flags that are added to the line must not follow it.
+        if word == "--" && scanner.rest().len() == 1 {
+            break;
+        }
+
+        let (written, attached) = split_flag(word).unwrap_or_default();
+        if let Some(rule) = rule_of(written) {
+            scanner.take_word();
+            let value = attached.or_else(|| take_value(&mut scanner, rule.kind));
+            if value.is_none() && rule.fate == Fate::Followed {
+                // clap reports the missing value.
+                merged.line.push(word.clone());
+            } else {
+                let value = value.unwrap_or_default();
+                settings.push(Setting::new(Source::Line, rule.name, value, written));
             }
-        } else if written.starts_with("--") {
-            let has_value = flag(command, name)
-                .is_some_and(|it| it.get_action().takes_values() && !it.is_require_equals_set());
-            let value = value.or_else(|| words.peek().filter(|_| has_value).cloned());
-            settings.push(Setting::new(Source::Own, name, value.unwrap_or_default(), written));
-        } else if (value.is_some() && name.contains('-'))
-            || name.starts_with("initial-")
-            || flag(command, name).is_some()
-        {
-            // `-disk-reserve=1MiB` would mean `-d isk-reserve=1MiB`, and `-initial-cluser` would mean `-i -n itial-cluser`.
+        } else if lacks_a_dash(command, written, attached.is_some()) {
+            scanner.take_word();
             merged.errors.push(SettingError(format!(
                 "{written} has one dash, but long flags need two; see etcd --help-all"
             )));
-            continue;
-        } else {
-            settings.extend(
-                short_flags(command, name).map(|it| Setting::new(Source::Own, it, "", written)),
-            );
+        } else if let Some(part) = scanner.next() {
+            settings.extend(part.flags().iter().filter_map(own_setting));
+            merged.line.extend_from_slice(part.words);
         }
-        merged.line.push(word);
     }
     settings
 }
 
-/// Splits a flag into its name, with the dashes, and its value.
-fn split(word: &OsStr) -> Option<(&str, Option<&OsStr>)> {
-    let mut parts = word.as_bytes().splitn(2, |byte| *byte == b'=');
-    let name = str::from_utf8(parts.next()?).ok().filter(|name| name.starts_with('-'))?;
-    Some((name, parts.next().map(OsStr::from_bytes)))
+/// Returns the rule for a flag of etcd, which is written with its dashes.
+fn rule_of(written: &str) -> Option<Rule> {
+    // This flag of ours may have one dash, too.
+    if written == "-watch-progress" {
+        return rule("watch-progress-notify-interval");
+    }
+    rule(written.trim_start_matches('-'))
 }
 
-/// Returns the long names of combined short flags. After one with a value, the rest of the word is that value.
-fn short_flags<'c>(command: &'c Command, letters: &str) -> impl Iterator<Item = &'c str> {
-    let flags = letters
-        .chars()
-        .map_while(|it| command.get_arguments().find(|flag| flag.get_short() == Some(it)));
-    itertools::Itertools::take_while_inclusive(flags, |flag| !flag.get_action().takes_values())
-        .filter_map(Arg::get_long)
+/// Returns the value of a flag of etcd that has no `=`.
+fn take_value<'a>(scanner: &mut Scanner<'a>, kind: Kind) -> Option<&'a OsStr> {
+    let is_flag = |word: &OsString| word != "-" && word.as_bytes().starts_with(b"-");
+    match kind {
+        Kind::Switch => Some(OsStr::new("true")),
+        Kind::Place if scanner.rest().first().is_some_and(is_flag) => None,
+        _ => scanner.take_word(),
+    }
+}
+
+/// `-disk-reserve=1MiB` would mean `-d isk-reserve=1MiB`, and `-initial-cluser` would mean `-i -n itial-cluser`.
+fn lacks_a_dash(command: &Command, written: &str, has_value: bool) -> bool {
+    let Some(name) = written.strip_prefix('-').filter(|name| !name.starts_with('-')) else {
+        return false;
+    };
+    (has_value && name.contains('-'))
+        || name.starts_with("initial-")
+        || flag(command, name).is_some()
+}
+
+fn own_setting(flag: &Flag<'_>) -> Option<Setting> {
+    let name = flag.definition.get_long()?;
+    // A short flag wins over the YAML file, so it has no value that could differ from the one there.
+    let is_long = flag.written.starts_with("--");
+    let value = if is_long { flag.value.unwrap_or_default() } else { OsStr::new("") };
+    Some(Setting::new(Source::Own, name, value, &flag.written))
 }

@@ -26,6 +26,7 @@ use itertools::Itertools as _;
 use super::environment::{self, Variable};
 use super::etcd_settings::{is_of_etcd, parse_switch};
 use super::home_dir::PathResolver;
+use super::scanner::long_flag;
 use crate::util::go_syntax;
 use table::{Fate, Kind, Rule, rule};
 
@@ -102,7 +103,7 @@ pub(super) fn is_tool(command: &Command, line: &[OsString]) -> bool {
 /// Adds the settings of the environment and of the configuration files to a machine's command line.
 pub(super) fn merge(
     command: &Command,
-    line: Vec<OsString>,
+    line: &[OsString],
     variables: Vec<Variable>,
 ) -> MergedSettings {
     let mut merged = MergedSettings::default();
@@ -264,11 +265,7 @@ impl<'c> Merger<'c> {
 
 /// Returns the flag that has a long name, or that of etcd as an alias.
 fn flag<'c>(command: &'c Command, name: &str) -> Option<&'c Arg> {
-    let name = rule(name).map_or(name, |it| it.name);
-    let has_name = |flag: &&Arg| {
-        flag.get_all_aliases().into_iter().flatten().chain(flag.get_long()).any(|it| it == name)
-    };
-    command.get_arguments().find(has_name)
+    long_flag(command, rule(name).map_or(name, |it| it.name))
 }
 
 /// Converts a setting to a command-line argument; `None` for a switch that is off.
