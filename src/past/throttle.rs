@@ -11,6 +11,8 @@ use std::time::Duration;
 use etcd_log::Index;
 use tokio::time::Instant;
 
+use crate::util::pacer::Pacer;
+
 /// From this number of commands a second, reads are throttled. A single connection can write more,
 /// and so can all together beside unthrottled readers.
 const MANY: u64 = 500;
@@ -25,8 +27,8 @@ const INTERVAL: Duration = Duration::from_millis(100);
 /// The approximate time to send an event to a client.
 const COST_PER_EVENT: Duration = Duration::from_micros(2);
 
-/// The fraction of the time for reading: one of this many parts.
-const PART: u32 = 3;
+/// How many times as long as a read its pause is. The pauses of all readers add up.
+const PAUSE_FACTOR: u32 = 3;
 
 /// The throttle that all readers share.
 #[derive(Debug)]
@@ -40,14 +42,14 @@ struct Shared {
     looked: (Instant, Index),
     /// Until when reads are throttled.
     much_until: Instant,
-    /// When the work of all readers so far is paid for.
-    free: Instant,
+    pacer: Pacer,
 }
 
 impl Default for Throttle {
     fn default() -> Self {
         let now = Instant::now();
-        let shared = Shared { looked: (now, Index(u64::MAX)), much_until: now, free: now };
+        let pacer = Pacer::new(PAUSE_FACTOR, now);
+        let shared = Shared { looked: (now, Index(u64::MAX)), much_until: now, pacer };
         Self { shared: Mutex::new(shared) }
     }
 }
@@ -64,8 +66,7 @@ impl Throttle {
         }
         let events = u32::try_from(events).unwrap_or(u32::MAX);
         let work = read + COST_PER_EVENT * events;
-        shared.free = shared.free.max(now) + work * PART;
-        shared.free - now
+        shared.pacer.pause_after(work, now)
     }
 }
 

@@ -6,9 +6,7 @@ use std::{fmt, thread};
 use etcd_log::LogId;
 
 use super::EraseError;
-
-/// The minimum work between two pauses.
-const TIME_SLICE: Duration = Duration::from_millis(10);
+use crate::util::pacer::Pacer;
 
 /// How many times as long as the work a pause is.
 const PAUSE_FACTOR: u32 = 11;
@@ -21,8 +19,9 @@ const STEP: Duration = Duration::from_millis(50);
 pub struct Pace {
     last_entry: Box<dyn Fn() -> Option<LogId> + Send>,
     must_stop: Box<dyn Fn() -> bool + Send>,
-    /// When the current piece of work has begun, and the last entry then.
-    begun: (Instant, Option<LogId>),
+    pacer: Pacer,
+    /// The last entry when the current piece of work has begun.
+    entry_before: Option<LogId>,
 }
 
 impl Pace {
@@ -31,8 +30,12 @@ impl Pace {
         last_entry: impl Fn() -> Option<LogId> + Send + 'static,
         must_stop: impl Fn() -> bool + Send + 'static,
     ) -> Self {
-        let begun = (Instant::now(), last_entry());
-        Self { last_entry: Box::new(last_entry), must_stop: Box::new(must_stop), begun }
+        Self {
+            pacer: Pacer::new(PAUSE_FACTOR, Instant::now().into()),
+            entry_before: last_entry(),
+            last_entry: Box::new(last_entry),
+            must_stop: Box::new(must_stop),
+        }
     }
 
     /// Pauses if the log was written during the last piece of work.
@@ -41,17 +44,15 @@ impl Pace {
     ///
     /// If the machine is shutting down.
     pub fn pause(&mut self) -> Result<(), EraseError> {
-        let worked = self.begun.0.elapsed();
-        if worked < TIME_SLICE {
-            return Ok(());
-        }
-        if (self.last_entry)() != self.begun.1 {
-            let until = Instant::now() + (worked * PAUSE_FACTOR).min(MAX_PAUSE);
+        let Some(pause) = self.pacer.pause_if_due(Instant::now().into()) else { return Ok(()) };
+        if (self.last_entry)() != self.entry_before {
+            let until = Instant::now() + pause.min(MAX_PAUSE);
             while Instant::now() < until && !(self.must_stop)() {
                 thread::sleep(until.saturating_duration_since(Instant::now()).min(STEP));
             }
         }
-        self.begun = (Instant::now(), (self.last_entry)());
+        self.pacer.resume(Instant::now().into());
+        self.entry_before = (self.last_entry)();
         self.check()
     }
 

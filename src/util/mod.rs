@@ -13,6 +13,7 @@ pub(crate) mod lock;
 pub(crate) mod lock_holder;
 pub(crate) mod network;
 pub(crate) mod os;
+pub(crate) mod pacer;
 pub(crate) mod path_encoding;
 pub(crate) mod pauses;
 pub mod point_in_time;

@@ -16,8 +16,9 @@ use etcd_log::{Digest, RaftIndex};
 use etcd_projections::Position;
 use etcd_projections::ReplayError::Diverged;
 
-use super::refiller::{Refiller, ReplayThrottle};
+use super::refiller::Refiller;
 use crate::state::replay::{Replay, ReplayError, SecondState};
+use crate::util::pacer::Pacer;
 
 /// The number of commands to confirm at a time, if there are enough checks.
 const PART_COMMANDS: u64 = 20_000;
@@ -44,13 +45,13 @@ impl Refiller {
         range: Range<RaftIndex>,
         digest: Digest,
         stored: Position,
-        throttle: &mut ReplayThrottle,
+        pacer: &mut Pacer,
     ) -> Result<Confirmed, ReplayError> {
         let Range { start, end } = range;
         let first = state.state().position().index;
         let (mut replay, mut next) = (Replay::new(state, self.upkeep.log.read(range)), start);
         let mut confirmed = None;
-        while throttle.pause(&self.upkeep.refill_queue).await {
+        while self.pause(pacer).await {
             let checked = replay.state().checked();
             let step = match replay.next().await {
                 Ok(Some(step)) => step,

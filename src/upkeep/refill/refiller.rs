@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::confirm::Confirmed;
-use super::queue::{self, MissingPart, RefillQueue, Sources, Unfillable};
+use super::queue::{self, MissingPart, Sources, Unfillable};
 use crate::replica::Shutdown;
 use crate::state::replay::{Replay, ReplayError, SecondState};
 use crate::storage::disk_space::DiskSpace;
@@ -24,37 +24,14 @@ use crate::upkeep::handle::Upkeep;
 use crate::upkeep::starts::{ReplayStart, next_entry};
 use crate::util::blocking::{blocking, spawn_busy};
 use crate::util::error_chain::ErrorChain;
+use crate::util::pacer::Pacer;
 
-/// How long filling runs before it pauses for the same time, so that it uses at most half a core.
-/// It does not pause while a request waits for it.
-const TIME_SLICE: Duration = Duration::from_millis(10);
+/// Filling pauses for as long as it has worked, so that it uses at most half a core.
+const PAUSE_FACTOR: u32 = 1;
 
 /// The number of entries that are replayed at a time from the start of the log, where the state is
 /// always right.
 const PART_ENTRIES: u64 = 1000;
-
-/// The pauses of a long replay.
-pub(super) struct ReplayThrottle {
-    begun: Instant,
-    shutdown: Shutdown,
-}
-
-impl ReplayThrottle {
-    /// Pauses if it is time, unless a request waits. Returns `false` if the machine shuts down.
-    pub(super) async fn pause(&mut self, queue: &RefillQueue) -> bool {
-        if self.begun.elapsed() >= TIME_SLICE {
-            let pause = if queue.is_awaited() { Duration::ZERO } else { self.begun.elapsed() };
-            tokio::select! {
-                // Timers must not be polled while the runtime shuts down.
-                biased;
-                () = self.shutdown.begun() => return false,
-                () = tokio::time::sleep(pause) => {}
-            }
-            self.begun = Instant::now();
-        }
-        !self.shutdown.has_begun()
-    }
-}
 
 /// A replay into a gap.
 struct Filling {
@@ -63,7 +40,7 @@ struct Filling {
     /// The missing events.
     missing: Range<Position>,
     filler: EventFiller,
-    throttle: ReplayThrottle,
+    pacer: Pacer,
 }
 
 /// A state, and the next entry to apply to it.
@@ -179,8 +156,8 @@ impl Refiller {
             }
         };
         let ReplayStart { applied: began, state } = start;
-        let throttle = ReplayThrottle { begun: Instant::now(), shutdown: self.shutdown.clone() };
-        let mut replay = Filling { began, missing, filler, throttle };
+        let pacer = Pacer::new(PAUSE_FACTOR, Instant::now());
+        let mut replay = Filling { began, missing, filler, pacer };
         let this = self.clone();
         let (sender, done) = oneshot::channel();
         spawn_busy(async move {
@@ -240,14 +217,14 @@ impl Refiller {
             let now = self.upkeep.published.now();
             (next_entry(now.applied), now.state.digest())
         };
-        let Filling { began, missing, throttle, .. } = filling;
+        let Filling { began, missing, pacer, .. } = filling;
         let (mut state, mut next) = reached;
         let Some(began) = *began else {
             let upto = end.min(RaftIndex(next.0 + PART_ENTRIES));
             return Ok(Some(((state, next), upto)));
         };
         loop {
-            match self.confirm(state.clone(), next..end, digest, missing.start, throttle).await {
+            match self.confirm(state.clone(), next..end, digest, missing.start, pacer).await {
                 Ok(Confirmed::Upto(upto)) => return Ok(Some(((state, next), upto))),
                 Ok(Confirmed::Passed(passed, entry)) => (state, next) = (*passed, entry),
                 Ok(Confirmed::Wrong) => return Err(FillError::WrongCheckpoint(began)),
@@ -266,10 +243,10 @@ impl Refiller {
         (state, mut next): Reached,
         upto: RaftIndex,
     ) -> Result<Option<Reached>, FillError> {
-        let Filling { missing, filler, throttle, .. } = filling;
+        let Filling { missing, filler, pacer, .. } = filling;
         let mut replay = Replay::new(state, self.upkeep.log.read(next..upto));
         while next < upto && replay.state().position() < missing.end {
-            if !throttle.pause(&self.upkeep.refill_queue).await {
+            if !self.pause(pacer).await {
                 return Ok(None);
             }
             let before = replay.state().position();
@@ -292,6 +269,22 @@ impl Refiller {
             }
         }
         Ok(Some((replay.into_state(), next)))
+    }
+
+    /// Pauses a replay if it is time, unless a request waits for it. Returns `false` if the machine shuts down.
+    pub(super) async fn pause(&self, pacer: &mut Pacer) -> bool {
+        if let Some(due) = pacer.pause_if_due(Instant::now()) {
+            let pause = if self.upkeep.refill_queue.is_awaited() { Duration::ZERO } else { due };
+            let mut shutdown = self.shutdown.clone();
+            tokio::select! {
+                // Timers must not be polled while the runtime shuts down.
+                biased;
+                () = shutdown.begun() => return false,
+                () = tokio::time::sleep(pause) => {}
+            }
+            pacer.resume(Instant::now());
+        }
+        !self.shutdown.has_begun()
     }
 
     /// Returns whether a received checkpoint has replaced the log that was being read.
