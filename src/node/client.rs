@@ -223,7 +223,8 @@ impl Client {
     ) -> Result<Watch, ReadError> {
         self.node.inner.reads.until_servable(timeout).await?;
         let filter = Filter { prefix: scope.directory(), ..filter };
-        let (permit, inner) = (self.permit_scope(scope)?, &self.node.inner);
+        let permit = self.permit_scope(scope)?;
+        let inner = &self.node.inner;
         Ok(inner.past.watch(filter, start, permit, &inner.reads.barrier))
     }
 

@@ -168,8 +168,8 @@ impl Client {
     /// Returns the position directly after an applied command, before any expiry that follows. Returns `None`
     /// if the event store cannot tell at once.
     pub async fn position_of_command(&self, index: Index) -> Option<Position> {
-        let (at, now) = (Some(PointInTime::Index(index)), self.position().time);
-        let lookup = self.node.inner.past.position_of_state(at, now);
+        let at = Some(PointInTime::Index(index));
+        let lookup = self.node.inner.past.position_of_state(at, self.position().time);
         tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await.ok()?.ok()
     }
 

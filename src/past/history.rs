@@ -152,7 +152,8 @@ impl Past {
         }
         let Span { begin, end, gaps } = reached.span(begin, end, query.to);
         let oldest = (query.from.is_none() && begin.index > Index(0)).then(|| begin.index.next());
-        let (interest, upto) = (Interest::Below(query.key.clone()), end.event);
+        let upto = end.event;
+        let interest = Interest::Below(query.key.clone());
         let (reader, end) = if query.reverse {
             (events.before(end, interest), begin)
         } else {

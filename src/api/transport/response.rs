@@ -339,8 +339,9 @@ impl Response {
     pub fn into_http_of(self, cluster: Option<&HeaderValue>) -> hyper::Response<Body> {
         let mut headers = match (self.position, self.applied, cluster) {
             (Some(Position { index, time, .. }), Some(applied), Some(cluster)) => {
-                let (index, event) = (self.index.unwrap_or(index), self.event);
-                DescribedState { index, event, time, applied }.headers(self.content_type, cluster)
+                let index = self.index.unwrap_or(index);
+                DescribedState { index, event: self.event, time, applied }
+                    .headers(self.content_type, cluster)
             }
             _ => stateless(self.content_type),
         };

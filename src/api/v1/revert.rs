@@ -174,7 +174,8 @@ pub(super) async fn apply(
     timeout: Duration,
     problem: impl FnOnce(PastError) -> Problem,
 ) -> Result<Response, Problem> {
-    let (key, before) = (query.keys.scope().to_string(), client.position());
+    let key = query.keys.scope().to_string();
+    let before = client.position();
     let reverted = match client.revert(query, id, timeout).await {
         Ok(reverted) => reverted,
         // Several states may have had a part in these. A watch from before them misses nothing.
