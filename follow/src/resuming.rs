@@ -220,7 +220,7 @@ impl Source {
             on_fault(url, fault);
         } else if self.failures.rounds == SILENT_ROUNDS && self.failures.attempts == 0 {
             let cause = fault.source().map(|cause| format!(": {cause}")).unwrap_or_default();
-            // Nobody could be told that this has failed too.
+            // There is no other place to report a failure of this write.
             let _written = writeln!(io::stderr(), "etcd-follow: {url}: {fault}{cause}; retrying");
         }
     }

@@ -107,7 +107,7 @@ impl Fold<'_> {
         Success::Txn(result)
     }
 
-    /// Records an erasure, and removes from the state all that tells of its values.
+    /// Records an erasure, and removes every trace of its values from the state.
     fn erase(&mut self, erase: &Erase) -> Result<(), Refusal> {
         let (erasure, change) = decide_erase(self.tree(), erase, self.by.as_ref())?;
         self.change(change, None);
