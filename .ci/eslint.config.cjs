@@ -10,8 +10,8 @@ const unchecked = [
 ];
 
 module.exports = [
-  { ignores: unchecked.map((name) => `src/page/${name}.js`) },
+  { ignores: unchecked.map((name) => `src/server/page/${name}.js`) },
   js.configs.recommended,
-  { files: ["src/page/**/*.js"], languageOptions: { globals: globals.browser } },
+  { files: ["src/server/page/**/*.js"], languageOptions: { globals: globals.browser } },
   { files: ["examples/javascript/*.mjs"], languageOptions: { globals: globals.nodeBuiltin } },
 ];

@@ -1,4 +1,4 @@
-# In each test the metrics begin healthy, and then go wrong. The thresholds of conditions are tested in src/health.
+# In each test the metrics begin healthy, and then go wrong. The thresholds of conditions are tested in src/base/health.
 rule_files: [alerts.yml]
 evaluation_interval: 1m
 tests:

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Print the table with which Kubernetes objects are decoded. It needs Go, to download k8s.io/api.
 
-usage: ops/kubernetes_schema.py > src/decode/kubernetes/schema.txt
+usage: ops/kubernetes_schema.py > src/base/decode/kubernetes/schema.txt
 
 Numbers and types come from generated.proto. Only the Go structs tell how a field appears in YAML.
 """

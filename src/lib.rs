@@ -80,57 +80,17 @@
 //! | `util` | shared helpers | |
 
 #[doc(hidden)]
-pub mod api;
+pub mod base;
 #[doc(hidden)]
-pub mod backup;
+pub mod cluster;
 #[doc(hidden)]
-pub mod cli;
+pub mod commands;
 #[doc(hidden)]
-pub mod consensus;
-#[doc(hidden)]
-pub mod decode;
-#[doc(hidden)]
-pub mod etcd_client;
-#[doc(hidden)]
-pub mod health;
-#[doc(hidden)]
-pub mod members;
-#[doc(hidden)]
-pub mod memory;
-#[doc(hidden)]
-pub mod metrics;
-#[doc(hidden)]
-pub mod mirror;
-#[doc(hidden)]
-pub mod node;
-#[doc(hidden)]
-pub mod past;
-#[doc(hidden)]
-pub mod peers;
-#[doc(hidden)]
-pub mod redaction;
-#[doc(hidden)]
-pub mod replica;
-#[doc(hidden)]
-pub mod retention;
-#[doc(hidden)]
-pub mod security;
+pub mod machine;
 #[doc(hidden)]
 pub mod server;
 #[doc(hidden)]
-pub mod state;
-#[doc(hidden)]
 pub mod storage;
-#[doc(hidden)]
-pub mod tls;
-#[doc(hidden)]
-pub mod tools;
-#[doc(hidden)]
-pub mod upkeep;
-#[doc(hidden)]
-pub mod util;
-#[doc(hidden)]
-pub mod v3_messages;
 
 /// The programs on the page about the crates, which compile.
 #[cfg(doctest)]

@@ -35,37 +35,40 @@ use imports::Order;
 
 /// The folders of `src/`, from the lowest layer to the highest.
 const FOLDERS: Order<'_> = &[
-    &["util"],
-    &["v3_messages"],
-    &["decode"],
-    &["memory"],
-    &["metrics"],
-    &["tls"],
-    &["health"],
-    &["retention"],
-    &["peers"],
-    &["storage"],
-    &["etcd_client"],
-    &["redaction"],
-    &["backup"],
-    &["security"],
-    &["state"],
-    &["consensus"],
-    &["replica"],
-    &["members"],
-    &["upkeep"],
-    &["past"],
-    &["mirror"],
-    &["node"],
-    &["api"],
-    &["server"],
-    &["tools"],
-    &["cli"],
+    &["base/util"],
+    &["base/v3_messages"],
+    &["base/decode"],
+    &["base/memory"],
+    &["base/metrics"],
+    &["base/tls"],
+    &["base/health"],
+    &["base/retention_types"],
+    &["base/mod"],
+    &["storage/directory", "storage/checkpoint", "storage/events"],
+    &["storage/etcd_files"],
+    &["storage/erasure_pass"],
+    &["storage/backup"],
+    &["storage/mod"],
+    &["cluster/peers"],
+    &["cluster/authentication"],
+    &["cluster/publishing"],
+    &["cluster/consensus"],
+    &["cluster/reads_and_writes"],
+    &["cluster/members"],
+    &["cluster/mod"],
+    &["machine/etcd_client"],
+    &["machine/upkeep"],
+    &["machine/past"],
+    &["machine/mirror"],
+    &["machine/join"],
+    &["machine/operations"],
+    &["machine/mod"],
+    &["server/api"],
+    &["server/process"],
+    &["server/mod"],
+    &["commands"],
     &["main", "lib"],
 ];
-
-/// Scripted machines join a cluster as a server does.
-const UPWARDS: &[(&str, &str)] = &[("node/scripts/host.rs", "server/join.rs")];
 
 /// The folders and files of `log/src/`.
 const FOLDERS_OF_THE_LOG: Order<'_> = &[
@@ -233,7 +236,7 @@ fn imports_point_downwards_without_cycles() {
         let errors: Vec<_> = errors.iter().map(|error| format!("{below}/{error}")).collect();
         assert!(errors.is_empty(), "{}", errors.join("\n"));
     };
-    check("src", FOLDERS, UPWARDS);
+    check("src", FOLDERS, &[]);
     check("log/src", FOLDERS_OF_THE_LOG, UPWARDS_IN_THE_LOG);
     check("projections/src", FOLDERS_OF_PROJECTIONS, UPWARDS_IN_PROJECTIONS);
     check("follow/src", FILES_OF_FOLLOW, &[]);

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Stdio;
 use std::sync::{Arc, mpsc};
 
-use etcd::storage::data_dir::DataDir;
+use etcd::storage::directory::data_dir::DataDir;
 use etcd_log::{
     Batch, Command as LogCommand, Entry, Index, KeyPath, LogId, LogStorage as _, LogTime, Payload,
     RaftIndex, RecordedBatch, Term, Wal, WalOptions, Write,

@@ -9,10 +9,10 @@
 //!
 //! | for | the stream | is applied in |
 //! |---|---|---|
-//! | a running machine | the entries that Raft commits | `src/consensus/state_machine.rs` |
+//! | a running machine | the entries that Raft commits | `src/cluster/consensus/state_machine.rs` |
 //! | its start | the entries after its checkpoint | the same function |
-//! | a replay beside it | the entries on its disk | `src/state/replay.rs` |
-//! | a tool, or a test of yours | the batches of a recording or a directory | `src/tools/log/walk.rs`, `read_model/replay.rs` |
+//! | a replay beside it | the entries on its disk | `src/cluster/publishing/replay.rs` |
+//! | a tool, or a test of yours | the batches of a recording or a directory | `src/commands/log/walk.rs`, `read_model/replay.rs` |
 //! | the tests of recorded logs | the batches in `tests/recorded` | `tests/durability/recorded.rs` |
 //!
 //! A projection cannot refuse an event, reads no clock, and does no I/O. So the same log gives the same projections

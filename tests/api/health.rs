@@ -10,20 +10,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
-use etcd::api::{self, ClientPort};
-use etcd::consensus::{Environment, NodeIdentity, Timing};
-use etcd::memory::Memory;
-use etcd::metrics::Metrics;
-use etcd::node::Limits;
-use etcd::node::Node;
-use etcd::node::assemble::{self, NodeParts, StartPoint};
-use etcd::peers::Sockets;
-use etcd::retention;
+use etcd::base::memory::Memory;
+use etcd::base::metrics::Metrics;
+use etcd::base::retention_types;
+use etcd::base::util::clock::Clock;
+use etcd::cluster::consensus::{Environment, NodeIdentity, Timing};
+use etcd::cluster::peers::Sockets;
+use etcd::machine::operations::Limits;
+use etcd::machine::operations::Node;
+use etcd::machine::operations::assemble::{self, NodeParts, StartPoint};
+use etcd::machine::upkeep::BackfillSource;
+use etcd::server::api::{self, ClientPort};
 use etcd::storage::checkpoint::{Checkpoint, CheckpointDistance, CheckpointStore};
-use etcd::storage::disk_space::DiskSpace;
-use etcd::storage::machine_storage::MachineStorage;
-use etcd::upkeep::BackfillSource;
-use etcd::util::clock::Clock;
+use etcd::storage::directory::disk_space::DiskSpace;
+use etcd::storage::directory::machine_storage::MachineStorage;
 use etcd_log::{
     ClusterId, Entry, LogFormat, LogId, LogStorage as _, Machine, Membership, MemoryLog, NodeId,
     Payload, Write,
@@ -84,7 +84,7 @@ async fn start(dir: &Path, log: MemoryLog, creates_cluster: bool) -> Node {
             starts_after: None,
         },
         backfill: BackfillSource(Arc::new(|| None)),
-        retention: retention::Settings::default(),
+        retention: retention_types::Settings::default(),
         checkpoint_distance: CheckpointDistance::Fixed(1 << 20),
         events: None,
         clock_file: None,

@@ -35,13 +35,13 @@ fn description_is_served_without_credentials_or_page() {
 #[test]
 fn every_route_is_described() {
     let paths = Description::load().paths();
-    let counted = etcd::api::routes().filter(|route| route.starts_with('/'));
+    let counted = etcd::server::api::routes().filter(|route| route.starts_with('/'));
     let counted = counted.filter(|route| *route != "/v3" && !route.contains("pb."));
     let routers = [
-        include_str!("../../src/api/v1/mod.rs"),
-        include_str!("../../src/api/v1/admin.rs"),
-        include_str!("../../src/api/v1/health.rs"),
-        include_str!("../../src/api/v1/mirror.rs"),
+        include_str!("../../src/server/api/v1/mod.rs"),
+        include_str!("../../src/server/api/v1/admin.rs"),
+        include_str!("../../src/server/api/v1/health.rs"),
+        include_str!("../../src/server/api/v1/mirror.rs"),
     ];
     let routed = routers.into_iter().flat_map(literals).filter(|text| text.starts_with('/'));
 
@@ -57,8 +57,8 @@ fn every_route_is_described() {
 fn every_part_of_a_path_of_accounts_or_machines_is_described() {
     let paths = Description::load().paths();
     let parts: BTreeSet<_> = paths.iter().flat_map(|path| path.split('/')).collect();
-    let accounts = include_str!("../../src/api/v1/accounts.rs").lines();
-    let machines = include_str!("../../src/api/v1/machines.rs").lines();
+    let accounts = include_str!("../../src/server/api/v1/accounts.rs").lines();
+    let machines = include_str!("../../src/server/api/v1/machines.rs").lines();
 
     let mut routed = BTreeSet::new();
     for line in accounts.chain(machines).map(str::trim_start) {
@@ -116,7 +116,7 @@ fn every_write_accepts_exactly_the_described_fields() {
 
 #[test]
 fn every_field_of_the_parser_is_described() {
-    let parser = include_str!("../../src/api/v1/request.rs");
+    let parser = include_str!("../../src/server/api/v1/request.rs");
     let (_, rest) = parser.split_once("const NAMES").unwrap();
     let (list, _) = rest.split_once("];").unwrap();
     let known: BTreeSet<_> = literals(list).map(String::from).collect();

@@ -101,7 +101,7 @@ fn thousands_of_cancelled_calls_leave_the_connection_open() {
 }
 
 /// A client reads neither a watch nor large responses, until the machine abandons those. Longer waits are tested in
-/// paused time: for gRPC in `src/api/transport/message_stream.rs`, and for pings in `http2.rs` beside it.
+/// paused time: for gRPC in `src/server/api/transport/message_stream.rs`, and for pings in `http2.rs` beside it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 #[ignore = "slow_clients"]
 async fn unread_streams_keep_their_connection() {

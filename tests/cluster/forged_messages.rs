@@ -9,7 +9,9 @@ use std::process::Command as Process;
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd::peers::{CallError, PeerRefusal, Peers, Request, Response, Sockets, encode_entries};
+use etcd::cluster::peers::{
+    CallError, PeerRefusal, Peers, Request, Response, Sockets, encode_entries,
+};
 use etcd_log::{
     Batch, ClusterId, Command, Entry, KeyPath, LogFormat, LogId, LogTime, Machine, NodeId, Payload,
     RaftIndex, Term, Vote,

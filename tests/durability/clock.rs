@@ -7,21 +7,21 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
-use etcd::consensus::{Consensus, Environment, NodeIdentity, Timing};
-use etcd::memory::Memory;
-use etcd::metrics::Metrics;
-use etcd::node::Limits;
-use etcd::node::assemble::{self, NodeParts, StartPoint};
-use etcd::node::{Freshness, Node};
-use etcd::peers::Sockets;
-use etcd::retention;
-use etcd::security::Principal;
+use etcd::base::memory::Memory;
+use etcd::base::metrics::Metrics;
+use etcd::base::retention_types;
+use etcd::base::util::clock::Clock;
+use etcd::cluster::authentication::Principal;
+use etcd::cluster::consensus::{Consensus, Environment, NodeIdentity, Timing};
+use etcd::cluster::peers::Sockets;
+use etcd::machine::operations::Limits;
+use etcd::machine::operations::assemble::{self, NodeParts, StartPoint};
+use etcd::machine::operations::{Freshness, Node};
+use etcd::machine::upkeep::BackfillSource;
 use etcd::storage::checkpoint::{Checkpoint, CheckpointDistance, CheckpointStore};
-use etcd::storage::clock_file::ClockFile;
-use etcd::storage::disk_space::DiskSpace;
-use etcd::storage::machine_storage::MachineStorage;
-use etcd::upkeep::BackfillSource;
-use etcd::util::clock::Clock;
+use etcd::storage::directory::clock_file::ClockFile;
+use etcd::storage::directory::disk_space::DiskSpace;
+use etcd::storage::directory::machine_storage::MachineStorage;
 use etcd_log::{
     ClusterId, Command, Entry, KeyPath, LogFormat, LogId, LogStorage as _, LogTime, Machine,
     Membership, MemoryLog, NodeId, Payload, Ttl, Write,
@@ -152,7 +152,7 @@ pub(crate) fn parts(dir: &Path, log: MemoryLog, clock: Clock) -> NodeParts<Memor
             starts_after: None,
         },
         backfill: BackfillSource(Arc::new(|| None)),
-        retention: retention::Settings::default(),
+        retention: retention_types::Settings::default(),
         checkpoint_distance: CheckpointDistance::Fixed(1 << 20),
         events: None,
         clock_file: Some(ClockFile::of(dir)),

@@ -8,7 +8,9 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use etcd::peers::{CallError, HistoryRequest, PeerRefusal, Peers, Request, Response, Sockets};
+use etcd::cluster::peers::{
+    CallError, HistoryRequest, PeerRefusal, Peers, Request, Response, Sockets,
+};
 use etcd::storage::checkpoint::{Checkpoint, CheckpointStore};
 use etcd_log::{EventNumber, Index, KeyPath, NodeId};
 use etcd_projections::{SnapshotItem, State};

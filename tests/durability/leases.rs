@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use etcd::health::Code;
-use etcd::node::{Client, Node, assemble};
-use etcd::security::Principal;
-use etcd::util::clock::Clock;
+use etcd::base::health::Code;
+use etcd::base::util::clock::Clock;
+use etcd::cluster::authentication::Principal;
+use etcd::machine::operations::{Client, Node, assemble};
 use etcd_log::{LeaseId, LogFormat, LogTime, Ttl};
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};

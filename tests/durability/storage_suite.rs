@@ -3,16 +3,16 @@
 
 use std::sync::Arc;
 
-use etcd::consensus::log_store::LogStore;
-use etcd::consensus::snapshot::Checkpoints;
-use etcd::consensus::state_machine::StateMachine;
-use etcd::consensus::types::TypeConfig;
-use etcd::state::published;
+use etcd::cluster::consensus::log_store::LogStore;
+use etcd::cluster::consensus::snapshot::Checkpoints;
+use etcd::cluster::consensus::state_machine::StateMachine;
+use etcd::cluster::consensus::types::TypeConfig;
+use etcd::cluster::publishing::published;
 use etcd::storage::checkpoint::{
     Checkpoint, CheckpointDistance, CheckpointStore, CheckpointWriter,
 };
-use etcd::storage::disk_space::DiskSpace;
-use etcd::storage::machine_storage::MachineStorage;
+use etcd::storage::directory::disk_space::DiskSpace;
+use etcd::storage::directory::machine_storage::MachineStorage;
 use etcd_log::{LogStorage, MemoryLog, NodeId, Wal, WalOptions};
 use etcd_projections::State;
 use openraft::StorageError;
@@ -26,7 +26,7 @@ const ME: NodeId = NodeId(77);
 fn state_machine(dir: &TempDir, log: &impl LogStorage) -> StateMachine {
     let start = Checkpoint::empty(State::new(10));
     let (publisher, _) =
-        published::channel(start.state.clone(), None, etcd::memory::Memory::default());
+        published::channel(start.state.clone(), None, etcd::base::memory::Memory::default());
     let store = CheckpointStore::new(dir.path().join("checkpoints"), 10);
     let (log, disk) = (log.clone(), DiskSpace::default());
     let stored = MachineStorage { log, checkpoints: store.clone(), disk };

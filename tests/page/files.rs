@@ -25,7 +25,8 @@ fn fetch(server: &Server, name: &str, accepted: &str) -> (String, bool) {
 fn every_file_is_served_as_it_is_written() {
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
-    for file in fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("src/page")).unwrap() {
+    for file in fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("src/server/page")).unwrap()
+    {
         let file = file.unwrap();
         let name = file.file_name().into_string().unwrap();
         if name == "jsconfig.json" {

@@ -9,10 +9,10 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use etcd::base::util::error_chain::ErrorChain;
+use etcd::commands::log::{self, Import, LogPath};
 use etcd::storage::checkpoint::{Checkpoint, CheckpointStore};
-use etcd::storage::data_dir::Identity;
-use etcd::tools::log::{self, Import, LogPath};
-use etcd::util::error_chain::ErrorChain;
+use etcd::storage::directory::data_dir::Identity;
 use etcd_log::{
     Batch, Check, Command, Digest, Entry, Index, KeyPath, LogId, LogStorage as _, Membership,
     NodeId, Payload, RaftIndex, Recording, Term, Wal, WalOptions, Write,

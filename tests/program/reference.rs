@@ -16,10 +16,10 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::{env, fs};
 
-use etcd::api::transport::error_code::ErrorCode;
-use etcd::cli::FOREIGN_COMMANDS;
-use etcd::health::Code;
-use etcd::metrics::Metrics;
+use etcd::base::health::Code;
+use etcd::base::metrics::Metrics;
+use etcd::commands::command_line::FOREIGN_COMMANDS;
+use etcd::server::api::transport::error_code::ErrorCode;
 use tempfile::TempDir;
 
 use crate::support::Server;

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd::node::{Client, Freshness, Start, WatchError, WriteError};
-use etcd::state::filter::Filter;
-use etcd::state::recent_commits::Receipt;
+use etcd::cluster::publishing::filter::Filter;
+use etcd::cluster::publishing::recent_commits::Receipt;
+use etcd::machine::operations::{Client, Freshness, Start, WatchError, WriteError};
 use etcd_log::{Command, KeyPath, TestAndSet, Ttl};
 use etcd_projections::{Commit, RecordedResult, Refusal, TreeChange, TreeEntry, TreeEvent};
 

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use etcd::node::Node;
-use etcd::security::Principal;
+use etcd::cluster::authentication::Principal;
+use etcd::machine::operations::Node;
 use etcd_log::{Command, KeyPath, KeyRange, TestAndSet, Value};
 use etcd_projections::{State, TreeChange, TreeEvent};
 

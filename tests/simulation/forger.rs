@@ -16,8 +16,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd::node::Node;
-use etcd::peers::{Appended, CallError, Peers, Request, Response, encode_entries};
+use etcd::cluster::peers::{Appended, CallError, Peers, Request, Response, encode_entries};
+use etcd::machine::operations::Node;
 use etcd_log::{
     Batch, Command, Entry, EventNumber, Index, KeyPath, LogId, LogTime, Machine, NodeId, Payload,
     RaftIndex, Term, Vote,

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
 
-use etcd::storage::disk_space::DiskSpace;
-use etcd::upkeep::FillHistory;
+use etcd::machine::upkeep::FillHistory;
+use etcd::storage::directory::disk_space::DiskSpace;
 use etcd_log::{
     BackfillError, Done, Entry, Index, LogError, LogId, LogState, LogStorage, MemoryLog, NodeId,
     RaftIndex, Redact, Wal, Write,

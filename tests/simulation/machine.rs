@@ -8,22 +8,22 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU16, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use etcd::consensus::{Environment, Exclusion, NodeIdentity, Timing};
-use etcd::memory::Memory;
-use etcd::metrics::Metrics;
-use etcd::node::Limits;
-use etcd::node::Node;
-use etcd::node::assemble::{self, NodeParts, StartPoint};
-use etcd::peers::{self, Connect};
-use etcd::retention;
-use etcd::security::Principal;
-use etcd::server::join::{Accepted, Applicant, JoinRefused, join};
+use etcd::base::memory::Memory;
+use etcd::base::metrics::Metrics;
+use etcd::base::retention_types;
+use etcd::base::util::clock::Clock;
+use etcd::cluster::authentication::Principal;
+use etcd::cluster::consensus::{Environment, Exclusion, NodeIdentity, Timing};
+use etcd::cluster::peers::{self, Connect};
+use etcd::machine::join::{Accepted, Applicant, JoinRefused, join};
+use etcd::machine::operations::Limits;
+use etcd::machine::operations::Node;
+use etcd::machine::operations::assemble::{self, NodeParts, StartPoint};
+use etcd::machine::upkeep::BackfillSource;
 use etcd::storage::checkpoint::{Checkpoint, CheckpointDistance, CheckpointStore, leads_into};
-use etcd::storage::clock_file::ClockFile;
+use etcd::storage::directory::clock_file::ClockFile;
+use etcd::storage::directory::machine_storage::MachineStorage as Storage;
 use etcd::storage::events::EventStore;
-use etcd::storage::machine_storage::MachineStorage as Storage;
-use etcd::upkeep::BackfillSource;
-use etcd::util::clock::Clock;
 use etcd_log::{
     ClusterId, Index, KeyPath, LogFormat, LogStorage as _, LogTime, Machine, NodeId, RaftIndex,
 };
@@ -479,7 +479,7 @@ fn parts(
         start: StartPoint { starts_after: log.starts_after(checkpoint.applied), checkpoint, file },
         stored: Storage { log, checkpoints, disk: stored.disk().space.clone() },
         backfill: BackfillSource(Arc::new(move || filled.filler())),
-        retention: retention::Settings::default(),
+        retention: retention_types::Settings::default(),
         checkpoint_distance: CheckpointDistance::Fixed(stored.config.checkpoint_bytes),
         events: Some(events),
         clock_file: Some(ClockFile::of(stored.clock.path())),

@@ -15,7 +15,19 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 use super::world::World;
 
 /// The folders whose code runs in the simulation.
-const FOLDERS: &str = "consensus members node past peers redaction replica state storage/checkpoint storage/events upkeep";
+const FOLDERS: [&str; 11] = [
+    "cluster/consensus",
+    "cluster/members",
+    "cluster/peers",
+    "cluster/publishing",
+    "cluster/reads_and_writes",
+    "machine/operations",
+    "machine/past",
+    "machine/upkeep",
+    "storage/checkpoint",
+    "storage/erasure_pass",
+    "storage/events",
+];
 
 struct Counter(World);
 
@@ -46,7 +58,7 @@ pub(crate) fn print_log_lines() -> bool {
 /// Returns the message of each mark in the sources, by its file and line.
 pub(crate) fn all() -> BTreeMap<String, String> {
     let mut marks = BTreeMap::new();
-    let mut paths: Vec<_> = FOLDERS.split(' ').map(|it| Path::new("src").join(it)).collect();
+    let mut paths: Vec<_> = FOLDERS.iter().map(|it| Path::new("src").join(it)).collect();
     while let Some(path) = paths.pop() {
         if let Ok(entries) = fs::read_dir(&path) {
             paths.extend(entries.map(|entry| entry.unwrap().path()));

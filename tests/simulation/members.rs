@@ -1,6 +1,6 @@
 //! Changes of the membership: machines that join, leave and die, are added, promoted or made the leader.
 
-use etcd::node::MemberAction;
+use etcd::machine::operations::MemberAction;
 use etcd_log::{LogFormat, MemberChange, MemberRole, NodeId};
 
 use super::{Simulation, machine};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd::node::{Client, MemberAction};
+use etcd::machine::operations::{Client, MemberAction};
 use etcd_log::MemberChange;
 
 use super::world::World;

@@ -6,13 +6,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd::node::{
+use etcd::cluster::authentication::Principal;
+use etcd::machine::operations::{
     Client, Freshness, HistoryQuery, Node, PastError, PointInTime, RevertQuery, Reverted,
     WriteError,
 };
-use etcd::node::{Traversal, TreeView};
-use etcd::redaction::{LogFiles, Progress};
-use etcd::security::Principal;
+use etcd::machine::operations::{Traversal, TreeView};
+use etcd::storage::erasure_pass::{LogFiles, Progress};
 use etcd_log::{Batch, Command, Entry, Index, KeyPath, RequestId};
 use etcd_projections::{KeyTree, State, TreeEntry, TreeEvent};
 

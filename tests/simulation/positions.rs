@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use etcd::node::{Client, Start, WatchError};
-use etcd::state::filter::Filter;
+use etcd::cluster::publishing::filter::Filter;
+use etcd::machine::operations::{Client, Start, WatchError};
 use etcd_log::{EventNumber, KeyPath, Value};
 use etcd_projections::{Commit, RecordedResult, Refusal, TreeEvent};
 

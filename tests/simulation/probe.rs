@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd::node::Client;
+use etcd::machine::operations::Client;
 use etcd_log::{Command, KeyPath};
 
 use super::dice::Dice;

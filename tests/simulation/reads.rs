@@ -8,7 +8,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd::node::{Client, Freshness};
+use etcd::machine::operations::{Client, Freshness};
 use etcd_log::{Index, KeyPath};
 use etcd_projections::TreeEntry;
 

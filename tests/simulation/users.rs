@@ -5,8 +5,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd::node::{Client, Freshness, Node, ReadError};
-use etcd::security::{Principal, Proof};
+use etcd::cluster::authentication::{Principal, Proof};
+use etcd::machine::operations::{Client, Freshness, Node, ReadError};
 use etcd_log::{
     Command, Grant, KeyPath, KeyRange, Right, RoleChange, RoleName, UserChange, UserName,
 };
@@ -103,7 +103,9 @@ async fn writes(world: &World, user_client: &Client, key: &KeyPath) -> Option<bo
     let set = Command::Set { key: key.clone(), value: world.unique().into(), ttl: None };
     match user_client.propose(set, TIMEOUT).await {
         Ok(receipt) => Some(!matches!(receipt.commit.result, Err(Refusal::Denied(_)))),
-        Err(error) => matches!(error, etcd::node::WriteError::Denied(_)).then_some(false),
+        Err(error) => {
+            matches!(error, etcd::machine::operations::WriteError::Denied(_)).then_some(false)
+        }
     }
 }
 

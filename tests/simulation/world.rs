@@ -11,8 +11,8 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use etcd::consensus::Consensus;
-use etcd::node::{MemberAction, Node};
+use etcd::cluster::consensus::Consensus;
+use etcd::machine::operations::{MemberAction, Node};
 use etcd_log::{Digest, EventNumber, KeyPath, LogId, NodeId, RaftIndex, Term, Vote};
 use etcd_projections::{Position, TreeEvent};
 use tokio::runtime::Handle;

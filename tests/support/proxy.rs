@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! machine ─▶ proxy of the receiver ─▶ receiver
-//!              │ the first frame names the sender (src/peers/frame.rs)
+//!              │ the first frame names the sender (src/cluster/peers/frame.rs)
 //!              └ drops the traffic if either of the two is cut off
 //! ```
 //!

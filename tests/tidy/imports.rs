@@ -1,11 +1,9 @@
 //! Checks the direction of imports.
 //!
 //! ```text
-//! api    use crate::node::Node;        downwards: permitted
+//! server    use crate::machine::…     downwards: permitted
 //!  │
-//! node   use crate::api::Answer;       upwards: reported with its line
-//!  │
-//! state  use crate::node::watch::…     upwards, and a cycle if watch leads back here
+//! machine   use crate::server::…      upwards: reported with its line
 //! ```
 //!
 //! The folders are ordered, and may only import lower ones. Files of one folder may import each
@@ -16,11 +14,11 @@
 //! like other code. Paths through macros and globs are resolved only to the file that they name.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use super::tokens::{Token, tokens};
 
-/// The folders and files at the top level, the lowest first. Those of one level may import each
-/// other.
+/// Folders and files, the lowest first. Those of one level may import each other.
 pub(crate) type Order<'a> = &'a [&'a [&'a str]];
 
 /// A path that a file names.
@@ -60,8 +58,8 @@ pub(crate) fn errors(
 ) -> Vec<String> {
     let edges = edges(files);
     let rank = |path: &str| {
-        let top = path.split('/').next().unwrap_or(path).trim_end_matches(".rs");
-        order.iter().position(|level| level.contains(&top))
+        let path = Path::new(path.trim_end_matches(".rs"));
+        order.iter().position(|level| level.iter().any(|folder| path.starts_with(folder)))
     };
     let unlisted = files.keys().filter(|path| rank(path).is_none());
     let mut errors: Vec<_> =

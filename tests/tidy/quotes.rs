@@ -10,7 +10,7 @@ use crate::files;
 use crate::pages::read;
 
 /// The folders with the texts.
-const SOURCES: &[&str] = &["src/api", "src/members", "src/node"];
+const SOURCES: &[&str] = &["src/server/api", "src/cluster/members", "src/machine/operations"];
 
 /// A quoted text must share this many bytes, and a third of its length, with the fixed parts of a
 /// literal.

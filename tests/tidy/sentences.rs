@@ -1,11 +1,11 @@
 //! Checks that the command line keeps the case of whatever an error text of the API quotes.
 //!
 //! Each text with placeholders is filled with a capitalised name, which must survive. If it does not, add a pattern
-//! to `src/tools/sentence.rs`. If the placeholder never has the text of a user, add it to the lists here.
+//! to `src/commands/shared/sentence.rs`. If the placeholder never has the text of a user, add it to the lists here.
 
 use std::fs;
 
-use etcd::tools::sentence;
+use etcd::commands::shared::sentence;
 
 use crate::files;
 use crate::tokens::strings;
@@ -52,7 +52,7 @@ fn errors_on_the_command_line_keep_the_case_of_what_they_quote() {
 /// Returns the texts in Title Case. Those that the API joins from several literals are joined.
 fn texts_of_the_api() -> Vec<String> {
     let mut texts = Vec::new();
-    for path in ["src/api/v1", "src/members"].into_iter().flat_map(files) {
+    for path in ["src/server/api/v1", "src/cluster/members"].into_iter().flat_map(files) {
         if path.ends_with("tests.rs") {
             continue;
         }

@@ -33,7 +33,7 @@
 //!   call until the segment is sealed, and stops the thread last.
 //! * Creating a segment of 64 MiB stalls a commit for up to 50 ms. Segments have 8 MiB, which takes 6 ms.
 //! * It duplicates the file descriptor for each fsync. The server reserves a quarter of its open files for the log
-//!   (`src/api/transport/connection_budget.rs`).
+//!   (`src/server/api/transport/connection_budget.rs`).
 //! * It keeps every released segment. Those beyond 32, or fewer on a small volume, are emptied, and a start removes
 //!   all but four.
 

@@ -34,7 +34,7 @@ username: {{ b64enc .user | quote }}
 password: {{ randAlphaNum 32 | b64enc | quote }}
 {{- end }}
 
-{{/* Two CAs, in the form that etcd ca create prints: see src/tls/cluster_secret.rs. */}}
+{{/* Two CAs, in the form that etcd ca create prints: see src/base/tls/cluster_secret.rs. */}}
 {{- define "etcd.newAuthorities" -}}
 {{- $clients := genCAWithKey (print .name " clients") 3650 (genPrivateKey "ecdsa") }}
 {{- $peers := genCAWithKey (print .name " peers") 3650 (genPrivateKey "ecdsa") }}

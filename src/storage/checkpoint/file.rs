@@ -11,7 +11,7 @@ use etcd_log::{LogFormat, LogId, Membership, RaftIndex};
 use etcd_projections::{CheckpointItem, Position, Redaction, RestoreError, SnapshotHeader, State};
 
 use super::pace::Pace;
-use crate::storage::disk_space::DiskSpace;
+use crate::storage::directory::disk_space::DiskSpace;
 
 /// The bytes between two syncs. Syncing a whole checkpoint at once would stall the log's writes.
 const SYNC_BYTES: usize = 2 << 20;

@@ -16,12 +16,12 @@ use tokio::sync::Notify;
 
 use super::file::{self, Checkpoint, Contents};
 use super::pace::Pace;
-use crate::storage::disk_space::DiskSpace;
-use crate::storage::identity::RequiredFormat;
-use crate::storage::value_file::ValueFile;
-use crate::util::error_chain::ErrorChain;
-use crate::util::files::{if_found, paths_in};
-use crate::util::lock::lock;
+use crate::base::util::error_chain::ErrorChain;
+use crate::base::util::files::{if_found, paths_in};
+use crate::base::util::lock::lock;
+use crate::storage::directory::disk_space::DiskSpace;
+use crate::storage::directory::identity::RequiredFormat;
+use crate::storage::directory::value_file::ValueFile;
 
 /// The extension of a checkpoint that was received from another machine and is not in use yet.
 const RECEIVED: &str = "received";

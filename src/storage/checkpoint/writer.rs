@@ -15,14 +15,14 @@ use super::file::RING_BYTES;
 use super::pace::{LoggedBytes, Pace};
 use super::schedule::{CheckpointDistance, Schedule};
 use super::{Checkpoint, CheckpointError, CheckpointFile, CheckpointStore};
-use crate::memory::{Hold, Memory};
+use crate::base::memory::{Hold, Memory};
+use crate::base::util::blocking::blocking;
+use crate::base::util::error_chain::ErrorChain;
+use crate::base::util::files::if_found;
+use crate::base::util::task;
+use crate::storage::directory::log_stream::LogSource;
+use crate::storage::directory::machine_storage::MachineStorage;
 use crate::storage::events::EventWriter;
-use crate::storage::log_stream::LogSource;
-use crate::storage::machine_storage::MachineStorage;
-use crate::util::blocking::blocking;
-use crate::util::error_chain::ErrorChain;
-use crate::util::files::if_found;
-use crate::util::task;
 
 /// A larger state does not wait for the writer. It would keep the values that are overwritten meanwhile,
 /// as the one being written does, and the data limit leaves memory for only one of them.
@@ -250,8 +250,8 @@ mod tests {
     use tempfile::TempDir;
 
     use super::*;
-    use crate::storage::disk_space::{DiskSpace, Reserve};
-    use crate::util::timeout;
+    use crate::base::util::timeout;
+    use crate::storage::directory::disk_space::{DiskSpace, Reserve};
 
     #[tokio::test]
     async fn checkpoint_is_not_written_into_the_reserve() {

@@ -11,8 +11,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use super::decoded::DecodedBlock;
-use crate::memory::{Memory, Pool};
-use crate::util::lock::lock;
+use crate::base::memory::{Memory, Pool};
+use crate::base::util::lock::lock;
 
 /// The approximate limit on a large machine, in bytes.
 const MAX_BYTES: usize = 32 << 20;

@@ -15,8 +15,8 @@ use super::large_events::MIN_LARGE_BYTES;
 use super::record::{Interest, Record};
 use super::store::{EventStore, repair};
 use super::value_ref::ValueRef;
-use crate::util::error_chain::ErrorChain;
-use crate::util::lock::lock;
+use crate::base::util::error_chain::ErrorChain;
+use crate::base::util::lock::lock;
 
 /// A decoded block, and where it is from.
 pub(super) struct OpenBlock {

@@ -17,7 +17,7 @@ use super::files::Run;
 use super::record::{Record, RecordKind};
 use super::store::EventStore;
 use super::value_ref::ValueRef;
-use crate::storage::disk_space::DiskSpace;
+use crate::storage::directory::disk_space::DiskSpace;
 
 /// The number of erased directories up to which the filters of blocks are worth reading.
 const MAX_FILTERS: usize = 16;

@@ -28,8 +28,8 @@ use super::origin::Origin;
 use super::record::{Record, RecordKind};
 use super::store::{EventStore, repair};
 use super::value_ref::ValueRef;
-use crate::storage::disk_space::DiskSpace;
-use crate::util::lock::lock;
+use crate::base::util::lock::lock;
+use crate::storage::directory::disk_space::DiskSpace;
 
 /// The extension of a base file, and of one that is being written.
 const BASE: &str = "values";

@@ -19,7 +19,7 @@ use super::block::{
 use super::decoded::DecodedBlock;
 use super::filter::may_hold;
 use super::open_files::{NamedFile, OpenFiles};
-use crate::util::os::start_writeback;
+use crate::base::util::os::start_writeback;
 
 const MAGIC: &[u8; 8] = b"etcdevts";
 const END: &[u8; 8] = b"etcdends";

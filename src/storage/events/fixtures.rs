@@ -9,7 +9,7 @@ use proptest::prelude::*;
 
 use super::recorder::Recorder;
 use super::{Chunk, EventGap, EventReader, EventStore, Record};
-use crate::storage::disk_space::DiskSpace;
+use crate::storage::directory::disk_space::DiskSpace;
 
 pub(crate) const CLUSTER: ClusterId = ClusterId(7);
 

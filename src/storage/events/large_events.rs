@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, Weak};
 use etcd_projections::{KeyChange, TreeEvent};
 
 use super::record::{Record, RecordKind};
-use crate::util::lock::lock;
+use crate::base::util::lock::lock;
 
 /// The size from which an event or a block is large. Only raised limits of requests permit that.
 pub(super) const MIN_LARGE_BYTES: usize = 4 << 20;

@@ -11,7 +11,7 @@ use super::index::EventSpan;
 use super::reader::EventGap;
 use super::record::{Record, RecordKind};
 use super::store::EventStore;
-use crate::util::lock::lock;
+use crate::base::util::lock::lock;
 
 /// The erasures that the files do not reflect yet.
 #[derive(Debug, Default)]

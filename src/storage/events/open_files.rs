@@ -7,7 +7,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, Weak};
 
-use crate::util::lock::lock;
+use crate::base::util::lock::lock;
 
 /// The maximum number of open files, not counting those being read or written.
 const MAX_FILES: usize = 32;

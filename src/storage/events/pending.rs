@@ -21,7 +21,7 @@ use super::BLOCK_RECORDS;
 use super::block::is_block;
 use super::encoding::weight;
 use super::record::Record;
-use crate::memory::{Memory, Pool, Reservation};
+use crate::base::memory::{Memory, Pool, Reservation};
 
 /// The approximate limit of the backlog on a large machine, in bytes.
 const MAX_BYTES: usize = 64 << 20;

@@ -9,7 +9,7 @@ use proptest::sample::Index as Any;
 
 use super::fixtures::{history, log, open, prefix, push, read_all, record, recorder, stored};
 use super::{EventStore, Interest, Record};
-use crate::storage::disk_space::DiskSpace;
+use crate::storage::directory::disk_space::DiskSpace;
 
 fn interest() -> impl Strategy<Value = Interest> {
     prop_oneof![1 => Just(Interest::All), 4 => prefix().prop_map(Interest::Below)]

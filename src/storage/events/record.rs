@@ -32,7 +32,7 @@ pub struct Record {
 // A command may delete or revert all keys. Each then takes these at once.
 const _: () = {
     let bytes = size_of::<TreeEvent>() + size_of::<KeyChange>() + size_of::<Record>();
-    assert!(bytes as u64 <= crate::memory::CHANGE_BYTES);
+    assert!(bytes as u64 <= crate::base::memory::CHANGE_BYTES);
 };
 
 /// The kinds of records.

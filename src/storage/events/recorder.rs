@@ -26,9 +26,9 @@ use super::pending::{Batch, NextBlock};
 use super::record::Record;
 use super::store::{EventStore, repair};
 use super::value_ref::ValueRef;
-use crate::storage::disk_space::DiskSpace;
-use crate::util::error_chain::ErrorChain;
-use crate::util::rate_limit::RateLimit;
+use crate::base::util::error_chain::ErrorChain;
+use crate::base::util::rate_limit::RateLimit;
+use crate::storage::directory::disk_space::DiskSpace;
 
 /// Writes pending records to files.
 pub(super) struct Recorder {

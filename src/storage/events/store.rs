@@ -29,10 +29,10 @@ use super::pending::{Batch, NextBlock, Pending};
 use super::reader::EventReader;
 use super::record::{Interest, Record};
 use super::verified::VerifiedIndex;
-use crate::memory::Memory;
-use crate::util::error_chain::ErrorChain;
-use crate::util::files::paths_in;
-use crate::util::lock::lock;
+use crate::base::memory::Memory;
+use crate::base::util::error_chain::ErrorChain;
+use crate::base::util::files::paths_in;
+use crate::base::util::lock::lock;
 
 /// A machine's event store, for reading. Clones refer to the same store.
 #[derive(Clone, Debug)]

@@ -12,7 +12,7 @@ use tempfile::TempDir;
 use super::fixtures::{CLUSTER, History, open, recorder};
 use super::recorder::Recorder;
 use super::{EventStore, Record};
-use crate::storage::disk_space::DiskSpace;
+use crate::storage::directory::disk_space::DiskSpace;
 
 /// A state and its store.
 pub(crate) struct TestStore {

@@ -7,9 +7,9 @@ use etcd_log::IoError;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::store::EventStore;
-use crate::storage::disk_space::DiskSpace;
-use crate::util::blocking::blocking;
-use crate::util::error_chain::ErrorChain;
+use crate::base::util::blocking::blocking;
+use crate::base::util::error_chain::ErrorChain;
+use crate::storage::directory::disk_space::DiskSpace;
 
 /// The interval at which unused blocks are evicted from the cache.
 const EVICTION_INTERVAL: Duration = Duration::from_secs(10);

@@ -12,11 +12,11 @@ use super::pending::Pending;
 use super::record::Record;
 use super::recorder::Recorder;
 use super::store::{EventStore, PushResult};
-use crate::storage::disk_space::DiskSpace;
-use crate::util::blocking::blocking;
-use crate::util::pauses::running_timeout;
-use crate::util::rate_limit::RateLimit;
-use crate::util::task;
+use crate::base::util::blocking::blocking;
+use crate::base::util::pauses::running_timeout;
+use crate::base::util::rate_limit::RateLimit;
+use crate::base::util::task;
+use crate::storage::directory::disk_space::DiskSpace;
 
 /// The interval at which the disk space is checked while records wait for it.
 const SPACE_INTERVAL: Duration = Duration::from_secs(1);
@@ -155,9 +155,9 @@ impl EventWriter {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::util::timeout;
     use crate::storage::events::Interest;
     use crate::storage::events::fixtures::{CLUSTER, fixed_history, open, read_all, stored};
-    use crate::util::timeout;
 
     #[tokio::test]
     async fn pushed_events_are_readable_before_they_are_in_files() {

@@ -16,8 +16,8 @@ use super::file::EventFile;
 use super::reader::EventGap;
 use super::record::{Record, Written};
 use super::store::{EventStore, Source};
-use crate::memory::{Hold, Shortage};
-use crate::util::stride::Stride;
+use crate::base::memory::{Hold, Shortage};
+use crate::base::util::stride::Stride;
 
 /// The approximate number of filters that one sample reads at most.
 const MAX_FILTERS: u64 = 32 << 10;

@@ -8,8 +8,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
-use etcd::storage::clock_file::{ClockFile, ClockReading};
-use etcd::util::clock::Clock;
+use etcd::base::util::clock::Clock;
+use etcd::storage::directory::clock_file::{ClockFile, ClockReading};
 use etcd_log::LogTime;
 use memchr::memmem;
 use tempfile::TempDir;

@@ -6,8 +6,8 @@ use std::process::Command;
 use std::thread;
 use std::time::Duration;
 
-use etcd::storage::clock_file::{ClockFile, ClockReading};
-use etcd::util::clock::Clock;
+use etcd::base::util::clock::Clock;
+use etcd::storage::directory::clock_file::{ClockFile, ClockReading};
 use etcd_log::LogTime;
 
 use super::home::{BASES, Home, flip_bit, get, index_of, set};

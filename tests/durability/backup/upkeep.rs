@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, SystemTime};
 
-use etcd::storage::clock_file::{ClockFile, ClockReading};
-use etcd::util::clock::Clock;
+use etcd::base::util::clock::Clock;
+use etcd::storage::directory::clock_file::{ClockFile, ClockReading};
 use etcd_log::LogTime;
 
 use super::home::{Home, SECRET, SHORT_HISTORY, files, get, index_of, set, with_secret};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use etcd::node::{Freshness, ReadError, Unavailable, WriteError};
+use etcd::machine::operations::{Freshness, ReadError, Unavailable, WriteError};
 use etcd_log::{Command, KeyPath, LeaseId, Ttl};
 
 use super::{LONG, TIMEOUT};

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use etcd::redaction::{LogFiles, Progress};
+use etcd::storage::erasure_pass::{LogFiles, Progress};
 use etcd_log::{Command, Erase, KeyPath, KeyRange};
 
 use super::{LONG, TIMEOUT};

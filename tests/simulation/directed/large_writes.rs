@@ -1,12 +1,12 @@
 //! Writes that only raised limits permit cause no election: heartbeats do not wait behind them.
 //!
 //! Each takes several election timeouts to cross a link, and as long again to reach the disks. Work takes no
-//! simulated time; `src/util/blocking.rs` tests that it delays no other task.
+//! simulated time; `src/base/util/blocking.rs` tests that it delays no other task.
 
 use std::time::Duration;
 
-use etcd::consensus::Role;
-use etcd::security::Principal;
+use etcd::cluster::authentication::Principal;
+use etcd::cluster::consensus::Role;
 use etcd_log::{KeyPath, PutLease, Txn, TxnStep, Value};
 use futures_util::FutureExt as _;
 

@@ -18,8 +18,9 @@ impl Simulation {
     /// Returns the leases that any running machine has.
     fn leases(&self) -> BTreeSet<LeaseId> {
         let machines = self.world.machines_up().into_iter();
-        let of =
-            |node: &etcd::node::Node| node.now().state.tree().leases().ids().collect::<Vec<_>>();
+        let of = |node: &etcd::machine::operations::Node| {
+            node.now().state.tree().leases().ids().collect::<Vec<_>>()
+        };
         machines.flat_map(|(_, node, _)| of(&node)).collect()
     }
 

@@ -17,9 +17,9 @@ mod set_back;
 
 use std::time::Duration;
 
-use etcd::health::Code;
-use etcd::node::Client;
-use etcd::security::Principal;
+use etcd::base::health::Code;
+use etcd::cluster::authentication::Principal;
+use etcd::machine::operations::Client;
 use etcd_log::{Command, KeyPath};
 use futures_util::FutureExt as _;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use etcd::node::MemberAction;
+use etcd::machine::operations::MemberAction;
 
 use super::{LONG, TIMEOUT};
 use crate::faults::Fault;

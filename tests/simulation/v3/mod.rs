@@ -13,7 +13,9 @@ mod random;
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd::node::{Client, Freshness, PastError, TxnError, TxnReceipt, WatchError, WriteError};
+use etcd::machine::operations::{
+    Client, Freshness, PastError, TxnError, TxnReceipt, WatchError, WriteError,
+};
 use etcd_log::{KeyPath, KeyRange, LeaseId, PutLease, Revision, Ttl, Txn, TxnStep};
 use etcd_projections::{KeyChange, KeyState, Refusal, StepResult, TxnResult};
 

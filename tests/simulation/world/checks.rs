@@ -6,8 +6,8 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd::consensus::Consensus;
-use etcd::node::Node;
+use etcd::cluster::consensus::Consensus;
+use etcd::machine::operations::Node;
 use etcd_log::{Batch, Command, LogFormat};
 use etcd_projections::{Position, State};
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use etcd::node::{LeaveError, MemberAction, Node, WriteError};
+use etcd::machine::operations::{LeaveError, MemberAction, Node, WriteError};
 use etcd_log::{MemberRole, NodeId};
 
 use super::World;

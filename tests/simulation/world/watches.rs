@@ -3,7 +3,7 @@
 use std::sync::Mutex;
 use std::time::Duration;
 
-use etcd::node::WatchError;
+use etcd::machine::operations::WatchError;
 use etcd_log::EventNumber;
 use etcd_projections::TreeEvent;
 

@@ -8,12 +8,12 @@ use std::{fs, io};
 
 use age::secrecy::ExposeSecret as _;
 use age::x25519::Identity;
-use etcd::backup::{BackupUrl, Identities, Recipient};
-use etcd::health::Code;
-use etcd::node::{Freshness, PointInTime};
-use etcd::tools::backup::erase_all;
-use etcd::tools::log::{LogPath, replay};
-use etcd::tools::restore::{Restore, RestoreError, Room, Target, restore};
+use etcd::base::health::Code;
+use etcd::commands::backup::erase_all;
+use etcd::commands::log::{LogPath, replay};
+use etcd::commands::restore::{Restore, RestoreError, Room, Target, restore};
+use etcd::machine::operations::{Freshness, PointInTime};
+use etcd::storage::backup::{BackupUrl, Identities, Recipient};
 use etcd_log::Index;
 
 use super::Year;

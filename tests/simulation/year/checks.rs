@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use etcd::node::{Freshness, HistoryQuery, PastError, PointInTime};
+use etcd::machine::operations::{Freshness, HistoryQuery, PastError, PointInTime};
 use etcd_log::Retain;
 
 use super::Year;

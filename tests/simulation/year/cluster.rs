@@ -5,9 +5,9 @@ use std::fmt::Debug;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use etcd::health::{Code, Condition};
-use etcd::node::Client;
-use etcd::security::Principal;
+use etcd::base::health::{Code, Condition};
+use etcd::cluster::authentication::Principal;
+use etcd::machine::operations::Client;
 use etcd_log::{Retain, Wal};
 use futures_util::FutureExt as _;
 use tokio::time::Instant;

@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use etcd::backup::{BackupError, BackupStore, BackupUrl, Sink, StoredFile};
+use etcd::storage::backup::{BackupError, BackupStore, BackupUrl, Sink, StoredFile};
 use etcd_log::IoError;
 
 use super::volume::bytes_in;

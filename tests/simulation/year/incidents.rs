@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, thread};
 
-use etcd::backup::BackupUrl;
-use etcd::node::LeaveError;
-use etcd::tools::restore::Target;
+use etcd::commands::restore::Target;
+use etcd::machine::operations::LeaveError;
+use etcd::storage::backup::BackupUrl;
 use etcd_log::LogStorage as _;
 
 use super::checks::read_history;

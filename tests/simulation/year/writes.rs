@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use etcd::node::{Freshness, WriteError};
+use etcd::machine::operations::{Freshness, WriteError};
 use etcd_log::{
     Command, Comparison, Condition, Erase, Index, KeyPath, KeyRange, PutLease, Target, Txn,
     TxnStep, Value,

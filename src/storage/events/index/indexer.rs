@@ -9,7 +9,7 @@ use super::builder::RunBuilder;
 use super::cursor::MergedCursor;
 use super::keys::{Bounds, FILE, text};
 use super::run::{self, DamagedRun, Run};
-use crate::storage::disk_space::DiskSpace;
+use crate::storage::directory::disk_space::DiskSpace;
 use crate::storage::events::block_cache::Caching;
 use crate::storage::events::files::Files;
 use crate::storage::events::store::EventStore;

@@ -14,7 +14,7 @@ use super::cursor::{MergedCursor, RunPart};
 use super::keys::{Bounds, FILE, Impact, depth, join, text};
 use super::run::DamagedRun;
 use super::{Effect, EventSpan};
-use crate::memory::{Hold, Shortage};
+use crate::base::memory::{Hold, Shortage};
 use crate::storage::events::block_cache::Caching;
 use crate::storage::events::parts::StoredPart;
 use crate::storage::events::store::EventStore;

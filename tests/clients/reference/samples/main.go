@@ -1,5 +1,5 @@
 // Command samples prints, as JSON, every gRPC method in etcd's descriptors with sample messages: one for each
-// field, also of nested messages, and for each value of an enumeration. src/api/v3/descriptors.rs reads it.
+// field, also of nested messages, and for each value of an enumeration. src/server/api/v3/descriptors.rs reads it.
 package main
 
 import (

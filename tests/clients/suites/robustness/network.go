@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// The position of the sender's id in the header of a frame: see src/peers/frame.rs.
+// The position of the sender's id in the header of a frame: see src/cluster/peers/frame.rs.
 const senderStart, senderEnd = 20, 28
 
 // A network has a proxy before the peer port of each member. A partition closes no connection. It

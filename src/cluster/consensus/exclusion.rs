@@ -1,0 +1,231 @@
+//! Exclusion: a machine whose directory is not the one that the cluster relies on must stay out.
+//!
+//! Raft is safe only while each member remembers its votes and the entries that it has acknowledged. A machine on
+//! an older copy of its directory has forgotten some, and two processes on copies of one directory share a vote.
+//! Either could elect a leader that lacks acknowledged writes. Catching up is no cure, since a forgotten vote
+//! does not come back.
+//!
+//! ```text
+//! start, before any vote ──┐
+//! until all have responded ┼─▶ "what have I acknowledged to you?" ─▶ the log lacks it: excluded
+//! an append does not fit ──┘
+//! ```
+//!
+//! The machine asks, and compares the response with its own log. So no unsolicited message can exclude it.
+//!
+//! A former leader that was only out of reach may return without a restart. The copy stops then, unless it has caught
+//! up and restarted. Writes that were lost meanwhile do not come back.
+//!
+//! Not here: how a second process is found once consensus runs (`members::duplicates`), and the record on disk
+//! (`storage::directory::marker`).
+//!
+//! *Limit*: only a running process that has led knows what was acknowledged to it. Without one, `longest_log`
+//! keeps the writes, if a voter that has them is in reach.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use etcd_log::{LogId, LogState, NodeId};
+use futures_util::future::{join, join_all};
+
+use super::engine::Consensus;
+use crate::base::util::task;
+use crate::cluster::peers::{Acknowledgement, CallError, Request, Response, is_from_expected};
+
+/// How long a member may take to respond. A silent one keeps a starting machine out of Raft for this time.
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// The interval at which the voters are asked that have not responded since the start.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Why a machine must not take part in its cluster again.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Exclusion {
+    /// It lacks an entry that it has acknowledged.
+    #[error(
+        "this machine has lost entry {0}, which it had acknowledged: it runs on an older copy of its directory, or its disk was set back"
+    )]
+    SetBack(LogId),
+    /// Another process with its id takes precedence.
+    #[error("another process of this machine runs at {0}, on a copy of this directory")]
+    Duplicate(Arc<str>),
+    /// The log or a member says so. That process may have ended, and may even have run on this very directory.
+    #[error("another process of this machine runs at {0}, on a copy of this directory")]
+    ReportedDuplicate(Arc<str>),
+}
+
+impl Consensus {
+    /// Fails if a machine that has moved still runs at its old address, on the directory of which this one is a copy.
+    ///
+    /// This must be known before the machine votes, so it relies on the local log alone. Addresses that only the
+    /// other members know are checked later (`members::duplicates`).
+    pub(super) async fn check_no_duplicate(&self) -> Result<(), Exclusion> {
+        match self.membership().nodes.get(&self.me) {
+            Some(known) if **known != *self.address && self.peers.has_duplicate_at(known).await => {
+                Err(Exclusion::Duplicate(Arc::from(&**known)))
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Returns whether an exclusion is certain enough to outlast this process.
+    pub(crate) async fn confirms(&self, exclusion: &Exclusion) -> bool {
+        match exclusion {
+            Exclusion::SetBack(_) | Exclusion::Duplicate(_) => true,
+            Exclusion::ReportedDuplicate(address) => self.peers.has_duplicate_at(address).await,
+        }
+    }
+
+    /// Checks that this machine had forgotten nothing at its start, by asking each voter until it has responded once.
+    /// The machine takes part after the first round, since a voter may be down for good. An old log also lacks the
+    /// voters that have joined since. Ends with the engine.
+    pub(super) async fn check_at_start(self) {
+        let at_start = (self.log_state)();
+        let mut timer = self.idle_timer();
+        let first_round = self.ask_witnesses(self.other_voters(), &at_start);
+        let (mut responded, ()) = join(first_round, self.find_longest_log(RESPONSE_TIMEOUT)).await;
+        self.is_checked.send_replace(true);
+        loop {
+            timer.next(RETRY_INTERVAL).await;
+            if self.has_stopped() {
+                return;
+            }
+            let mut unasked = self.other_voters();
+            unasked.retain(|node| !responded.contains(node));
+            responded.extend(self.ask_witnesses(unasked, &at_start).await);
+        }
+    }
+
+    /// Asks members what this machine has acknowledged, and excludes it if it lacks that. Returns those that respond.
+    async fn ask_witnesses(&self, nodes: Vec<NodeId>, at_start: &LogState) -> Vec<NodeId> {
+        let asking = nodes.into_iter().map(async |node| {
+            let response =
+                self.peers.ask(node, &Request::Acknowledged, &[], RESPONSE_TIMEOUT).await;
+            // What an earlier process has acknowledged was due at the start, and catching up would hide its loss.
+            // A leader that this process has heard finds a loss by itself: its appends do not fit.
+            if let Ok(Response::Acknowledged(Some(acknowledged))) = response
+                && self.liveness.has_heard_only_after(acknowledged.leader)
+            {
+                self.compare(at_start, acknowledged);
+            }
+            is_from_expected(&response).then_some(node)
+        });
+        join_all(asking).await.into_iter().flatten().collect()
+    }
+
+    /// Waits for the first round of that check. Until then, this machine must not vote, campaign or follow.
+    pub(super) async fn until_checked(&self) {
+        // `self` holds the sender, so this only ends with the value.
+        drop(self.is_checked.subscribe().wait_for(|is_checked| *is_checked).await);
+    }
+
+    /// Waits for it only if a request needs a voter or a follower.
+    pub(crate) async fn until_ready_for(&self, request: &Request) {
+        if request.is_of_raft() {
+            self.until_checked().await;
+        }
+    }
+
+    /// Finds out in the background why an append of a leader does not fit. Usually, the leader only searches for
+    /// the last common entry.
+    pub(super) fn check_after_conflict(&self, leader: NodeId) {
+        let Ok(permit) = Arc::clone(&self.conflict_check).try_acquire_owned() else { return };
+        let this = self.clone();
+        task::spawn(async move {
+            let _one_at_a_time = permit;
+            if let Ok(Response::Acknowledged(Some(acknowledged))) = this.ask_leader(leader).await {
+                this.compare(&this.log_now(), acknowledged);
+            }
+        });
+    }
+
+    /// Asks a leader what this machine has acknowledged. An old log may lack its current address, which the
+    /// other members then name.
+    async fn ask_leader(&self, leader: NodeId) -> Result<Response, CallError> {
+        let request = &Request::Acknowledged;
+        let direct = self.peers.ask(leader, request, &[], RESPONSE_TIMEOUT).await;
+        if direct.is_ok() {
+            return direct;
+        }
+
+        let pre_vote = Request::PreVote { last: None, address: Arc::clone(&self.address) };
+        for node in self.other_voters().into_iter().filter(|node| *node != leader) {
+            let response = self.peers.ask(node, &pre_vote, &[], RESPONSE_TIMEOUT).await;
+            if let Ok(Response::PreVote { following: Some(hint), .. }) = response {
+                return self.peers.ask_hinted(&hint, request, RESPONSE_TIMEOUT).await;
+            }
+        }
+        direct
+    }
+
+    /// Returns the state of the log. A checkpoint is acknowledged just before that shows it, so it is counted here.
+    fn log_now(&self) -> LogState {
+        let log = (self.log_state)();
+        LogState { last: log.last.max(self.published.applied()), ..log }
+    }
+
+    /// Excludes this machine if its log contradicts an acknowledgement.
+    fn compare(&self, log: &LogState, acknowledged: Acknowledgement) {
+        if has_forgotten(log, acknowledged) {
+            self.liveness.exclude(Exclusion::SetBack(acknowledged.entry));
+        }
+    }
+
+    /// Returns what a machine has last acknowledged to this process.
+    pub fn acknowledged_by(&self, node: NodeId) -> Option<Acknowledgement> {
+        self.network.acknowledged.last_of(node)
+    }
+
+    /// Returns whether this leader has found that a member lacks entries that it had acknowledged. One of an earlier
+    /// release does not stop for that.
+    pub(crate) fn has_lost_entries(&self, node: NodeId) -> bool {
+        self.network.acknowledged.is_set_back(node)
+    }
+
+    /// Returns why this machine is excluded, if it is.
+    pub(crate) fn exclusion(&self) -> Option<Exclusion> {
+        self.liveness.exclusion()
+    }
+
+    /// Waits until this machine is excluded. It then responds to no Raft message, and has to stop.
+    pub async fn until_excluded(&self) -> Exclusion {
+        self.liveness.until_excluded().await
+    }
+}
+
+/// Returns whether a log lacks what was durable in it at an acknowledgement.
+fn has_forgotten(log: &LogState, Acknowledgement { leader, entry }: Acknowledgement) -> bool {
+    let own = log.vote.unwrap_or_default();
+    if (own.term, own.node) > (leader.term, leader.node) {
+        // A later leader may have replaced the entry.
+        return false;
+    }
+    let has_forgotten_vote = (own.term, own.node) < (leader.term, leader.node);
+    has_forgotten_vote || log.last.is_none_or(|last| last < entry || last.index < entry.index)
+}
+
+#[cfg(test)]
+mod tests {
+    use etcd_log::{RaftIndex, Term, Vote};
+
+    use super::*;
+
+    #[test]
+    fn only_a_later_leader_may_take_an_acknowledged_entry_away() {
+        let vote = |term| Vote { term: Term(term), node: NodeId(1), committed: true };
+        let id = |term, index| LogId { term: Term(term), node: NodeId(1), index: RaftIndex(index) };
+        let acknowledged = Acknowledgement { leader: vote(5), entry: id(4, 20) };
+        for (term, last, expected) in [
+            (5, Some(id(4, 20)), false),
+            (5, Some(id(5, 21)), false),
+            (6, Some(id(4, 19)), false),
+            (5, Some(id(4, 19)), true),
+            (5, Some(id(3, 25)), true),
+            (5, None, true),
+            (4, Some(id(4, 20)), true),
+        ] {
+            let log = LogState { vote: Some(vote(term)), last, ..LogState::default() };
+            assert_eq!(has_forgotten(&log, acknowledged), expected, "term {term}, {last:?}");
+        }
+    }
+}

@@ -1,0 +1,207 @@
+//! The start of the engine: creating a group, the check of the directory, and the background tasks.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use etcd_log::{LogId, LogStorage};
+use futures_util::FutureExt as _;
+use openraft::errors::{InitializeError, RaftError};
+use openraft::{BasicNode, Config, Raft, SnapshotPolicy};
+use tokio::sync::{RwLock, Semaphore, mpsc, watch};
+use tokio::time::Instant;
+
+use super::backlog::{Backlog, apply_committed};
+use super::connection::{Connections, Network};
+use super::election::{self, Hints};
+use super::engine::{
+    Consensus, ConsensusError, ConsensusParts, MAX_APPENDS, MAX_HEARTBEATS, failed,
+};
+use super::environment::{Environment, NodeIdentity};
+use super::heartbeat;
+use super::incoming_checkpoints::IncomingCheckpoints;
+use super::leader_validation::LeaderValidation;
+use super::log_store::{LogStart, LogStore};
+use super::longest_log::LongestLog;
+use super::message_validation::{MessageValidator, check_stored_vote};
+use super::patience::Patience;
+use super::purge::Unreadable;
+use super::read_index::Witnesses;
+use super::snapshot::Checkpoints;
+use super::state_machine::StateMachine;
+use super::timing::Timing;
+use crate::base::util::task;
+use crate::cluster::peers::Peers;
+use crate::cluster::publishing::published::StateReader;
+use crate::storage::checkpoint::{CheckpointDistance, CheckpointFile};
+use crate::storage::directory::machine_storage::MachineStorage;
+
+/// What the engine starts from.
+pub(crate) struct ConsensusOptions<L> {
+    pub(crate) identity: NodeIdentity,
+    pub(crate) environment: Environment,
+    pub(crate) stored: MachineStorage<L>,
+    /// The last entry that Raft need not read from the log.
+    pub(crate) starts_after: Option<LogId>,
+    pub(crate) state_machine: StateMachine,
+    /// Checkpoints, as they are written.
+    pub(crate) written: mpsc::UnboundedReceiver<CheckpointFile>,
+    pub(crate) peers: Peers,
+    pub(crate) leader_validation: LeaderValidation,
+    pub(crate) published: StateReader,
+}
+
+impl Consensus {
+    /// Starts the engine, and applies the entries that are known to be committed. A founder creates
+    /// the group if the log is empty. A voter campaigns when it hears from no leader.
+    pub(crate) async fn start<L: LogStorage>(
+        options: ConsensusOptions<L>,
+    ) -> Result<Self, ConsensusError> {
+        let ConsensusOptions { identity, stored, peers, mut state_machine, .. } = options;
+        let Environment { hints, timing, clock, .. } = options.environment;
+        let (me, address) = (identity.machine.node, identity.machine.peer_address());
+        let (log, unreadable) = (stored.log.clone(), Unreadable::default());
+        let unsynced = state_machine.unsynced.clone();
+        let permanent_failure = state_machine.permanent_failure.clone();
+        check_stored_vote(&log.state())
+            .map_err(|error| failed("continue from its stored vote", error, &permanent_failure))?;
+        let disk = stored.disk.clone();
+        let checkpoints = state_machine.checkpoints.clone();
+        let incoming_checkpoints =
+            IncomingCheckpoints::new(checkpoints.store.clone(), disk.clone());
+        let store = LogStore {
+            log: log.clone(),
+            starts_after: Some(LogStart(options.starts_after)),
+            incoming_checkpoints: incoming_checkpoints.clone(),
+            unsynced: unsynced.clone(),
+            unreadable: unreadable.clone(),
+            permanent_failure: permanent_failure.clone(),
+            required_format: stored.checkpoints.required_format().clone(),
+        };
+        let network = Arc::new(Network::new(peers.clone(), clock, timing));
+        let (config, connections) = (config(&timing), Connections(Arc::clone(&network)));
+        let distance = state_machine.writer.distance();
+        let applied = apply_committed(&store, &mut state_machine).boxed().await;
+        applied.map_err(|error| failed("start", error, &permanent_failure))?;
+        let raft = Raft::new(me.0, config, connections, store, state_machine).boxed().await;
+        let raft = raft.map_err(|error| failed("start", error, &permanent_failure))?;
+        let watched = log.clone();
+        let validator = validator_of(log.clone());
+        let parts = ConsensusParts {
+            server_metrics: raft.server_metrics(),
+            raft,
+            me,
+            address: Arc::from(address),
+            peers,
+            liveness: network.liveness.clone(),
+            network,
+            timing,
+            incoming_checkpoints,
+            log_state: Box::new(move || log.state()),
+            has_lost_files: Box::new(move || watched.vanished_file().is_some()),
+            validator,
+            appends: Arc::new(Semaphore::new(MAX_APPENDS)),
+            backlog: Backlog::default(),
+            heartbeats: Arc::new(Semaphore::new(MAX_HEARTBEATS)),
+            is_checked: watch::Sender::new(false),
+            longest_log: LongestLog::default(),
+            conflict_check: Arc::new(Semaphore::new(1)),
+            proposing: RwLock::default(),
+            witnesses: Witnesses::default(),
+            patience: Patience::default(),
+            disk,
+            pauses: unsynced.pauses.clone(),
+            unsynced,
+            leader_validation: options.leader_validation,
+            published: options.published,
+            permanent_failure,
+            is_stopping: false.into(),
+            begun: Instant::now(),
+        };
+        let consensus = Self { parts: Arc::new(parts) };
+        consensus.take_part(identity.creates_cluster).await?;
+        let hints = Hints { address: address.into(), others: hints };
+        consensus.spawn_tasks(distance, options.written, unreadable, checkpoints, hints);
+        Ok(consensus)
+    }
+
+    /// Creates the group if this is its founder, and checks that this machine may take part in it.
+    async fn take_part(&self, is_founder: bool) -> Result<(), ConsensusError> {
+        if is_founder {
+            self.found(self.address.to_string()).await?;
+        }
+        self.learn_addresses().await?;
+        let checked = self.check_no_duplicate().await;
+        checked.map_err(|exclusion| failed("start", exclusion, &self.permanent_failure))
+    }
+
+    /// Passes the addresses of the members in the log to the connections.
+    async fn learn_addresses(&self) -> Result<(), ConsensusError> {
+        // After this response openraft's metrics hold the membership.
+        let responded = self.raft.is_initialized().boxed().await;
+        responded.map_err(|error| failed("start", error, &self.permanent_failure))?;
+        for (node, address) in &self.membership().nodes {
+            self.peers.learn(*node, address);
+        }
+        Ok(())
+    }
+
+    /// Starts the background tasks, which end with the engine.
+    fn spawn_tasks(
+        &self,
+        distance: CheckpointDistance,
+        written: mpsc::UnboundedReceiver<CheckpointFile>,
+        unreadable: Unreadable,
+        checkpoints: Checkpoints,
+        hints: Hints,
+    ) {
+        task::spawn(self.clone().check_at_start());
+        task::spawn(self.clone().purge_checkpointed(distance, written));
+        task::spawn(self.clone().purge_unreadable(unreadable));
+        task::spawn(election::run(self.clone(), hints));
+        task::spawn(heartbeat::run(self.clone()));
+        task::spawn(super::round_trip::run(self.clone()));
+        task::spawn(self.clone().hand_over_if_full());
+        task::spawn(self.clone().replace_unreachable_leader());
+        task::spawn(self.clone().repair_checkpoints(checkpoints));
+    }
+
+    /// Creates a group of one, unless the log has a group already.
+    async fn found(&self, address: String) -> Result<(), ConsensusError> {
+        let founder = BTreeMap::from([(self.me.0, BasicNode { addr: address })]);
+        match self.raft.initialize(founder).boxed().await {
+            Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
+            Err(error) => Err(failed("found a cluster", error, &self.permanent_failure)),
+        }
+    }
+}
+
+fn validator_of(log: impl LogStorage) -> MessageValidator {
+    // Entries that cannot be read are not compared. Their readers report the error.
+    MessageValidator::new(move |range, max| log.entries(range, max).unwrap_or_default())
+}
+
+fn config(timing: &Timing) -> Arc<Config> {
+    let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+    // openraft's election timer is off. It uses these times only as the lease of a leader: for so
+    // long after a heartbeat, it may propose, and the follower refuses its vote to others.
+    let lease = millis(timing.election.0);
+    let heartbeat = millis(timing.heartbeat);
+    let config = Config {
+        cluster_name: "etcd".to_owned(),
+        heartbeat_interval: heartbeat,
+        // Recent entries make a heartbeat needless. Both intervals together have to stay well below the lease.
+        heartbeat_min_interval: Some(heartbeat.min(lease.saturating_sub(heartbeat)) / 4),
+        election_timeout_min: lease.saturating_sub(1),
+        election_timeout_max: lease,
+        // Checkpoints are triggered by bytes of log, and no entry is purged before history can be
+        // read from elsewhere.
+        snapshot_policy: SnapshotPolicy::Never,
+        max_in_snapshot_log_to_keep: u64::MAX,
+        enable_elect: false,
+        // A restarted leader would campaign without a pre-vote, and before the check for duplicates.
+        enable_leader_restore: Some(false),
+        ..Config::default()
+    };
+    Arc::new(config.validate().expect("the times were checked when they were given"))
+}

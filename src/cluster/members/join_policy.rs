@@ -1,0 +1,197 @@
+//! Which machines may join: any that reaches the peer port, or only those that were added.
+//!
+//! A member has all keys, and the owner of its directory is `root`. So with authentication, etcd lets
+//! only `root` add members. A cluster that is created with etcd's flags does the same:
+//!
+//! ```text
+//! sync │ restrictJoins │ member add, for each other founder │ … │ join of the first machine
+//! ```
+//!
+//! No other machine can join before the first one, so there is no moment without the restriction. It is
+//! in the log, so every leader enforces it. A join uses up its `member add`, so a removed member stays out.
+//! A cluster that is restored from a backup keeps what its log says, and has no founders.
+//!
+//! Not here: whose messages a machine accepts (`admission`).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use etcd_log::{Command, Machine, MemberChange, MemberRole, NodeId};
+use etcd_projections::Machines;
+
+use super::{CHANGE_TIMEOUT, JoinError, Members, RESPONSE_TIMEOUT, peer_urls};
+use crate::base::util::printable::Printable;
+use crate::base::util::task;
+use crate::cluster::peers::{Request, Response};
+use crate::cluster::reads_and_writes::WriteError;
+
+/// The interval at which a leader compares the log with its flag, and looks for absent founders.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+const UNRESTRICTED: &str = "a machine that was not added can join, and read all keys despite authentication; set --restrict-joins on all machines";
+
+/// What the settings of a machine say about joins.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct JoinPolicy {
+    /// The value of `--restrict-joins`. As the leader, this machine follows it, and writes it into the log.
+    pub flag: Option<bool>,
+    /// Whether the members are set up as for etcd.
+    pub is_of_etcd: bool,
+    /// The peer URLs of each machine with which this one would create a cluster.
+    pub founders: Vec<Vec<Arc<str>>>,
+}
+
+impl JoinPolicy {
+    fn wants_restriction(&self) -> bool {
+        self.flag.unwrap_or(self.is_of_etcd)
+    }
+
+    /// Makes the machines at these addresses the other founders. After a restore, the settings may list
+    /// others.
+    pub(crate) fn set_founders(&mut self, addresses: &[String], own_url: &str) {
+        let scheme = own_url.split_once("://").map_or("http", |(scheme, _)| scheme);
+        let urls_of = |address: &String| {
+            let has_it =
+                |urls: &&Vec<Arc<str>>| urls.iter().any(|it| peer_urls::is_same(it, address));
+            let listed = self.founders.iter().find(has_it).cloned();
+            listed.unwrap_or_else(|| vec![format!("{scheme}://{address}").into()])
+        };
+        self.founders = addresses.iter().map(urls_of).collect();
+    }
+}
+
+impl Members {
+    /// Sets the policy. Call this once, before the machine serves others.
+    pub(crate) fn set_join_policy(&self, policy: JoinPolicy) {
+        if let Some(enabled) = self.inner.join_policy.get_or_init(|| policy).flag {
+            task::spawn(self.clone().keep_logged(enabled));
+        }
+        task::spawn(self.clone().wait_for_founders());
+    }
+
+    /// Writes the flag into the log, so that it also holds under a leader that lacks it.
+    async fn keep_logged(self, enabled: bool) {
+        let mut shutdown = self.shutdown.clone();
+        while shutdown.sleep(INTERVAL).await {
+            if self.consensus.leads() && self.has_logged_restriction() != enabled {
+                // The next round tries again after a failure.
+                let _tried = self.propose_if_readable(Command::RestrictJoins { enabled }).await;
+            }
+        }
+    }
+
+    /// Proposes a command as the leader, unless the log format does not have it yet.
+    pub(super) async fn propose_if_readable(&self, command: Command) -> Result<(), WriteError> {
+        if command.format() <= self.published.format() {
+            self.begin_change(CHANGE_TIMEOUT).await?.propose(command).await?;
+        }
+        Ok(())
+    }
+
+    fn join_policy(&self) -> &JoinPolicy {
+        static AS_LOGGED: JoinPolicy =
+            JoinPolicy { flag: None, is_of_etcd: false, founders: Vec::new() };
+        self.inner.join_policy.get().unwrap_or(&AS_LOGGED)
+    }
+
+    /// Returns whether machines must be added before they join, once authentication is enabled.
+    pub(super) fn restricts_joins(&self) -> bool {
+        self.join_policy().flag.unwrap_or_else(|| self.has_logged_restriction())
+    }
+
+    fn has_logged_restriction(&self) -> bool {
+        self.published.now().state.tree().restricts_joins()
+    }
+
+    /// Returns a warning if a new cluster with these settings would refuse machines that this one admits.
+    pub(crate) fn join_warning(&self) -> Option<&'static str> {
+        let is_open = self.join_policy().wants_restriction() && !self.restricts_joins();
+        (is_open && self.published.access().is_enabled()).then_some(UNRESTRICTED)
+    }
+
+    /// Restricts a new cluster before its first machine registers, if the policy says so. It can be
+    /// repeated after a failure.
+    pub(super) async fn restrict_new_cluster(&self) -> Result<(), WriteError> {
+        let policy = self.join_policy();
+        let is_wanted = policy.wants_restriction() || self.restricts_joins();
+        if !is_wanted || self.published.now().state.tree().has_had_machines() {
+            return Ok(());
+        }
+        self.propose_if_readable(Command::RestrictJoins { enabled: true }).await?;
+        for urls in &policy.founders {
+            let node = NodeId::random();
+            if self.restricts_joins()
+                && !peer_urls::is_any_taken(&self.published.machines(), node, urls)
+            {
+                let change = MemberChange::Add { peer_urls: urls.clone(), role: MemberRole::Voter };
+                self.propose_if_readable(Command::Member { node, change }).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs until all founders have started. Without authentication, one that announces another URL than
+    /// its listed one joins as a further member. Its `member add` is then cancelled, so that no other
+    /// machine can use it.
+    async fn wait_for_founders(self) {
+        let mut shutdown = self.shutdown.clone();
+        while shutdown.sleep(INTERVAL).await {
+            let machines = self.published.machines();
+            let is_waiting = self.restricts_joins() && machines.unstarted().next().is_some();
+            if machines.iter().next().is_some() && !is_waiting {
+                return;
+            }
+            for (node, added) in machines.unstarted() {
+                if self.consensus.leads() && self.has_machine_at(&added.peer_urls, &machines).await
+                {
+                    // The next round tries again after a failure.
+                    let cancel = Command::Member { node, change: MemberChange::Cancel };
+                    let _tried = self.propose_if_readable(cancel).await;
+                }
+            }
+        }
+    }
+
+    async fn has_machine_at(&self, urls: &[Arc<str>], machines: &Machines) -> bool {
+        for url in urls {
+            let address = peer_urls::address_of(url);
+            let asking = self.peers.ask_at(address, &Request::Process, RESPONSE_TIMEOUT);
+            if let Ok((found, Response::Process { .. })) = asking.await
+                && machines.by_node(found).is_some()
+            {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Checks that a machine may become a member: it was added, it takes the place of a member without a
+    /// vote at that one's URL, or neither is required.
+    pub(super) fn check_added(
+        &self,
+        machine: &Machine,
+        machines: &Machines,
+    ) -> Result<(), JoinError> {
+        let is_at_its_url =
+            |known: &Machine| peer_urls::is_same(&known.peer_url, &machine.peer_url);
+        if machines.settings(machine.node).is_some()
+            || machines.get(&machine.name).is_some_and(is_at_its_url)
+        {
+            return Ok(());
+        }
+        let name = Printable(&machine.name);
+        let url = Printable(&machine.peer_url);
+        if self.restricts_joins() && self.published.access().is_enabled() {
+            tracing::warn!("refused machine {name}: no member was added with its peer URL {url}");
+            return Err(JoinError::NotAdded(machine.clone()));
+        }
+        if let Some(warning) = self.join_warning() {
+            tracing::warn!("machine {name} joins from {url}: {warning}");
+        } else if machines.unstarted().next().is_some() {
+            tracing::warn!(
+                "machine {name} joins as a further member: none was added with its peer URL {url}"
+            );
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,497 @@
+//! The client side of the peer protocol: the address of each machine, and a pool of idle
+//! connections.
+//!
+//! The timeout of a request applies to connecting, and then again to sending and to the response, for as long as they
+//! make no progress. Otherwise, on a long link, no request would succeed on a new connection, and none would ever
+//! reach the pool.
+
+use std::collections::HashMap;
+use std::fmt;
+use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use etcd_log::{ClusterId, NodeId};
+use futures_util::FutureExt as _;
+use tokio::io::AsyncReadExt as _;
+use tokio::time::Instant;
+
+use super::conversation::{Conversation, Part};
+use super::encoding;
+use super::error::CallError;
+use super::frame::{Envelope, FrameKind};
+use super::hints::UnconfirmedHints;
+use super::network::{self, Connect, Stream};
+use super::progress::ProgressTimeout;
+use super::protocol;
+use super::refusal::PeerRefusal;
+use super::request::Request;
+use super::response::{LeaderHint, Response};
+use super::transfer::with_timeout;
+use crate::base::metrics::Metrics;
+use crate::base::util::blocking::{LARGE_BYTES, busy};
+use crate::base::util::lock::lock;
+use crate::base::util::task;
+
+/// The maximum number of idle connections to a machine: two for each batch in flight, and a few more.
+const IDLE: usize = 20;
+
+/// How long connecting may take.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long a machine that works on an append may be silent: about three of its keep-alive
+/// intervals.
+const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How long a machine may work on an append. One whose disk takes longer than this stops.
+const BUSY_TIMEOUT: Duration = Duration::from_mins(2);
+
+/// How long another process with this machine's identity may take to respond.
+const DUPLICATE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The connections to the other machines. Clones share them.
+#[derive(Clone)]
+pub struct Peers {
+    inner: Arc<Inner>,
+    /// No timeout is shorter, unless a client has set it.
+    min_timeout: Duration,
+}
+
+struct Inner {
+    me: NodeId,
+    /// A random number that identifies this process.
+    process: u64,
+    cluster: ClusterId,
+    network: Arc<dyn Connect>,
+    book: Mutex<HashMap<NodeId, Peer>>,
+    /// Counts the calls of [`Peers::renew_connections`]: a connection of an earlier generation is not
+    /// reused.
+    generation: AtomicU64,
+    /// The names of the machines, from the log.
+    names: Mutex<HashMap<NodeId, Arc<str>>>,
+    hints: UnconfirmedHints,
+    metrics: Metrics,
+}
+
+/// The address of a machine, and the idle connections to it.
+struct Peer {
+    address: Arc<str>,
+    idle: Vec<Box<dyn Stream>>,
+}
+
+/// What a connection was opened for. It is reused only while all of this is current.
+#[derive(Clone)]
+struct Route {
+    node: NodeId,
+    to: Arc<str>,
+    name: Option<Arc<str>>,
+    generation: u64,
+}
+
+type Connected = Result<Box<dyn Stream>, CallError>;
+
+impl Peers {
+    /// Creates an empty address book. The cluster of a machine that has not joined one yet is zero.
+    pub fn new(me: NodeId, cluster: ClusterId, network: Arc<dyn Connect>) -> Self {
+        Self::with_metrics(me, cluster, network, Metrics::default())
+    }
+
+    /// As [`Self::new`], and counts traffic in `metrics`.
+    pub fn with_metrics(
+        me: NodeId,
+        cluster: ClusterId,
+        network: Arc<dyn Connect>,
+        metrics: Metrics,
+    ) -> Self {
+        let NodeId(process) = NodeId::random();
+        Self {
+            inner: Arc::new(Inner {
+                me,
+                process,
+                cluster,
+                network,
+                book: Mutex::default(),
+                generation: AtomicU64::new(0),
+                names: Mutex::default(),
+                hints: UnconfirmedHints::default(),
+                metrics,
+            }),
+            min_timeout: Duration::ZERO,
+        }
+    }
+
+    /// Sets the time that the links need for any exchange.
+    pub(crate) fn with_min_timeout(self, min_timeout: Duration) -> Self {
+        Self { min_timeout, ..self }
+    }
+
+    /// Returns a random number that distinguishes this process from others with the same identity,
+    /// such as one that runs on a copy of the data directory.
+    pub fn process(&self) -> u64 {
+        self.inner.process
+    }
+
+    /// Returns the metrics of this machine.
+    pub(crate) fn metrics(&self) -> &Metrics {
+        &self.inner.metrics
+    }
+
+    /// Returns how metrics name another machine: by its id until its name is known.
+    pub(crate) fn label_of(&self, node: NodeId) -> Arc<str> {
+        self.name(node).unwrap_or_else(|| node.to_string().into())
+    }
+
+    /// Records the address of a machine: `host:port`.
+    pub fn learn(&self, node: NodeId, address: &str) {
+        if node == self.inner.me {
+            return;
+        }
+        let mut book = lock(&self.inner.book);
+        let peer = book.get(&node);
+        if peer.is_none_or(|peer| *peer.address != *address) {
+            book.insert(node, Peer { address: Arc::from(address), idle: Vec::new() });
+        }
+    }
+
+    /// Records the name of a machine. With TLS, its certificate must be issued for this name.
+    pub fn set_name(&self, node: NodeId, name: &Arc<str>) {
+        let before = lock(&self.inner.names).insert(node, Arc::clone(name));
+        if before.as_ref() != Some(name) {
+            // The idle connections were not checked against the new name.
+            self.drop_idle(node);
+            if node != self.inner.me {
+                self.inner.metrics.add_machine(name);
+            }
+        }
+    }
+
+    /// Stops the reuse of all existing connections, for example after the certificates have
+    /// changed. Requests in progress complete on their connections.
+    pub fn renew_connections(&self) {
+        self.inner.generation.fetch_add(1, Ordering::Relaxed);
+        lock(&self.inner.book).values_mut().for_each(|peer| peer.idle.clear());
+    }
+
+    fn generation(&self) -> u64 {
+        self.inner.generation.load(Ordering::Relaxed)
+    }
+
+    /// Returns the address of a machine.
+    pub fn address(&self, node: NodeId) -> Option<Arc<str>> {
+        lock(&self.inner.book).get(&node).map(|peer| Arc::clone(&peer.address))
+    }
+
+    /// Sends a request to a machine, followed by `payload`, and waits up to `timeout` for the
+    /// response. An append may take longer, as long as the machine shows that it is working on it.
+    ///
+    /// # Errors
+    ///
+    /// If there is no response in time. [`CallError::is_without_effect`] tells whether the request
+    /// may have been carried out.
+    pub async fn ask(
+        &self,
+        node: NodeId,
+        request: &Request,
+        payload: &[u8],
+        timeout: Duration,
+    ) -> Result<Response, CallError> {
+        let is_long = request.is_long() || payload.len() > LARGE_BYTES;
+        let body = busy(is_long, || encoding::encode_request(request, payload));
+        let is_clients = matches!(request, Request::Member { .. } | Request::Leave { .. });
+        let timeout = if is_clients { timeout } else { timeout.max(self.min_timeout) };
+        let begun = Instant::now();
+        let response = self.ask_in_bytes(node, request, &body, timeout).await;
+        let metrics = &self.inner.metrics;
+        let is_heartbeat =
+            matches!(request, Request::Append { .. } | Request::Pulse { .. }) && payload.is_empty();
+        // Metrics are labelled by name, which is unknown until the log contains it.
+        if let Some(name) = self.name(node) {
+            metrics.sent(&name, body.len());
+            match &response {
+                Ok(_) if is_heartbeat => metrics.round_trip(&name, begun.elapsed()),
+                Ok(_) | Err(CallError::Refused { .. }) => {}
+                Err(_) => metrics.request_failed(&name),
+            }
+        }
+        response
+    }
+
+    async fn ask_in_bytes(
+        &self,
+        node: NodeId,
+        request: &Request,
+        body: &[u8],
+        timeout: Duration,
+    ) -> Result<Response, CallError> {
+        let route = self.route(node)?;
+        let stream = self.stream_for(&route, timeout).await?;
+        let mut conversation = self.conversation(node, &route.to, stream);
+        conversation.timeout = timeout;
+        let response = self.exchange(&mut conversation, request, body).await;
+        match &response {
+            Ok(_) => self.put_back(&route, conversation.stream),
+            Err(error) if error.has_stalled() => self.drop_idle(node),
+            Err(_) => {}
+        }
+        response
+    }
+
+    /// Sends a request, and waits for its response. Only an append may get keep-alives before that.
+    async fn exchange(
+        &self,
+        conversation: &mut Conversation,
+        request: &Request,
+        body: &[u8],
+    ) -> Result<Response, CallError> {
+        conversation.send(FrameKind::Request, body).await?;
+        let mut part = conversation.next().await?;
+
+        let busy = ProgressTimeout::begin(BUSY_TIMEOUT);
+        conversation.timeout = KEEP_ALIVE_TIMEOUT.max(self.min_timeout);
+        loop {
+            if let Part::Response(response) = part {
+                return Ok(response);
+            }
+            if !matches!(request, Request::Append { .. }) {
+                return Err(conversation.unexpected_stream());
+            }
+            let next = busy.wait(conversation.next()).await;
+            part = next.unwrap_or_else(|_| Err(conversation.timed_out()))?;
+        }
+    }
+
+    /// Connects to a machine unless there is an idle connection. Unlike a request, this certainly has
+    /// had no effect if it is cancelled.
+    pub(crate) async fn connect_ahead(&self, node: NodeId) -> Result<(), CallError> {
+        let route = self.route(node)?;
+        let stream = match self.take_idle(node) {
+            Some(stream) => stream,
+            None => self.connect(node, &route.to).await?,
+        };
+        self.put_back(&route, stream);
+        Ok(())
+    }
+
+    /// Returns an idle connection, or a new one. A handshake that exceeds `timeout` continues for a
+    /// later request.
+    async fn stream_for(&self, route: &Route, timeout: Duration) -> Connected {
+        if let Some(stream) = self.take_idle(route.node) {
+            return Ok(stream);
+        }
+        let this = self.clone();
+        let Route { node, to, .. } = route.clone();
+        let mut connecting = async move { this.connect(node, &to).await }.boxed();
+        let connected = tokio::time::timeout(timeout, &mut connecting).await;
+        connected.unwrap_or_else(|_| {
+            task::spawn(self.clone().finish_connecting(route.clone(), connecting));
+            Err(not_connected(&route.to))
+        })
+    }
+
+    /// Adds a connection to the pool after a first request: the other machine closes unused ones.
+    async fn finish_connecting(self, route: Route, connecting: impl Future<Output = Connected>) {
+        let Ok(stream) = connecting.await else { return };
+        let mut conversation = self.conversation(route.node, &route.to, stream);
+        conversation.timeout = CONNECT_TIMEOUT.max(self.min_timeout);
+        let body = encoding::encode_request(&Request::Process, &[]);
+        if conversation.send(FrameKind::Request, &body).await.is_ok()
+            && conversation.response().await.is_ok()
+        {
+            self.put_back(&route, conversation.stream);
+        }
+    }
+
+    /// Sends a request to an address, and returns the response with the identity of the machine
+    /// there.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::ask`].
+    pub async fn ask_at(
+        &self,
+        address: &str,
+        request: &Request,
+        timeout: Duration,
+    ) -> Result<(NodeId, Response), CallError> {
+        self.ask_of(NodeId::NONE, address, request, timeout).await
+    }
+
+    /// Sends a request to the leader at the address that another machine reports. The address is
+    /// not stored: only the log is authoritative for addresses. The number of unconfirmed addresses
+    /// that are tried is limited, and only the named machine may respond.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::ask`], and if the hint is not followed.
+    pub async fn ask_hinted(
+        &self,
+        hint: &LeaderHint,
+        request: &Request,
+        timeout: Duration,
+    ) -> Result<Response, CallError> {
+        let hints = &self.inner.hints;
+        let is_known = self.address(hint.node).is_some_and(|known| known == hint.address);
+        if !is_known && !hints.admit(hint) {
+            let text = "the reported leader address is too long, or too many reported addresses were wrong";
+            let source = io::Error::new(io::ErrorKind::InvalidInput, text);
+            return Err(CallError::NotSent { to: Arc::from(hint.node.to_string()), source });
+        }
+        let responded = self.ask_of(hint.node, &hint.address, request, timeout).await;
+        if is_from_expected(&responded) {
+            hints.confirm(hint);
+        }
+        responded.map(|(_, response)| response)
+    }
+
+    /// Sends a request to a machine at an address; `node` is zero if any machine may respond.
+    async fn ask_of(
+        &self,
+        node: NodeId,
+        address: &str,
+        request: &Request,
+        timeout: Duration,
+    ) -> Result<(NodeId, Response), CallError> {
+        let to = Arc::<str>::from(address);
+        let body = encoding::encode_request(request, &[]);
+        let timeout = timeout.max(self.min_timeout);
+        let connected = tokio::time::timeout(timeout, self.connect(node, &to)).await;
+        let stream = connected.map_err(|_| not_connected(&to))??;
+        let asking = async {
+            let mut conversation = self.conversation(node, &to, stream);
+            conversation.send(FrameKind::Request, &body).await?;
+            match conversation.response().await {
+                Ok(response) => Ok((conversation.envelope.to, response)),
+                Err(error) if error.is_closed() => Err(self.explain(error, node, &to).await),
+                Err(error) => Err(error),
+            }
+        };
+        let responded = tokio::time::timeout(timeout, asking).await;
+        responded.unwrap_or_else(|_| {
+            let late = io::Error::from(io::ErrorKind::TimedOut);
+            Err(CallError::Lost { to: Arc::clone(&to), source: late.into() })
+        })
+    }
+
+    /// Returns the reason for a closed connection: the machine may use version 1 of the protocol,
+    /// which closes connections of later versions.
+    async fn explain(&self, error: CallError, node: NodeId, to: &Arc<str>) -> CallError {
+        let Ok(mut stream) = self.connect(node, to).await else { return error };
+        match protocol::ask(&mut stream).await {
+            Some(source) => CallError::Lost { to: Arc::clone(to), source },
+            None => error,
+        }
+    }
+
+    /// Returns whether another process with this machine's identity responds at an address.
+    pub async fn has_duplicate_at(&self, address: &str) -> bool {
+        self.inner.network.look_up(address).await;
+        let result = self.ask_at(address, &Request::Process, DUPLICATE_TIMEOUT).await;
+        matches!(result, Ok((node, Response::Process { number }))
+            if node == self.inner.me && number != self.inner.process)
+    }
+
+    /// Opens a streamed conversation on a connection of its own. `timeout` applies to each step.
+    ///
+    /// # Errors
+    ///
+    /// If the machine cannot be reached.
+    pub async fn open_stream(
+        &self,
+        node: NodeId,
+        request: &Request,
+        timeout: Duration,
+    ) -> Result<Conversation, CallError> {
+        let to = self.address(node).ok_or_else(|| unknown(node))?;
+        let stream = self.connect(node, &to).await?;
+        let mut conversation = self.conversation(node, &to, stream);
+        conversation.timeout = timeout.max(self.min_timeout);
+        conversation.send(FrameKind::Request, &encoding::encode_request(request, &[])).await?;
+        Ok(conversation)
+    }
+
+    fn conversation(&self, node: NodeId, to: &Arc<str>, stream: Box<dyn Stream>) -> Conversation {
+        let Inner { me, cluster, .. } = *self.inner;
+        let envelope = Envelope { cluster, from: me, to: node };
+        Conversation { stream, envelope, to: Arc::clone(to), timeout: Duration::MAX }
+    }
+
+    /// Connects to a machine; `node` is zero if any machine may respond.
+    async fn connect(&self, node: NodeId, to: &Arc<str>) -> Connected {
+        let name = self.name(node);
+        let connecting = self.inner.network.connect(to, name.as_deref());
+        let connected = with_timeout(CONNECT_TIMEOUT.max(self.min_timeout), connecting).await;
+        connected
+            .map(network::buffered)
+            .map_err(|source| CallError::NotSent { to: Arc::clone(to), source })
+    }
+
+    /// Takes an idle connection that is still open.
+    fn take_idle(&self, node: NodeId) -> Option<Box<dyn Stream>> {
+        loop {
+            let mut stream = lock(&self.inner.book).get_mut(&node)?.idle.pop()?;
+            // An idle connection is readable only if it was closed, or carries unexpected data.
+            if stream.read_u8().now_or_never().is_none() {
+                return Some(stream);
+            }
+        }
+    }
+
+    /// Closes the idle connections to a machine: if one timed out, the others may be dead, too.
+    fn drop_idle(&self, node: NodeId) {
+        if let Some(peer) = lock(&self.inner.book).get_mut(&node) {
+            peer.idle.clear();
+        }
+    }
+
+    fn route(&self, node: NodeId) -> Result<Route, CallError> {
+        let to = self.address(node).ok_or_else(|| unknown(node))?;
+        Ok(Route { node, to, name: self.name(node), generation: self.generation() })
+    }
+
+    /// Returns a connection to the pool, unless its route is outdated.
+    fn put_back(&self, route: &Route, stream: Box<dyn Stream>) {
+        if let Some(peer) = lock(&self.inner.book).get_mut(&route.node)
+            && peer.address == route.to
+            && self.name(route.node) == route.name
+            && self.generation() == route.generation
+            && peer.idle.len() < IDLE
+        {
+            peer.idle.push(stream);
+        }
+    }
+
+    fn name(&self, node: NodeId) -> Option<Arc<str>> {
+        lock(&self.inner.names).get(&node).cloned()
+    }
+}
+
+/// Returns whether the response comes from the machine that was asked.
+pub(crate) fn is_from_expected<T>(responded: &Result<T, CallError>) -> bool {
+    match responded {
+        Ok(_) => true,
+        Err(CallError::Refused { refusal, .. }) => {
+            !matches!(refusal, PeerRefusal::OtherMachine(_) | PeerRefusal::OtherCluster(_))
+        }
+        Err(_) => false,
+    }
+}
+
+fn not_connected(to: &Arc<str>) -> CallError {
+    CallError::NotSent { to: Arc::clone(to), source: io::ErrorKind::TimedOut.into() }
+}
+
+fn unknown(node: NodeId) -> CallError {
+    let text = format!("the address of machine {node} is unknown");
+    let source = io::Error::new(io::ErrorKind::NotFound, text);
+    CallError::NotSent { to: Arc::from(node.to_string()), source }
+}
+
+impl fmt::Debug for Peers {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Peers").field("me", &self.inner.me).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests;

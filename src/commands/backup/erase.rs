@@ -1,0 +1,117 @@
+//! `etcd backup erase`: removes the values that their clusters have erased from all series at a place.
+
+use std::io::Write;
+
+use etcd_log::Index;
+use etcd_projections::State;
+
+use super::found::Found;
+use super::histories::History;
+use super::replay::Replay;
+use super::{BackupCommandError, private_dir};
+use crate::base::util::error_chain::ErrorChain;
+use crate::commands::log::ToolError;
+use crate::commands::shared::scratch_dir::{is_interrupted, wait_if_interrupted};
+use crate::storage::backup::{
+    BackupError, BackupUrl, Cleaning, Identities, Relation, Series, StoredSeries,
+};
+use crate::storage::erasure_pass::Pace;
+
+/// The state that knows of all erasures, and its series.
+struct Newest {
+    state: State,
+    series: StoredSeries,
+}
+
+/// Cleans all backups at a URL.
+///
+/// # Errors
+///
+/// If a backup cannot be read or written, or its machine has yet to add an erasure. The others are cleaned too.
+pub fn erase_all(
+    from: &BackupUrl,
+    identities: &Identities,
+    out: &mut dyn Write,
+) -> Result<(), BackupCommandError> {
+    let drafts = private_dir()?;
+    let mut all = Found::all(from, identities, drafts.path())?;
+    for Found { series, .. } in &all {
+        if series.destination.folders(&series.folder)?.iter().any(|name| name == "wal") {
+            return Err(BackupCommandError::NotBackup(series.location.clone()));
+        }
+    }
+    all.sort_by_key(|found| found.cluster.clone());
+    let mut bad = 0;
+    for cluster in all.chunk_by(|one, next| one.cluster == next.cluster) {
+        bad += clean_cluster(cluster, out)?;
+    }
+    if bad > 0 { Err(BackupCommandError::NotClean(bad, all.len())) } else { Ok(()) }
+}
+
+/// Cleans the series of one cluster. Returns how many of them are not clean.
+fn clean_cluster(all: &[Found], out: &mut dyn Write) -> Result<usize, BackupCommandError> {
+    // The longest series of the latest history knows of all erasures.
+    let mut newest = None;
+    let mut bad = 0;
+    for (age, history) in History::all(all.to_vec())?.iter().enumerate() {
+        for found in &history.series {
+            let cleaned = clean(found, all, age == 0, &mut newest);
+            wait_if_interrupted();
+            let location = &found.series.location;
+            match cleaned {
+                Ok(Index(0)) => {
+                    writeln!(out, "{location}: contains no erasure, and keeps all its values")?;
+                }
+                Ok(done) => writeln!(out, "{location}: clean up to erasure {done}")?,
+                Err(error) => {
+                    bad += 1;
+                    writeln!(out, "{location}: not clean: {}", ErrorChain(&error))?;
+                }
+            }
+        }
+    }
+    Ok(bad)
+}
+
+/// Cleans a series for the erasures of the `newest` state, which is its own if there is none yet. Returns the last one.
+fn clean(
+    found: &Found,
+    all: &[Found],
+    is_of_latest: bool,
+    newest: &mut Option<Newest>,
+) -> Result<Index, ToolError> {
+    let (Newest { state, series: latest }, relation) = match newest {
+        Some(known) if is_of_latest && may_be_continued(found, all, &known.state) => {
+            (known, Relation::Continued)
+        }
+        Some(known) => (known, Relation::Ended),
+        None if is_of_latest => {
+            let state = found.read(Replay::to_end)?.walk.into_state();
+            (newest.insert(Newest { state, series: found.series.clone() }), Relation::Continued)
+        }
+        None => return Err(BackupError::UnknownErasures.into()),
+    };
+    let erasures = state.tree().erasures();
+    let others =
+        all.iter().map(|it| it.series.clone()).filter(|it| it.folder != found.series.folder);
+    let mut cleaning = Cleaning {
+        series: &found.series,
+        relation,
+        erasures: &erasures,
+        latest,
+        current_value: &|key| state.tree().value(key).cloned(),
+        others: &others.collect::<Vec<_>>(),
+        pace: &mut Pace::new(|| None, is_interrupted),
+    };
+    cleaning.run()?;
+    found.series.check_old_versions()?;
+    Ok(erasures.last().max(found.series.erased()?))
+}
+
+/// Returns whether a series is the newest one of a member.
+fn may_be_continued(found: &Found, all: &[Found], newest: &State) -> bool {
+    let Some(own) = Series::parse(&found.machine) else { return true };
+    let mut names = all.iter().filter_map(|other| Series::parse(&other.machine));
+    newest.machines().iter().any(|machine| machine.node == own.node)
+        && !names.any(|other| other.node == own.node && other > own)
+}

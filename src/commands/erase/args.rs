@@ -1,0 +1,128 @@
+//! The arguments of `etcd erase` and `etcd retain`.
+
+use std::error::Error;
+
+use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
+use etcd_log::KeyPath;
+
+use super::Erasing;
+use crate::base::util::point_in_time::{PointInTime, span_of};
+use crate::commands::erase;
+use crate::commands::flags::cluster_arg::ClusterArg;
+use crate::commands::flags::key_arg::ExactArg;
+use crate::commands::keys::KeyError;
+use crate::commands::shared::output::wait;
+use crate::commands::shared::warn_of_clock_gap;
+
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Erased values cannot be brought back. Current values stay, so change or delete
+a leaked one first:
+  etcd erase /db/password
+  etcd erase /registry/secrets/ --prefix --before 2026-03-01 --dry-run
+
+Exit status: 4 if the key has a history only with --exact.
+
+Without -u or -d, the command goes to the machine in ./default.etcd, with the
+permissions of root.")]
+pub(crate) struct EraseArgs {
+    /// Key whose earlier values are erased
+    #[arg(value_name = "KEY", value_parser = NonEmptyStringValueParser::new())]
+    key: String,
+    /// Erase in all keys that begin with KEY, as it is written
+    #[arg(long)]
+    prefix: bool,
+    /// Keep the values that the keys had at this point in
+    /// time, and later ones
+    #[arg(long, value_name = "WHEN", allow_hyphen_values = true, verbatim_doc_comment)]
+    before: Option<PointInTime>,
+    /// Show what would be erased, and erase nothing
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    exact: ExactArg,
+    #[command(flatten)]
+    cluster: ClusterArg,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "\
+A value is erased once it was replaced or deleted AGE ago, and that change is
+compacted. Without arguments, the command lists the settings:
+  etcd retain /registry/leases/ 1h
+  etcd retain /registry/secrets/ 0
+  etcd retain /registry/leases/ forever
+
+Without -u or -d, the command goes to the machine in ./default.etcd, with the
+permissions of root.")]
+pub(crate) struct RetainArgs {
+    /// Beginning of the keys, as it is written
+    #[arg(value_name = "PREFIX", value_parser = parse_prefix, requires = "age")]
+    prefix: Option<KeyPath>,
+    /// How long to keep their earlier values: 0, 90m, 7d or forever
+    #[arg(value_name = "AGE", value_parser = parse_age)]
+    age: Option<Age>,
+    #[command(flatten)]
+    cluster: ClusterArg,
+}
+
+/// An age in seconds; `None` for no limit.
+#[derive(Clone, Copy, Debug)]
+struct Age(Option<u64>);
+
+fn parse_prefix(text: &str) -> Result<KeyPath, String> {
+    KeyPath::from_escaped(text)
+        .filter(|key| !key.is_top())
+        .ok_or_else(|| "expected the beginning of a key".to_owned())
+}
+
+fn parse_age(text: &str) -> Result<Age, String> {
+    match text.trim() {
+        "0" => Ok(Age(Some(0))),
+        text if text.eq_ignore_ascii_case("forever") => Ok(Age(None)),
+        text => span_of(text)
+            .map(|nanos| Age(Some(nanos.div_ceil(1_000_000_000))))
+            .ok_or_else(|| "expected 0, forever, or a duration like 90m, 8h or 30d".to_owned()),
+    }
+}
+
+impl EraseArgs {
+    pub(crate) fn run(self) -> Result<(), Box<dyn Error>> {
+        let Self { key, prefix: is_prefix, before, dry_run, exact, cluster } = self;
+        let name = (!is_prefix).then(|| exact.name(Some(&key))).transpose()?;
+        let key = match &name {
+            Some(name) => name.key().clone(),
+            None => parse_prefix(&key)?,
+        };
+        let mut client = cluster.endpoint_or_socket()?;
+        let mut literal = None;
+        let erasing = Erasing { key, is_prefix, before };
+        wait(async |out| {
+            warn_of_clock_gap(&mut client, &[before]).await;
+            if let Some(name) = &name {
+                literal = erase::mistaken_key(&mut client, name).await?;
+            }
+            if literal.is_some() {
+                Ok(())
+            } else if dry_run {
+                erasing.dry_run(&mut client, out).await
+            } else {
+                erasing.run(&mut client, out).await
+            }
+        })?;
+        literal.map_or(Ok(()), |literal| {
+            Err(KeyError::NotErased { path: erasing.key, literal }.into())
+        })
+    }
+}
+
+impl RetainArgs {
+    pub(crate) fn run(self) -> Result<(), Box<dyn Error>> {
+        let (setting, mut client) = (self.prefix.zip(self.age), self.cluster.endpoint_or_socket()?);
+        wait(async |out| match &setting {
+            Some((prefix, Age(seconds))) => erase::retain(&mut client, prefix, *seconds, out).await,
+            None => erase::list_retention(&mut client, out).await,
+        })
+    }
+}

@@ -1,0 +1,96 @@
+//! The flags of all commands of etcdctl that this program lacks, and what to do instead of each.
+//!
+//! ```text
+//! $ etcd member list -w table
+//! error: -w is a flag of etcdctl; leave it out, or try --json
+//! ```
+//!
+//! A machine or a command may have a flag of the same name. So one is named only after the parser has refused it.
+
+use std::ffi::{OsStr, OsString};
+
+use clap::Command;
+use clap::error::{ContextKind, ContextValue, ErrorKind};
+
+use super::{definition, global_flags};
+use crate::commands::flags::scanner::{Scanner, split_flag};
+
+/// A flag of etcdctl that this program lacks.
+#[derive(Clone, Copy, Debug)]
+struct ForeignFlag {
+    name: &'static str,
+    has_value: bool,
+    /// What to do instead.
+    instead: &'static str,
+}
+
+const fn switch(name: &'static str, instead: &'static str) -> ForeignFlag {
+    ForeignFlag { name, has_value: false, instead }
+}
+
+const fn with_value(name: &'static str, instead: &'static str) -> ForeignFlag {
+    ForeignFlag { name, has_value: true, instead }
+}
+
+const LEAVE_OUT: &str = "leave it out";
+
+const FOREIGN_FLAGS: &[ForeignFlag] = &[
+    with_value("--auth-jwt-token", "for a token of this store, use --token-file"),
+    with_value("--command-timeout", LEAVE_OUT),
+    switch("--debug", LEAVE_OUT),
+    with_value("--dial-timeout", LEAVE_OUT),
+    with_value("--discovery-srv", "name the machines with --endpoints"),
+    with_value("--discovery-srv-name", "name the machines with --endpoints"),
+    switch("--hex", "to print the bytes of a value, run etcd get KEY --raw"),
+    switch("--insecure-discovery", LEAVE_OUT),
+    switch("--insecure-skip-tls-verify", "name the CA of the machine with --cacert"),
+    switch("--insecure-transport", "for TLS, begin the address with https://"),
+    with_value("--keepalive-time", LEAVE_OUT),
+    with_value("--keepalive-timeout", LEAVE_OUT),
+    with_value("--max-recv-bytes", LEAVE_OUT),
+    with_value("--max-request-bytes", LEAVE_OUT),
+    with_value("--password", "to log in, use --user USER:PASSWORD, or --password-file"),
+    with_value("--write-out", "leave it out, or try --json"),
+    with_value("-w", "leave it out, or try --json"),
+];
+
+/// Returns the arguments of a line, without the flags that etcdctl takes with any command.
+pub(crate) fn without_global_flags(line: &[OsString]) -> Vec<&OsStr> {
+    let foreign = FOREIGN_FLAGS.iter().map(|flag| definition(flag.name, flag.has_value));
+    let etcdctl = global_flags().args(foreign);
+    let others = Scanner::new(&etcdctl, line).filter(|part| part.flags().is_empty());
+    others.map(|part| line[part.place].as_os_str()).collect()
+}
+
+/// Returns the flag that a word names, with or without `=VALUE`.
+fn foreign_flag(word: &OsStr) -> Option<ForeignFlag> {
+    let (name, _) = split_flag(word)?;
+    FOREIGN_FLAGS.iter().find(|flag| flag.name == name).copied()
+}
+
+/// Returns the flag that an error calls unknown.
+fn unknown_flag(error: &clap::Error) -> Option<ForeignFlag> {
+    match (error.kind(), error.get(ContextKind::InvalidArg)?) {
+        (ErrorKind::UnknownArgument, ContextValue::String(name)) => foreign_flag(name.as_ref()),
+        _ => None,
+    }
+}
+
+/// Returns a better error for the line of a subcommand, if such a flag has caused this one.
+pub(crate) fn explain(
+    error: &clap::Error,
+    program: &Command,
+    line: &[OsString],
+) -> Option<clap::Error> {
+    if !matches!(error.kind(), ErrorKind::UnknownArgument | ErrorKind::ArgumentConflict) {
+        return None;
+    }
+    let subcommand = *without_global_flags(line).first()?;
+    program.find_subcommand(subcommand)?;
+
+    // With such a flag before the subcommand, the line was taken for that of a machine.
+    let mut leading = line.iter().take_while(|word| *word != subcommand);
+    let flag = leading.find_map(|word| foreign_flag(word)).or_else(|| unknown_flag(error))?;
+    let text = format!("{} is a flag of etcdctl; {}\n", flag.name, flag.instead);
+    Some(clap::Error::raw(ErrorKind::UnknownArgument, text))
+}

@@ -1,0 +1,263 @@
+//! The variables that configure the connection of all commands, and which of them apply.
+//!
+//! ```text
+//! ETCD_CLI_URL=a:4001 etcd get /x              etcd get --url=a:4001 /x
+//! ETCD_CLI_URL=a:4001 etcd get /x -u b:4001    unchanged: a flag wins
+//! ETCD_CLI_URL=a:4001 etcd get /x -d node1     unchanged: a directory needs no connection
+//! ```
+//!
+//! A variable becomes a flag of the command line. So it is parsed like one, and no help shows its
+//! value.
+//!
+//! `-u` still uses the credentials in the variables, and `-d` ignores all variables. With `--user` or `--token-file`,
+//! the variables for both the user and the token are ignored. Among the variables, `ETCD_CLI_URL` wins over a
+//! directory, and `ETCD_CLI_DATA_DIR` over credentials.
+
+use std::ffi::OsString;
+
+use clap::builder::ValueParser;
+use clap::parser::ValueSource;
+use clap::{Arg, Command};
+
+use super::environment::{DATA_DIR, Variable};
+use crate::commands::serve::settings::SettingError;
+
+/// The long names of the flags that have a variable, besides that of the data directory.
+const FLAGS: [&str; 7] =
+    ["url", "ca-file", "cert-file", "key-file", "user", "password-file", "token-file"];
+
+/// The flags that authenticate a user.
+const CREDENTIALS: [&str; 3] = ["user", "token-file", "cert-file"];
+
+/// Pairs of a flag and another one that it requires.
+const REQUIRED: [(&str, &str); 3] =
+    [("cert-file", "key-file"), ("cert-file", "ca-file"), ("key-file", "cert-file")];
+
+/// The flags of the subcommand that a command line runs.
+pub(crate) struct Given {
+    command: Command,
+    /// The position after the names of the subcommands.
+    start: usize,
+    /// The arguments on the line.
+    flags: Vec<Arg>,
+    /// The value of `--user`.
+    user: Option<OsString>,
+    /// The values of `--endpoints`.
+    pub(crate) endpoints: Vec<OsString>,
+}
+
+/// Adds the flags of the variables to the command line of a tool.
+///
+/// # Errors
+///
+/// If the variables contradict each other, or one is missing.
+pub(crate) fn merge(
+    command: &Command,
+    line: Vec<OsString>,
+    variables: &[Variable],
+) -> Result<Vec<OsString>, SettingError> {
+    let known = variables.iter().filter_map(|variable| {
+        variable.flag_of_tools().filter(|flag| FLAGS.contains(flag)).map(|flag| (flag, variable))
+    });
+    let mut used: Vec<_> = known.collect();
+    let directory = variables.iter().find(|it| it.flag_of_tools() == Some(DATA_DIR));
+    if used.is_empty() && directory.is_none() {
+        return Ok(line);
+    }
+    let Some(given) = Given::of(command, &line) else { return Ok(line) };
+    // With credentials, the command would use the default port instead, which may be another cluster's.
+    if let Some(directory) = directory
+        && given.accepts("url")
+        && used.iter().all(|(flag, _)| *flag != "url")
+    {
+        let Some(flag) = CREDENTIALS.into_iter().find(|flag| given.has(flag)) else {
+            return Ok(line);
+        };
+        let why = format!("an admin socket takes no --{flag}; name the machine with -u");
+        return Err(SettingError(format!("{}: {why}", directory.name)));
+    }
+    let is_own_user = |(flag, variable): &(&str, &Variable)| {
+        *flag == "user" && Some(&variable.value) != given.user.as_ref()
+    };
+    let has_own_user = used.iter().any(is_own_user);
+    used.retain(|(flag, _)| given.accepts(flag));
+    let is_set = |name: &str| given.has(name) || used.iter().any(|(flag, _)| *flag == name);
+    check(&used, is_set)?;
+    // The password of the environment belongs to its user, not to another one.
+    let is_other_user = given.has("user") && (has_own_user || given.has_password());
+    if is_other_user || !is_set("user") {
+        used.retain(|(flag, _)| *flag != "password-file");
+    }
+    Ok(given.add(line, used.into_iter().map(|(flag, variable)| (flag, variable.value.clone()))))
+}
+
+/// Reports what clap would report as well, but with the names of the variables.
+fn check(used: &[(&str, &Variable)], is_set: impl Fn(&str) -> bool) -> Result<(), SettingError> {
+    for (flag, variable) in used {
+        let missing = REQUIRED.iter().find(|(of, other)| of == flag && !is_set(other));
+        let what = match missing {
+            Some((_, other)) => format!("requires {} or --{other}", variable_of(other)),
+            None if *flag == "token-file" && is_set("user") => {
+                format!("cannot be combined with {}; unset one of them", variable_of("user"))
+            }
+            None => continue,
+        };
+        return Err(SettingError(format!("{}: {what}", variable.name)));
+    }
+    Ok(())
+}
+
+/// Returns the warnings about variables with the prefix of the tools that set no flag.
+pub(crate) fn warnings(variables: &[Variable]) -> Vec<String> {
+    let is_unknown = |flag: &str| flag != DATA_DIR && !FLAGS.contains(&flag);
+    let unknown =
+        variables.iter().filter(|it| !it.is_link() && it.flag_of_tools().is_some_and(is_unknown));
+    let warning = |it: &Variable| {
+        format!("ignoring unknown environment variable {}; etcd --help-all lists them", it.name)
+    };
+    unknown.map(warning).collect()
+}
+
+fn variable_of(flag: &str) -> String {
+    format!("ETCD_CLI_{}", flag.to_uppercase().replace('-', "_"))
+}
+
+/// Leaves all values unparsed, since some parsers print notes, which would then appear twice.
+fn with_raw_values(command: Command) -> Command {
+    let raw = |flag: Arg| {
+        if flag.get_action().takes_values() {
+            flag.value_parser(ValueParser::os_string())
+        } else {
+            flag
+        }
+    };
+    command.mut_args(raw).mut_subcommands(with_raw_values)
+}
+
+impl Given {
+    /// Parses a line that may lack required flags. Returns `None` if it asks for help.
+    pub(crate) fn of(command: &Command, line: &[OsString]) -> Option<Self> {
+        let mut root = with_raw_values(command.clone()).ignore_errors(true);
+        let matches = root.try_get_matches_from_mut(line).ok()?;
+        let (mut command, mut matches, mut start) = (&root, &matches, 1);
+        while let Some((name, below)) = matches.subcommand() {
+            (command, matches, start) = (command.find_subcommand(name)?, below, start + 1);
+        }
+        let is_given = |flag: &&Arg| {
+            matches.value_source(flag.get_id().as_str()) == Some(ValueSource::CommandLine)
+        };
+        let flags: Vec<_> = command.get_arguments().filter(is_given).cloned().collect();
+        let values = |name: &str| -> Vec<OsString> {
+            let flag = flags.iter().find(|flag| flag.get_long() == Some(name));
+            let values = flag.and_then(|it| matches.get_raw(it.get_id().as_str()));
+            values.into_iter().flatten().map(Into::into).collect()
+        };
+        let (user, endpoints) = (values("user").into_iter().next(), values("endpoints"));
+        Some(Self { command: command.clone(), start, flags, user, endpoints })
+    }
+
+    /// Adds flags to the line, each with its long name and its value.
+    pub(crate) fn add<'a>(
+        &self,
+        mut line: Vec<OsString>,
+        flags: impl IntoIterator<Item = (&'a str, OsString)>,
+    ) -> Vec<OsString> {
+        let words = flags.into_iter().map(|(flag, value)| {
+            let mut word = OsString::from(format!("--{flag}="));
+            word.push(value);
+            word
+        });
+        // Not at the end, which may belong to another command.
+        line.splice(self.start..self.start, words);
+        line
+    }
+
+    fn has_password(&self) -> bool {
+        self.user.as_ref().is_some_and(|user| user.as_encoded_bytes().contains(&b':'))
+    }
+
+    pub(crate) fn has(&self, name: &str) -> bool {
+        self.flags.iter().any(|flag| flag.get_long() == Some(name))
+    }
+
+    /// Returns whether the command has a flag, and the line neither has it nor excludes it.
+    pub(crate) fn accepts(&self, name: &str) -> bool {
+        let mut all = self.command.get_arguments();
+        let Some(flag) = all.find(|flag| flag.get_long() == Some(name)) else { return false };
+        let excludes = |one, other| self.command.get_arg_conflicts_with(one).contains(&other);
+        let is_excluded = self.flags.iter().any(|it| excludes(it, flag) || excludes(flag, it));
+        // A password on the line is that of a user, and none is needed with a token.
+        let is_replaced = name == "token-file" && self.has("password-file");
+        !(self.has(name) || self.has(DATA_DIR) || is_excluded || is_replaced)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory as _;
+
+    use super::*;
+    use crate::commands::command_line::Cli;
+    use crate::commands::flags::environment;
+
+    /// Returns the merged line, which must be valid. The variables are written without their prefix.
+    fn merged(variables: &str, line: &str) -> Result<String, String> {
+        let variables = variables.split(' ').map(|variable| variable.split_once('=').unwrap());
+        let variables =
+            variables.map(|(name, value)| (format!("ETCD_CLI_{name}").into(), value.into()));
+        let line = ["etcd"].into_iter().chain(line.split(' ')).map(OsString::from).collect();
+        let line = merge(&Cli::command(), line, &environment::read(variables));
+        let line = line.map_err(|error| error.to_string())?;
+        Cli::command().try_get_matches_from(&line).unwrap();
+        Ok(line[1..].iter().map(|word| word.to_string_lossy()).collect::<Vec<_>>().join(" "))
+    }
+
+    #[test]
+    fn variables_add_the_flags_that_the_line_leaves_open() {
+        let (url, alice) = ("URL=a:1", "USER=alice PASSWORD_FILE=p");
+        for (variables, line, expected) in [
+            (url, "ls", "ls --url=a:1"),
+            (url, "lock /l -- ls -u", "lock --url=a:1 /l -- ls -u"),
+            (url, "watch --exec ls -u", "watch --url=a:1 --exec ls -u"),
+            (url, "log tail", "log tail --url=a:1"),
+            (url, "log diff -1h", "log diff --url=a:1 -1h"),
+            ("URL=a:1 CA_FILE=c", "list -ru b:2", "list --ca-file=c -ru b:2"),
+            (alice, "list", "list --password-file=p --user=alice"),
+            (alice, "list --password-file q", "list --user=alice --password-file q"),
+            (alice, "list --user alice", "list --password-file=p --user alice"),
+            ("DATA_DIR=d URL=a:1 USER=alice", "list", "list --url=a:1 --user=alice"),
+            ("DATA_DIR=d USER=alice", "list", "list"),
+            ("PASSWORD_FILE=p", "list --user bob", "list --password-file=p --user bob"),
+        ] {
+            assert_eq!(merged(variables, line).as_deref(), Ok(expected), "{variables}");
+        }
+    }
+
+    #[test]
+    fn flags_win_over_variables() {
+        let alice = "USER=alice PASSWORD_FILE=p";
+        for (variables, line) in [
+            ("URL=a:1 CA_FILE=c USER=alice", "list -d node1"),
+            ("URL=a:1 CA_FILE=c USER=alice", "log show -d node1"),
+            ("URL=a:1", "log show --without-end"),
+            ("URL=a:1", "cert init"),
+            (alice, "list --user bob"),
+            (alice, "list --token-file t"),
+            ("PASSWORD_FILE=p", "list --user bob:secret"),
+            ("PASSWORD_FILE=p", "list"),
+            ("TOKEN_FILE=t", "list --user bob"),
+        ] {
+            assert_eq!(merged(variables, line).as_deref(), Ok(line), "{variables}");
+        }
+    }
+
+    #[test]
+    fn error_names_the_variables() {
+        let both = "ETCD_CLI_TOKEN_FILE: cannot be combined with ETCD_CLI_USER; unset one of them";
+        assert_eq!(merged("USER=alice:secret TOKEN_FILE=t", "list").unwrap_err(), both);
+        let socket = "ETCD_CLI_DATA_DIR: an admin socket takes no --user; name the machine with -u";
+        assert_eq!(merged("DATA_DIR=d", "list --user bob").unwrap_err(), socket);
+        let missing = "ETCD_CLI_CERT_FILE: requires ETCD_CLI_KEY_FILE or --key-file";
+        assert_eq!(merged("CA_FILE=a CERT_FILE=c", "list").unwrap_err(), missing);
+    }
+}

@@ -1,0 +1,113 @@
+//! The requests of a revert and of an undo.
+
+use std::time::Duration;
+
+use etcd_follow::{Client, Method, Request, Response, StatusCode};
+
+use crate::base::util::printable::Printable;
+use crate::commands::keys::error::KeyError;
+use crate::commands::keys::lookup::never_existed;
+use crate::commands::mirror;
+use crate::machine::operations::{Basis, PointInTime, RevertQuery, Undone};
+
+/// Longer than the minute that a machine gives a revert.
+const REVERT_TIMEOUT: Duration = Duration::from_secs(70);
+
+/// How long a mirror may take to read all keys of its source.
+const LOST_TIMEOUT: Duration = Duration::from_mins(30);
+
+/// What a request asks for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Mode {
+    Revert,
+    Preview,
+    /// A preview with what is needed to write it to the source of a mirror. That of an undo always has it.
+    ForSource,
+}
+
+pub(super) async fn send(
+    client: &mut Client,
+    query: &RevertQuery,
+    mode: Mode,
+) -> Result<Response, KeyError> {
+    for key in &query.keys.subtrees {
+        if never_existed(client, key).await? {
+            return Err(KeyError::NeverExisted(key.clone()));
+        }
+    }
+    let request =
+        request(query).query_some("for_source", (mode == Mode::ForSource).then_some(true));
+    let request =
+        if mode == Mode::Revert { request } else { request.query("dry_run", true).streamed() };
+    let response = client.send(request).await?;
+    if response.is_ok() {
+        return Ok(response);
+    }
+    let url = &response.url;
+    Err(match response.code() {
+        "mirror" => lacks_destination(client).await,
+        "name-not-found" if mode == Mode::ForSource => not_a_mirror(url, "--write-to"),
+        "name-not-found" if query.undone.is_lost() => not_a_mirror(url, "--lost"),
+        "plan-outdated" if let Basis::Exactly(id) = query.basis() => KeyError::Outdated(id),
+        _ if query.undo.is_some() && response.status == StatusCode::NOT_FOUND => KeyError::Refused(
+            format!("{url} runs a version without undo; upgrade it, or use etcd revert"),
+        ),
+        _ => KeyError::of_response(&response, &query.keys.scope()),
+    })
+}
+
+/// Returns the error for a write to a mirror.
+pub(super) async fn lacks_destination(client: &mut Client) -> KeyError {
+    match mirror::read(client).await {
+        Ok(status) => KeyError::Refused(format!(
+            "a mirror only makes the plan; to write it to the source, add --write-to {}",
+            Printable(status.source)
+        )),
+        Err(error) => error,
+    }
+}
+
+pub(super) fn not_a_mirror(url: &str, flag: &str) -> KeyError {
+    KeyError::Refused(format!("{url} is not a mirror; omit {flag}"))
+}
+
+/// Returns the request with only the fields that it needs: machines of earlier versions refuse others.
+fn request(query: &RevertQuery) -> Request {
+    let request = request_for_keys(query).timeout(REVERT_TIMEOUT);
+    let request = match &query.undone {
+        Undone::After(at) => request.query("at", at),
+        Undone::Commands { from, to, by } => {
+            request.query("from", from).query_some("to", *to).query_some("by", by.as_ref())
+        }
+        Undone::Lost(after) => request
+            .query("lost", true)
+            .query_some("at", after.map(PointInTime::Revision))
+            .query("timeout", LOST_TIMEOUT.as_secs())
+            .timeout(LOST_TIMEOUT + REVERT_TIMEOUT),
+    };
+    let request = match query.basis() {
+        Basis::Fresh => request,
+        Basis::Within(id) => request.query("within", id),
+        Basis::Exactly(id) => request.query("plan", id),
+    };
+    request
+        .query_some("include", query.undo.as_ref().map(|it| itertools::join(&it.included, ",")))
+        .query_some("deleted", query.only_deleted.then_some(true))
+        .query_some("leases", query.leases.then_some(true))
+        .query_some("if_index", query.if_index.map(|index| index.0))
+}
+
+fn request_for_keys(query: &RevertQuery) -> Request {
+    let route = if query.undo.is_some() { "/v1/undo" } else { "/v1/restore" };
+    let keys = &query.keys;
+    let request = if let ([key], []) = (&*keys.subtrees, &*keys.patterns) {
+        Request::for_key(Method::POST, route, key).query_some("all", key.is_top().then_some(true))
+    } else {
+        let request =
+            keys.subtrees.iter().fold(Request::new(Method::POST, route), |request, key| {
+                request.form(if key.is_clean() { "key" } else { "exact" }, key)
+            });
+        keys.patterns.iter().fold(request, |request, pattern| request.form("match", pattern))
+    };
+    keys.skipped.iter().fold(request, |request, pattern| request.form("skip", pattern))
+}

@@ -1,0 +1,77 @@
+//! After an undo: which of its keys a program has written again.
+
+use std::collections::HashMap;
+
+use etcd_follow::Client;
+use etcd_log::{Index, KeyPath, Value};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+
+use super::spool::{ChangeLine, Spool};
+use crate::base::decode::{Decoded, Secrets, is_terminating};
+use crate::base::util::printable::Printable;
+use crate::base::util::scope::Scope;
+use crate::commands::keys::error::KeyError;
+use crate::commands::shared::client::{SERVER_TIMEOUT_SECONDS, lines, read_request};
+use crate::machine::etcd_client::Endpoint;
+
+/// The number of keys that are read from etcd at once.
+const CONCURRENT_READS: usize = 16;
+
+/// A key that did not stay.
+pub(super) struct Relapse {
+    pub(super) key: KeyPath,
+    /// `created`, `changed` or `deleted`.
+    pub(super) how: &'static str,
+}
+
+/// Compares the keys below `scope` with their state after the command of the undo.
+pub(super) async fn relapses_in_store(
+    client: &mut Client,
+    scope: KeyPath,
+    Index(undo): Index,
+    plan: &mut Spool,
+) -> Result<Vec<Relapse>, KeyError> {
+    let request = read_request("/v1/diff", &Scope::Subtree(scope)).query("from", undo);
+    let mut diff = lines(client, request.query("timeout", SERVER_TIMEOUT_SECONDS)).await?;
+    let mut changed = HashMap::new();
+    while let Some(line) = diff.next().await? {
+        let ChangeLine { key, from, to, .. } = serde_json::from_slice(&line)?;
+        changed.extend(how_changed(from.as_ref(), to.as_ref()).map(|how| (key, how)));
+    }
+
+    let mut relapses = Vec::new();
+    plan.rewind()?;
+    while let Some(ChangeLine { key, .. }) = plan.next_change()? {
+        relapses.extend(changed.get(&key).map(|how| Relapse { key, how }));
+    }
+    Ok(relapses)
+}
+
+/// Reads the keys from etcd itself, since its mirror may not follow it.
+pub(super) async fn relapses_in_etcd(
+    endpoint: &Endpoint,
+    plan: &mut Spool,
+) -> Result<Vec<Relapse>, KeyError> {
+    plan.rewind()?;
+    let changes = stream::iter(std::iter::from_fn(|| plan.next_change().transpose()));
+    let reads = changes.map(async |change| {
+        let ChangeLine { key, to, .. } = change?;
+        let now = endpoint.value(key.as_bytes()).await.map_err(|error| {
+            KeyError::Unavailable(format!("cannot read {}: {}", endpoint.url, Printable(error)))
+        })?;
+        Ok(how_changed(to.as_ref(), now.as_ref()).map(|how| Relapse { key, how }))
+    });
+    reads.buffered(CONCURRENT_READS).try_filter_map(async |found| Ok(found)).try_collect().await
+}
+
+fn how_changed(written: Option<&Value>, now: Option<&Value>) -> Option<&'static str> {
+    let decoded = |value| Decoded::new(value, Secrets::Shown);
+    match (written, now) {
+        _ if written == now => None,
+        (None, _) => Some("created"),
+        (_, None) => Some("deleted"),
+        (Some(written), Some(now)) if decoded(written).is_same_object(&decoded(now)) => None,
+        (_, Some(now)) if is_terminating(now) => Some("deleted"),
+        (Some(_), Some(_)) => Some("changed"),
+    }
+}

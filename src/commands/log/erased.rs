@@ -1,0 +1,39 @@
+//! Replays without erased values. An erasure hides its values at once, but the files keep them until a machine has cleaned
+//! them.
+
+use etcd_log::{Index, Payload};
+use etcd_projections::{Redaction, Survey};
+
+use super::ToolError;
+use super::source::Source;
+use super::walk::Walk;
+use crate::base::util::point_in_time::Bound;
+
+/// Returns the replay that `start` makes, without the values that later erasures cover. Finding those takes another replay,
+/// so `start` may be called twice.
+pub(super) fn hide_erased(
+    source: &Source,
+    start: impl Fn() -> Result<Walk, ToolError>,
+) -> Result<Walk, ToolError> {
+    let mut newest = source.walk_from_newest()?;
+    newest.go(None)?;
+    let erasures = newest.into_state().tree().erasures();
+
+    let mut ahead = start()?;
+    let erasures = erasures.after(ahead.position().index);
+    if erasures.is_empty() {
+        return Ok(ahead);
+    }
+
+    let end = Some(Bound::Index(erasures.last()));
+    let mut redaction = Redaction::new(erasures, Index(0));
+    let mut survey = Survey::default();
+    while let Some(step) = ahead.next(end)? {
+        if let Payload::Batch(batch) = &step.payload {
+            redaction.survey(&mut survey, batch, &step.commits);
+        }
+    }
+    drop(ahead);
+    redaction.enter(survey);
+    start()?.redacted(redaction)
+}

@@ -1,0 +1,305 @@
+//! `etcd log export`: writes a log as JSON lines, one batch per line, followed by an end marker.
+//!
+//! | the export | begins with | can be replayed |
+//! |---|---|---|
+//! | of a whole history | command 1 | yes |
+//! | of a log that lacks its beginning, or `--with-state` | a line that names its first command, and a first state | yes |
+//! | `--from` | only that line | no |
+//!
+//! An export up to a command ends directly after it, without the expiries that follow.
+
+use std::io::Write;
+
+use etcd_log::recording::first_state::{StateItem, write_state};
+use etcd_log::{
+    Batch, Command, Digest, End, Index, LogTime, Part, Payload, RecordedBatch, RecordedEnd,
+    RecordedPart, SecretHash,
+};
+use etcd_projections::{Position, State};
+use serde::Serialize;
+
+use super::ToolError;
+use super::erased::hide_erased;
+use super::log_path::LogPath;
+use super::progress::Progress;
+use super::source::Source;
+use super::span::{self, Span};
+use super::walk::{Read, Walk};
+use crate::base::util::error_chain::ErrorChain;
+use crate::base::util::point_in_time::{Bound, PointInTime};
+use crate::commands::shared::clock_gap::EarlyTimes;
+
+/// The arguments of `export`.
+#[derive(Clone, Copy, Debug)]
+pub struct Export {
+    /// The start of the part; `None` for the oldest command.
+    pub from: Option<PointInTime>,
+    /// Its end; `None` for the end of the log.
+    pub to: Option<PointInTime>,
+    /// Whether a part that has a start begins with the state before it.
+    pub with_state: bool,
+    /// Whether to include the hashes of passwords and tokens.
+    pub with_secrets: bool,
+}
+
+/// Returns a batch without password and token hashes. No password or token matches the result.
+fn without_secrets(batch: &Batch) -> Batch {
+    let without = |command: &Command| command.without_secrets().unwrap_or_else(|| command.clone());
+    // Such commands lead to another state, so the batch's state check would fail.
+    Batch::new(batch.time, batch.commands.iter().map(without).collect())
+}
+
+/// Exports a log, or the part between two points in time.
+///
+/// # Errors
+///
+/// If the log cannot be read, contains no command in this range or contradicts itself, if it does
+/// not contain both points in time in this order, or if the output cannot be written. The output
+/// then lacks the end marker.
+pub fn export(log: &LogPath, export: Export, out: &mut dyn Write) -> Result<(), ToolError> {
+    let Export { from, to, with_state, with_secrets } = export;
+    let source = Source::open(log)?;
+    let has_beginning = source.has_beginning()?;
+    let from =
+        from.filter(|from| !has_beginning || !matches!(from, PointInTime::Index(Index(0 | 1))));
+
+    let mut lines = LineWriter::new(out, with_secrets);
+    let digest = match from {
+        None if has_beginning => Some(whole(&source, to, &mut lines)?),
+        None => trimmed(&source, to, &mut lines)?,
+        Some(_) if with_state => Some(part_with_state(&source, (from, to), &mut lines)?),
+        Some(_) => {
+            part(&source, (from, to), &mut lines)?;
+            None
+        }
+    };
+    if lines.is_empty {
+        return Err(ToolError::Nothing(source.path().to_owned()));
+    }
+    lines.end(digest.filter(|_| with_secrets))
+}
+
+/// Exports a log from its beginning. Returns the digest at the end.
+fn whole(
+    source: &Source,
+    to: Option<PointInTime>,
+    lines: &mut LineWriter<'_>,
+) -> Result<Digest, ToolError> {
+    let bound = span::up_to(source, to)?;
+    let mut walk = source.walk(1)?.shown(Progress::of("export", source));
+    lines.batches(&mut walk, bound)?;
+    walk.check_end(to, bound)?;
+    Ok(walk.state().digest())
+}
+
+/// Exports all that a log without its beginning has. Returns the digest at the end, if there is a state to compute it from.
+fn trimmed(
+    source: &Source,
+    to: Option<PointInTime>,
+    lines: &mut LineWriter<'_>,
+) -> Result<Option<Digest>, ToolError> {
+    let bound = span::up_to(source, to)?;
+    let walk = hide_erased(source, || source.walk(1));
+    let walk = match walk.and_then(|walk| walk.check_start(to, bound).map(|()| walk)) {
+        Ok(walk) => walk,
+        Err(error) if source.directory().is_none() => return Err(error),
+        // The commands are of use without a state, above all those of a damaged directory.
+        Err(error) => {
+            part(source, (None, to), lines)?;
+            let error = ErrorChain(&error);
+            tracing::warn!("the export has no first state, so it cannot be replayed: {error}");
+            return Ok(None);
+        }
+    };
+
+    let (before, reads) = source.unfolded()?;
+    lines.begin_with_state(before, walk.state())?;
+    // A machine may keep commands from before its oldest state.
+    for read in reads {
+        if lines.last >= walk.position().index {
+            break;
+        }
+        if let Read::Entry { payload: Payload::Batch(batch), .. } = read? {
+            lines.batch(&batch)?;
+        }
+    }
+
+    let mut walk = walk.shown(Progress::of("export", source));
+    lines.batches(&mut walk, bound)?;
+    walk.check_end(to, bound)?;
+    Ok(Some(walk.state().digest()))
+}
+
+/// Exports a part of a log after the state before it. Returns the digest at the end.
+fn part_with_state(
+    source: &Source,
+    (from, to): (Option<PointInTime>, Option<PointInTime>),
+    lines: &mut LineWriter<'_>,
+) -> Result<Digest, ToolError> {
+    let span = Span::of(source, from, to)?;
+    let first = span.from.unwrap_or(Bound::Index(Index(1)));
+    let before = match first {
+        Bound::Index(index) => Bound::Index(Index(index.0.saturating_sub(1))),
+        Bound::Time(time) => Bound::Time(LogTime(time.0.saturating_sub(1))),
+    };
+    let walk = hide_erased(source, || {
+        let mut walk = source.walk_before(first)?;
+        span.check_start(walk.position())?;
+        walk.go(Some(before))?;
+        Ok(walk)
+    })?;
+
+    lines.begin_with_state(walk.position().index, walk.state())?;
+    let mut walk = walk.shown(Progress::of("export", source));
+    lines.batches(&mut walk, span.to)?;
+    walk.warn_of_early_time(from);
+    walk.warn_of_early_time(to);
+    span.check_end(walk.position(), walk.continues())?;
+    Ok(walk.state().digest())
+}
+
+/// Exports a part of a log without replaying it.
+fn part(
+    source: &Source,
+    (from, to): (Option<PointInTime>, Option<PointInTime>),
+    lines: &mut LineWriter<'_>,
+) -> Result<(), ToolError> {
+    let span = Span::of(source, from, to)?;
+    let (before, reads) = source.unfolded()?;
+    let mut reached = Position { index: before, ..Position::default() };
+    let (mut has_begun, mut continues) = (false, false);
+    let mut early_times = EarlyTimes::default();
+    for read in reads {
+        let Read::Entry { payload: Payload::Batch(batch), .. } = read? else { continue };
+        let next = Position { time: reached.time.max(batch.time), ..reached };
+        if !has_begun {
+            // The time before the first retained entry is unknown, and may equal that of the entry.
+            span.check_start(if before == Index(0) { reached } else { next })?;
+            has_begun = true;
+        }
+        continues = match span.to {
+            Some(Bound::Index(to)) => to <= next.index,
+            Some(Bound::Time(to)) => to < next.time,
+            None => false,
+        };
+        if continues {
+            break;
+        }
+        early_times.note_batch(&batch);
+        let taken = lines.part_of(&span, next, &batch)?;
+        reached = Position { index: Index(next.index.0 + taken), ..next };
+    }
+    early_times.warn_of(from);
+    early_times.warn_of(to);
+    span.check_end(reached, continues)
+}
+
+/// The writer of the output.
+struct LineWriter<'a> {
+    out: &'a mut dyn Write,
+    /// The last command.
+    last: Index,
+    /// The logged time.
+    time: LogTime,
+    /// Whether no command was written so far.
+    is_empty: bool,
+    /// Whether the header of a partial export was written.
+    is_part: bool,
+    /// Whether to include password and token hashes.
+    with_secrets: bool,
+}
+
+impl<'a> LineWriter<'a> {
+    fn new(out: &'a mut dyn Write, with_secrets: bool) -> Self {
+        Self { out, last: Index(0), time: LogTime(0), is_empty: true, is_part: false, with_secrets }
+    }
+
+    /// Writes the first lines of an export whose batches follow the command `before`.
+    fn begin_with_state(&mut self, before: Index, state: &State) -> Result<(), ToolError> {
+        // The empty state needs no lines, so the export is one of a whole history.
+        if state.position() == Position::default() {
+            return Ok(());
+        }
+        self.begin_part(before)?;
+        self.time = state.position().time;
+        self.is_empty = false;
+
+        let with_secrets = self.with_secrets;
+        let mut header = state.first_state_header();
+        header.digest = header.digest.filter(|_| with_secrets);
+        let mut items = state.first_state_items().map(|item| match item {
+            StateItem::Secret { key, .. } if !with_secrets => {
+                StateItem::Secret { key, hash: SecretHash::locked() }
+            }
+            item => item,
+        });
+        Ok(write_state(self.out, header, &mut items)?)
+    }
+
+    /// Writes the batches of a replay, up to a bound.
+    fn batches(&mut self, walk: &mut Walk, bound: Option<Bound>) -> Result<(), ToolError> {
+        while let Some(step) = walk.next(bound)? {
+            if let Payload::Batch(batch) = &step.payload {
+                self.batch(batch)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes the header of a partial export, unless it was written already.
+    fn begin_part(&mut self, before: Index) -> Result<(), ToolError> {
+        if !self.is_part {
+            (self.last, self.is_part) = (before, true);
+            self.write(&RecordedPart { part: Part { from: before.next() } })?;
+        }
+        Ok(())
+    }
+
+    /// Writes the commands of a batch that are inside a span. `before` is the position before the
+    /// first command, with the batch's time. Returns the number of indexes in the batch before the
+    /// end of the span.
+    fn part_of(&mut self, span: &Span, before: Position, batch: &Batch) -> Result<u64, ToolError> {
+        let Position { index, time, .. } = before;
+        let skipped = match span.from {
+            Some(Bound::Index(from)) => from.0.saturating_sub(index.next().0),
+            Some(Bound::Time(from)) if time < from => u64::MAX,
+            Some(Bound::Time(_)) | None => 0,
+        };
+        let limit = match span.to {
+            Some(Bound::Index(to)) => to.0.saturating_sub(index.0),
+            Some(Bound::Time(_)) | None => u64::MAX,
+        };
+        let (skipped, taken) = if batch.is_skip() && skipped < batch.indexes() {
+            // Each of its indexes stands for the whole command.
+            (0, batch.indexes())
+        } else {
+            (skipped, limit.min(batch.indexes()))
+        };
+        if skipped < taken.max(1) {
+            self.begin_part(Index(index.0 + skipped))?;
+            let count = |count| usize::try_from(count).unwrap_or(usize::MAX);
+            self.batch(&batch.part(count(skipped), count(taken - skipped)))?;
+        }
+        Ok(taken)
+    }
+
+    fn batch(&mut self, batch: &Batch) -> Result<(), ToolError> {
+        let without = (!self.with_secrets).then(|| without_secrets(batch));
+        let batch = without.as_ref().unwrap_or(batch);
+        self.write(&RecordedBatch::new(self.last.next(), batch))?;
+        self.last = Index(self.last.0 + batch.indexes());
+        self.time = self.time.max(batch.time);
+        self.is_empty &= batch.commands.is_empty();
+        Ok(())
+    }
+
+    fn end(&mut self, digest: Option<Digest>) -> Result<(), ToolError> {
+        let end = End { index: self.last, time: self.time, digest };
+        self.write(&RecordedEnd { end })
+    }
+
+    fn write(&mut self, line: &impl Serialize) -> Result<(), ToolError> {
+        serde_json::to_writer(&mut *self.out, line).map_err(std::io::Error::from)?;
+        Ok(writeln!(self.out)?)
+    }
+}

@@ -1,0 +1,217 @@
+//! The input of the log commands: the log of a machine, a copy, an archive, or an exported log.
+//!
+//! ```text
+//! directory ─▶ committed entries       ─┐
+//! archive/  ─▶ entries in sealed files ─┼─▶ walk: states and commits, batch by batch
+//! log.jsonl ─▶ verified lines          ─┘
+//! ```
+//!
+//! The commands treat all of them alike. The one difference is that an exported log has no Raft
+//! entries, and so does not record who proposed a batch.
+
+use std::path::Path;
+
+use etcd_log::{End, Index, LogTime, Payload, RaftIndex};
+use etcd_projections::State;
+
+use super::ToolError;
+use super::log_path::LogPath;
+use super::opened::Opened;
+use super::recorded::{self, Recorded};
+use super::revision::bound_of;
+use super::walk::{Read, Reads, Walk};
+use crate::base::util::error_chain::ErrorChain;
+use crate::base::util::point_in_time::{Bound, Fixed, PointInTime};
+use crate::storage::checkpoint::{Checkpoint, CheckpointFile, leads_into, read_position};
+
+/// An opened log.
+pub(super) enum Source {
+    Directory(Box<Opened>),
+    Exported(LogPath),
+}
+
+impl Source {
+    /// Opens a log, and logs warnings about its condition.
+    pub(super) fn open(from: &LogPath) -> Result<Self, ToolError> {
+        if from.is_exported() {
+            return Ok(Self::Exported(from.clone()));
+        }
+        let opened = match Opened::open(&from.path) {
+            Err(ToolError::InUse(_)) => Opened::open_live(&from.path),
+            opened => opened,
+        };
+        Ok(Self::Directory(Box::new(opened?)))
+    }
+
+    /// Returns the path of the log.
+    pub(super) fn path(&self) -> &Path {
+        match self {
+            Self::Directory(opened) => &opened.path,
+            Self::Exported(from) => &from.path,
+        }
+    }
+
+    /// Returns the log of a directory; `None` for an exported log.
+    pub(super) fn directory(&self) -> Option<&Opened> {
+        match self {
+            Self::Directory(opened) => Some(opened),
+            Self::Exported(_) => None,
+        }
+    }
+
+    /// Returns whether a machine is running in the directory.
+    pub(super) fn is_live(&self) -> bool {
+        self.directory().is_some_and(|opened| opened.is_live)
+    }
+
+    /// Returns the last committed command.
+    pub(super) fn last(&self) -> Result<Index, ToolError> {
+        let opened = match self {
+            Self::Directory(opened) => opened,
+            Self::Exported(from) => return Ok(end_of_exported(from)?.index),
+        };
+        let all = opened.log.last_command();
+        if opened.unsettled == 0 {
+            return Ok(all);
+        }
+        let unsettled = opened.log.iter(opened.settled.end..RaftIndex(u64::MAX));
+        let unsettled = unsettled.map(|entry| entry.map(|entry| entry.commands()));
+        Ok(Index(all.0 - unsettled.sum::<Result<u64, _>>()?))
+    }
+
+    /// Starts a replay with a ring of `ring` events: from the beginning, or from the oldest
+    /// state if the log lacks its beginning.
+    pub(super) fn walk(&self, ring: usize) -> Result<Walk, ToolError> {
+        match self {
+            Self::Directory(opened) => opened.walk(ring),
+            Self::Exported(from) => walk_exported(from, ring),
+        }
+    }
+
+    /// Returns the checkpoints that the log continues from, oldest first.
+    pub(super) fn checkpoints(&self) -> Result<Vec<CheckpointFile>, ToolError> {
+        let Self::Directory(opened) = self else { return Ok(Vec::new()) };
+        let mut files = opened.checkpoints(1).list()?;
+        let (first, end) = (opened.log.first(), opened.settled.end);
+        files.retain(|file| leads_into(file, first) && file.raft_index < end);
+        Ok(files)
+    }
+
+    /// Starts a replay from one of them; `None` if it is damaged, as an older one will do.
+    pub(super) fn walk_from(&self, file: &CheckpointFile) -> Option<Walk> {
+        let opened = self.directory()?;
+        match opened.checkpoints(1).read(&file.path) {
+            Ok(checkpoint) => Some(opened.walk_from(checkpoint)),
+            Err(error) => {
+                tracing::warn!("skipping a checkpoint: {}", ErrorChain(&error));
+                None
+            }
+        }
+    }
+
+    /// Starts a replay from the newest state before a bound. If none is that old, starts from the oldest.
+    pub(super) fn walk_before(&self, bound: Bound) -> Result<Walk, ToolError> {
+        let precedes = |file: &&CheckpointFile| match bound {
+            Bound::Index(index) => file.index < index,
+            Bound::Time(time) => read_position(&file.path).is_ok_and(|(_, at)| at.time < time),
+        };
+        let files = self.checkpoints()?;
+        match files.iter().rev().filter(precedes).find_map(|file| self.walk_from(file)) {
+            Some(walk) => Ok(walk),
+            None => self.walk(1),
+        }
+    }
+
+    /// Returns whether the log begins with the first command.
+    pub(super) fn has_beginning(&self) -> Result<bool, ToolError> {
+        match self {
+            Self::Directory(opened) => Ok(opened.log.first() == RaftIndex(0)),
+            Self::Exported(from) => Ok(read_exported(from)?.first_state.is_none()),
+        }
+    }
+
+    /// Starts a replay as near to the end as possible.
+    pub(super) fn walk_from_newest(&self) -> Result<Walk, ToolError> {
+        if let Self::Directory(opened) = self
+            && let Some(newest) = opened.newest_checkpoint()?
+        {
+            return Ok(opened.walk_from(newest));
+        }
+        self.walk(1)
+    }
+
+    /// Returns all retained entries without replaying them, and the last command before them.
+    pub(super) fn unfolded(&self) -> Result<(Index, Reads), ToolError> {
+        match self {
+            Self::Directory(opened) => {
+                Ok((opened.log.state().oldest.1, opened.reads(opened.settled.start)))
+            }
+            Self::Exported(from) => {
+                let Recorded { before, reads, .. } = read_exported(from)?;
+                Ok((before, reads))
+            }
+        }
+    }
+
+    /// Resolves a point in time. Reads the log only for a duration before its end, or a revision.
+    pub(super) fn bound(&self, point: PointInTime) -> Result<Bound, ToolError> {
+        let is_relative = matches!(point, PointInTime::Ago(_));
+        let end = if is_relative { self.newest_time()? } else { LogTime(0) };
+        match point.fixed(end) {
+            Fixed::Index(index) => Ok(Bound::Index(index)),
+            Fixed::Time(time) => Ok(Bound::Time(time)),
+            Fixed::Revision(revision) => bound_of(revision, self.walk(1)?),
+        }
+    }
+
+    /// Returns the latest logged time.
+    fn newest_time(&self) -> Result<LogTime, ToolError> {
+        let opened = match self {
+            Self::Directory(opened) => opened,
+            Self::Exported(from) => return Ok(end_of_exported(from)?.time),
+        };
+        // The time of the last entry may be lower, because the proposer's clock went back. Start
+        // from the newest checkpoint, which knows the latest time before it.
+        let (first, end) = (opened.settled.start, opened.settled.end);
+        let (mut time, mut next) = (LogTime(0), first);
+        if let Some(Checkpoint { state, applied, .. }) = opened.newest_checkpoint()? {
+            time = state.position().time;
+            next = applied.map_or(first, |id| id.index.next()).max(first);
+        }
+        for entry in opened.log.iter(next..end) {
+            time = time.max(entry?.batch().map_or(LogTime(0), |batch| batch.time));
+        }
+        Ok(time)
+    }
+}
+
+fn read_exported(from: &LogPath) -> Result<Recorded, ToolError> {
+    recorded::read(from.file()?.bytes(), from.clone(), false)
+}
+
+fn walk_exported(from: &LogPath, ring: usize) -> Result<Walk, ToolError> {
+    let file = from.file()?;
+    let Recorded { first_state, before, reads } = read_exported(from)?;
+    let Some(first_state) = first_state else {
+        return Ok(Walk::new(State::new(ring).with_log_end(file.marked_end), reads));
+    };
+
+    let state = State::from_first_state(first_state, ring)?.with_log_end(file.marked_end);
+    let index = state.position().index;
+    file.warning.call_once(|| tracing::warn!("the recording begins with the state after {index}"));
+    Ok(Walk::new(state, recorded::after_state(reads, before, index)))
+}
+
+/// Returns the last command and the latest time of an exported log, without replaying it.
+fn end_of_exported(from: &LogPath) -> Result<End, ToolError> {
+    let Recorded { first_state, before, reads } = read_exported(from)?;
+    let time = first_state.map_or(LogTime(0), |state| state.header.time);
+    let mut end = End { index: before, time, digest: None };
+    for read in reads {
+        if let Read::Entry { payload: Payload::Batch(batch), .. } = read? {
+            end.index = Index(end.index.0 + batch.indexes());
+            end.time = end.time.max(batch.time);
+        }
+    }
+    Ok(end)
+}

@@ -1,0 +1,98 @@
+//! The arguments of `etcd machine`.
+
+use std::error::Error;
+
+use clap::Subcommand;
+
+use super::MachineChange;
+use super::damage;
+use crate::commands::flags::cluster_arg::ClusterArg;
+use crate::commands::machines;
+use crate::commands::shared::output::wait;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum MachineCommand {
+    /// List all machines, with their roles and how far each is behind
+    #[command(after_help = COLUMNS)]
+    #[command(alias = "ls")]
+    List {
+        #[command(flatten)]
+        cluster: ClusterArg,
+    },
+    /// Make a machine the leader, without an outage
+    Lead {
+        /// Name of the machine, as in the list
+        #[arg(value_name = "NAME")]
+        name: String,
+        #[command(flatten)]
+        cluster: ClusterArg,
+    },
+    /// Give a learner or a replica a vote
+    Promote {
+        /// Name of the machine, as in the list
+        #[arg(value_name = "NAME")]
+        name: String,
+        #[command(flatten)]
+        cluster: ClusterArg,
+    },
+    /// Remove a machine for good; its directory becomes unusable
+    #[command(alias = "rm")]
+    Remove {
+        /// Name of the machine, as in the list
+        #[arg(value_name = "NAME")]
+        name: String,
+        #[command(flatten)]
+        cluster: ClusterArg,
+    },
+    /// Delete old history with a damaged file that no machine has
+    #[command(after_help = DROP_DAMAGED)]
+    DropDamaged {
+        /// Delete the history up to this command
+        #[arg(long, value_name = "INDEX")]
+        up_to: Option<u64>,
+        #[command(flatten)]
+        cluster: ClusterArg,
+    },
+}
+
+const DROP_DAMAGED: &str = "\
+Without --up-to, the command only says what would go. It concerns the one
+machine that runs in the directory of -d, by default ./default.etcd.";
+
+/// The columns of the list of machines.
+const COLUMNS: &str = "\
+ROLE     leader; follower, with a vote; learner, without a vote yet;
+         replica, without a vote; unstarted, if it was added before its start;
+         or unreachable, as seen by the machine that responds
+PEERS    address for other machines
+CLIENTS  address for clients
+INDEX    index of the last command that it has applied
+LAG      number of commands that it is behind the most advanced machine
+
+Without -u or -d, the command goes to the machine at 127.0.0.1:4001.";
+
+impl MachineCommand {
+    pub(crate) fn run(self) -> Result<(), Box<dyn Error>> {
+        let (change, name, cluster) = match self {
+            Self::List { cluster } => {
+                let mut client = cluster.endpoint()?;
+                return wait(async |out| machines::list(&mut client, out).await);
+            }
+            Self::DropDamaged { up_to, cluster } => {
+                let mut client = cluster.endpoint_or_socket()?;
+                return wait(async |out| match up_to {
+                    Some(last) => damage::drop_up_to(&mut client, last, out).await,
+                    None => damage::show(&mut client, out).await,
+                });
+            }
+            Self::Lead { name, cluster } => (MachineChange::Lead, name, cluster),
+            Self::Promote { name, cluster } => (MachineChange::Promote, name, cluster),
+            Self::Remove { name, cluster } => {
+                let mut client = cluster.endpoint()?;
+                return wait(async |out| machines::remove(&mut client, &name, out).await);
+            }
+        };
+        let mut client = cluster.endpoint()?;
+        wait(async |out| machines::change(&mut client, change, &name, out).await)
+    }
+}

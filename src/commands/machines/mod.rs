@@ -1,0 +1,259 @@
+//! `etcd machine`: lists and changes the machines of a running cluster.
+
+pub(crate) mod args;
+pub(crate) mod damage;
+
+use std::io::{self, Write};
+use std::time::Duration;
+
+use etcd_follow::{Client, ClientError, Method, Request, StatusCode};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::{Deserialize, Serialize};
+
+use crate::base::util::printable::Printable;
+use crate::cluster::peers::{Details, history_lost_with};
+use crate::commands::shared::client::{RequestError, ask};
+use crate::commands::shared::table;
+
+/// How long a removal waits to learn which history the machines have.
+const DETAILS_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The reason why a machine command fails.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum MachineError {
+    /// The request failed.
+    #[error(transparent)]
+    Request(#[from] RequestError),
+    /// The outcome of a change is unknown.
+    #[error(
+        "no response from {url}: machine {name} may or may not have been {}; check with etcd machine list",
+        change.participle()
+    )]
+    Unknown {
+        /// The URL of the request.
+        url: String,
+        /// The machine to change.
+        name: String,
+        /// The change.
+        change: MachineChange,
+        /// The error.
+        source: Box<dyn std::error::Error + Send + Sync>,
+    },
+    /// The cluster rejected the request.
+    #[error("request refused: {0}")]
+    Refused(String),
+    /// There is no such machine.
+    #[error("there is no machine {0}")]
+    NotFound(String),
+    /// The response is malformed.
+    #[error("cannot read the response")]
+    Response(#[from] serde_json::Error),
+    /// The output cannot be written.
+    #[error("cannot write the output")]
+    Output(#[from] io::Error),
+}
+
+/// A change of a machine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MachineChange {
+    /// It becomes the leader.
+    Lead,
+    /// It gets a vote.
+    Promote,
+    /// It leaves the cluster.
+    Remove,
+}
+
+impl MachineChange {
+    fn participle(self) -> &'static str {
+        match self {
+            Self::Lead => "elected",
+            Self::Promote => "promoted",
+            Self::Remove => "removed",
+        }
+    }
+}
+
+/// A machine in a listing of the API.
+#[derive(Debug, Deserialize, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct MachineRow {
+    pub(super) name: String,
+    pub(super) id: String,
+    pub(super) role: String,
+    pub(super) peer_url: String,
+    pub(super) client_url: String,
+    pub(super) index: Option<u64>,
+    pub(super) lag: Option<u64>,
+    /// Only on request, and not of earlier versions.
+    pub(super) status: Option<Details>,
+}
+
+/// Prints the machines of the cluster.
+///
+/// # Errors
+///
+/// If the request fails or the output cannot be written.
+pub async fn list(client: &mut Client, out: &mut impl Write) -> Result<(), MachineError> {
+    let response = ask(client, Request::new(Method::GET, "/v1/machines?detail=true")).await?;
+    if response.status != StatusCode::OK {
+        return Err(MachineError::Refused(response.message()));
+    }
+    let number = |number: Option<u64>| number.map_or_else(|| "-".to_owned(), |n| n.to_string());
+    let lines = serde_json::from_slice::<Vec<MachineRow>>(&response.body)?;
+    let rows = lines.into_iter().map(|line| {
+        let MachineRow { name, id, role, peer_url, client_url, index, lag, .. } = line;
+        [name, id, role, peer_url, client_url, number(index), number(lag)]
+    });
+    let titles = ["NAME", "ID", "ROLE", "PEERS", "CLIENTS", "INDEX", "LAG"];
+    Ok(table::write(out, titles, rows)?)
+}
+
+/// Removes a machine, and warns if history leaves the cluster with it.
+///
+/// # Errors
+///
+/// As [`change`].
+pub async fn remove(
+    client: &mut Client,
+    name: &str,
+    out: &mut impl Write,
+) -> Result<(), MachineError> {
+    // A removed machine no longer responds.
+    let lost = tokio::time::timeout(DETAILS_TIMEOUT, lost_history(client.clone(), name)).await;
+    change(client, MachineChange::Remove, name, out).await?;
+    if let Ok(Some(warning)) = lost {
+        tracing::warn!("{}", Printable(warning));
+    }
+    Ok(())
+}
+
+async fn lost_history(mut client: Client, name: &str) -> Option<String> {
+    let request = Request::new(Method::GET, "/v1/machines?detail=true&verbose=true");
+    let response = ask(&mut client, request).await.ok()?;
+    let rows: Vec<MachineRow> = serde_json::from_slice(&response.body).ok()?;
+    history_lost_with(name, rows.into_iter().filter_map(|it| Some((it.name, it.status?))).collect())
+}
+
+/// Makes a machine the leader, promotes it, or removes it.
+///
+/// # Errors
+///
+/// If the request fails or is rejected, or if its outcome is unknown.
+pub async fn change(
+    client: &mut Client,
+    change: MachineChange,
+    name: &str,
+    out: &mut impl Write,
+) -> Result<(), MachineError> {
+    let path = format!("/v1/machines/{}", utf8_percent_encode(name, NON_ALPHANUMERIC));
+    let request = match change {
+        MachineChange::Lead => Request::new(Method::POST, path + "/lead"),
+        MachineChange::Promote => Request::new(Method::POST, path + "/promote"),
+        MachineChange::Remove => Request::new(Method::DELETE, path),
+    };
+    let response = match ask(client, request).await {
+        Err(RequestError::Client(ClientError::OutcomeUnknown { url, source })) => {
+            return Err(MachineError::Unknown { url, name: name.to_owned(), change, source });
+        }
+        response => response?,
+    };
+    match response.status {
+        StatusCode::NO_CONTENT => {
+            Ok(writeln!(out, "{} machine {}", change.participle(), Printable(name))?)
+        }
+        StatusCode::NOT_FOUND => Err(MachineError::NotFound(name.to_owned())),
+        StatusCode::METHOD_NOT_ALLOWED => {
+            Err(MachineError::Refused(format!("{} runs an earlier version", client.url())))
+        }
+        _ => Err(MachineError::Refused(response.message())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::net::TcpListener;
+
+    use super::*;
+    use crate::base::util::error_chain::ErrorChain;
+    use crate::base::util::timeout;
+    use crate::commands::shared::client::MAX_SHORT_BYTES;
+
+    /// Starts a machine that sends this response to the first request, and closes the connection.
+    async fn machine(message: impl Into<String>) -> Client {
+        let message = message.into();
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let client = Client::new([format!("http://{}", listener.local_addr().unwrap())]);
+        tokio::spawn(async move {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            assert!(stream.read(&mut [0; 1024]).await.unwrap() > 0);
+            // The client may close the connection early.
+            let _written = stream.write_all(message.as_bytes()).await;
+        });
+        client
+    }
+
+    async fn remove(
+        client: &mut Client,
+        name: &str,
+        out: &mut Vec<u8>,
+    ) -> Result<(), MachineError> {
+        change(client, MachineChange::Remove, name, out).await
+    }
+
+    fn is_unreachable(error: &MachineError) -> bool {
+        matches!(
+            error,
+            MachineError::Request(RequestError::Client(ClientError::Unreachable { .. }))
+        )
+    }
+
+    fn response(status: &str, body: &str) -> String {
+        let fields = format!("X-Etcd-Cluster-Id: c1\r\nContent-Length: {}", body.len());
+        format!("HTTP/1.1 {status}\r\n{fields}\r\n\r\n{body}")
+    }
+
+    #[tokio::test]
+    async fn lost_response_to_a_removal_is_reported_as_unknown() {
+        timeout::begin();
+        let half = response("204 No Content", "");
+        for (message, why) in [
+            (response("504 Gateway Timeout", "Outcome Unknown\n"), "Outcome Unknown"),
+            (half[..half.len() / 2].to_owned(), ""),
+            (String::new(), ""),
+        ] {
+            let mut client = machine(message).await;
+            let error = remove(&mut client, "two", &mut Vec::new()).await.unwrap_err();
+            assert!(matches!(error, MachineError::Unknown { .. }), "{error}");
+            let text = ErrorChain(&error).to_string();
+            assert!(
+                text.contains("machine two may or may not have been removed") && text.contains(why),
+                "{text}"
+            );
+        }
+    }
+
+    #[tokio::test]
+    async fn failed_connection_is_not_reported_as_an_unknown_removal() {
+        timeout::begin();
+        let error =
+            remove(&mut Client::new(["127.0.0.1:1"]), "two", &mut Vec::new()).await.unwrap_err();
+        assert!(is_unreachable(&error), "{error}");
+        let mut client = machine(response("503 Service Unavailable", "No Leader\n")).await;
+        let error = remove(&mut client, "two", &mut Vec::new()).await.unwrap_err();
+        assert!(matches!(&error, MachineError::Refused(why) if why == "No Leader"), "{error}");
+        // A listing changes nothing, so a lost response leaves no doubt.
+        let error = list(&mut machine("").await, &mut Vec::new()).await.unwrap_err();
+        assert!(is_unreachable(&error), "{error}");
+    }
+
+    #[tokio::test]
+    async fn response_length_is_limited() {
+        timeout::begin();
+        let mut client = machine(response("200 OK", &"x".repeat(2 * MAX_SHORT_BYTES))).await;
+        let error = list(&mut client, &mut Vec::new()).await.unwrap_err();
+        assert!(is_unreachable(&error), "{error}");
+    }
+}

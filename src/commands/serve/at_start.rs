@@ -1,0 +1,35 @@
+//! `etcd restore` and `etcd recover` as steps of a start, which logs their results.
+
+use std::path::Path;
+
+use crate::commands::recover::Survivor;
+use crate::commands::restore::take_over::{SnapshotRestore, Summary};
+use crate::server::process::{StartTools, ToolResult};
+use crate::storage::directory::data_dir::{DataDir, Identity};
+use crate::storage::etcd_files::member::RestoredMember;
+
+/// The tools for [`crate::server::process::run`].
+pub(crate) const AT_START: StartTools = StartTools { restore, recover };
+
+fn restore(member: &RestoredMember, into: &Path) -> ToolResult {
+    let RestoredMember { database: file, name, members } = member.clone();
+    let into = into.to_owned();
+    let restore =
+        SnapshotRestore { file, without_hash: true, revision_bump: 0, into, name, members };
+    let Summary { keys, revision, leases, users, .. } = restore.run_for_database(&restore.file)?;
+    tracing::info!("restored {revision}; keys: {keys}, leases: {leases}, users: {users}");
+    Ok(())
+}
+
+/// Unlike the command, it does not make TLS mandatory: the settings of this start are the machine's own.
+fn recover(data_dir: &DataDir, identity: Identity) -> ToolResult {
+    let survivor = Survivor::open(data_dir, identity)?;
+    let (log, identity) = survivor.create_cluster()?;
+    tracing::warn!(
+        "forced the new cluster {}, with this machine as its only member; kept all commands up to {}, of which {} may not have been acknowledged",
+        identity.cluster,
+        log.state.position().index,
+        log.uncertain
+    );
+    Ok(())
+}

@@ -1,0 +1,18 @@
+//! What several commands need: the client, output and tables, and the files of a new cluster.
+
+pub(super) mod client;
+pub(super) mod clock_gap;
+pub(super) mod key_name;
+pub(super) mod new_cluster;
+pub(super) mod output;
+pub(super) mod scratch_dir;
+pub(super) mod sentence;
+pub(super) mod starting;
+pub(super) mod table;
+
+pub(crate) use client::reached_no_machine;
+pub use client::{RequestError, TrustError, admin_client, admin_socket_url, client_of};
+pub(crate) use clock_gap::warn_of_clock_gap;
+pub use key_name::{KeyName, warn_of_unknown_key};
+pub use sentence::sentence;
+pub use starting::{NotRunning, has_machine};

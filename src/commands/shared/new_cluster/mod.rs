@@ -1,0 +1,15 @@
+//! Makes a cluster of one machine from files: for import, fork, restore and recover.
+//!
+//! ```text
+//! NewMachine::create ─▶ LogWriter: membership, batches ─▶ NewMachine::finish: node.json
+//! ```
+//!
+//! `recover` has a machine already, whose files must survive a failure. So it uses only the writer.
+
+mod batches;
+mod log_writer;
+mod new_machine;
+
+pub(crate) use batches::{NewCluster, warn_of_erased};
+pub(crate) use log_writer::LogWriter;
+pub(crate) use new_machine::{NewMachine, report_founder};

@@ -1,0 +1,95 @@
+//! Connects the continuous backup to the state, and to the status of the machine.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use etcd_log::{Index, KeyPath, LogTime, NodeId, Value};
+use etcd_projections::Erasures;
+use tokio::time::Instant;
+
+use super::handle::Node;
+use crate::base::health::BackupFacts;
+use crate::base::metrics::{Readings, catalog};
+use crate::base::util::task;
+use crate::cluster::publishing::published::StateReader;
+use crate::storage::backup::{BackupTask, Cluster};
+
+impl Node {
+    fn continuous_backup(&self) -> Option<&BackupTask> {
+        self.inner.backup_task.as_ref().filter(|backup| backup.continuous.is_some())
+    }
+
+    /// Starts the upkeep of the continuous backup, if there is one.
+    pub(super) fn maintain_backup(&self, reached: LogTime) {
+        let Some(backup) = self.continuous_backup() else { return };
+        let published = self.inner.published.clone();
+        let woken = backup.clone();
+        // A series is cleaned only once it has the erasure.
+        task::spawn(async move {
+            let mut seen = Index(0);
+            while published.until_erasure_after(seen).await {
+                seen = published.index();
+                woken.wake();
+            }
+        });
+        let cluster = Box::new(self.inner.published.clone());
+        let shutdown = self.shutdown();
+        task::spawn(backup.clone().maintain(reached, cluster, move || shutdown.has_begun()));
+    }
+
+    /// Sends the rest of the log to that backup, as far as that is possible before a deadline.
+    pub async fn finish_backup(&self, deadline: Instant) {
+        if let Some(backup) = self.continuous_backup() {
+            backup.finish(deadline).await;
+        }
+    }
+
+    /// Returns how current and how complete that backup is.
+    pub(super) fn backup_facts(&self) -> Option<BackupFacts> {
+        let backup = self.continuous_backup()?;
+        let settings = backup.continuous.as_ref()?;
+        let checked = backup.checked();
+        Some(BackupFacts {
+            age_seconds: self.inner.metrics.backup_age().unwrap_or_default().as_secs(),
+            interval_seconds: settings.interval.as_secs(),
+            pending: !self.inner.metrics.has_backed_up(),
+            oldest_index: checked.oldest,
+            oldest_time: checked.oldest_time.map(LogTime::to_utc),
+            verified_seconds: checked.verified.map(|since| since.elapsed().as_secs()),
+            unverified_seconds: checked.verified.unwrap_or(backup.started).elapsed().as_secs(),
+            check_seconds: settings.check_interval.as_secs(),
+            unusable: checked.unusable,
+            damage: checked.damage.or(checked.loss),
+            failure: checked.failure,
+        })
+    }
+
+    /// Reads how far back a restore reaches, and when that was verified.
+    pub(super) fn read_backup(&self, read: &mut Readings) {
+        let Some(backup) = self.backup_facts() else { return };
+        if let Some(Index(oldest)) = backup.oldest_index {
+            read.count(&catalog::BACKUP_OLDEST_INDEX, oldest);
+        }
+        if let Some(time) = backup.oldest_time {
+            read.count(&catalog::BACKUP_OLDEST_TIME, time.timestamp().unsigned_abs());
+        }
+        if let Some(seconds) = backup.verified_seconds {
+            read.seconds(&catalog::BACKUP_VERIFIED_AGE, Duration::from_secs(seconds));
+        }
+    }
+}
+
+impl Cluster for StateReader {
+    fn members(&self) -> BTreeSet<NodeId> {
+        self.machines().iter().map(|machine| machine.node).collect()
+    }
+
+    fn erasures(&self) -> Arc<Erasures> {
+        Self::erasures(self)
+    }
+
+    fn value(&self, key: &KeyPath) -> Option<Value> {
+        self.now().state.tree().value(key).cloned()
+    }
+}

@@ -1,0 +1,81 @@
+//! The client's erasures, which only `root` may ask for.
+
+use std::time::Duration;
+
+use etcd_log::{Command, Erase, Index, KeyRange};
+use etcd_projections::{Permission, Refusal, Retention};
+
+use super::client::Client;
+use super::handle::Node;
+use super::reads::Freshness;
+use crate::cluster::reads_and_writes::ReadError;
+use crate::machine::past::{Erasable, PastError, PointInTime};
+
+impl Client {
+    /// Erases the values that the keys of a range had before a point in time, or before now. Returns the index
+    /// of the command; `None` if an earlier erasure has covered all of that.
+    ///
+    /// # Errors
+    ///
+    /// If the client is not `root`, the point in time is not kept, or the command is not applied in time.
+    pub async fn erase(
+        &self,
+        range: KeyRange,
+        before: Option<PointInTime>,
+        timeout: Duration,
+    ) -> Result<Option<Index>, PastError> {
+        let (_, now, left) = self
+            .permit_at(Permission::Everything, &[before], Freshness::Linearizable, timeout)
+            .await?;
+        let upto = match before {
+            Some(before) => Some(self.node.inner.past.erase_bound(before, now, left).await?),
+            None => None,
+        };
+        let receipt = self.propose(Command::Erase(Box::new(Erase::new(range, upto))), left).await?;
+        match &receipt.commit.result {
+            Ok(_) => Ok(Some(receipt.commit.position.index)),
+            Err(Refusal::NothingToDo) => Ok(None),
+            Err(refusal) => Err(PastError::Refused(refusal.clone())),
+        }
+    }
+
+    /// Returns what [`Self::erase`] would remove.
+    ///
+    /// # Errors
+    ///
+    /// As there.
+    pub async fn dry_erase(
+        &self,
+        range: KeyRange,
+        before: Option<PointInTime>,
+        timeout: Duration,
+    ) -> Result<Erasable, PastError> {
+        let (_, now, left) = self
+            .permit_at(Permission::Everything, &[before], Freshness::Linearizable, timeout)
+            .await?;
+        self.node.inner.past.erasable(range, before, now, left).await
+    }
+
+    /// Returns the retention settings, each with the last command up to which it has erased.
+    pub(crate) async fn retention(
+        &self,
+        timeout: Duration,
+    ) -> Result<Vec<(Retention, Option<Index>)>, ReadError> {
+        let now = self
+            .read_permitted(|_| Permission::Everything, Freshness::Linearizable, timeout)
+            .await?;
+        let erasures = now.state.tree().erasures();
+        let settings = now.state.tree().retention().into_iter().map(|setting| {
+            let erased = setting.erased_upto(&erasures);
+            (setting, erased)
+        });
+        Ok(settings.collect())
+    }
+}
+
+impl Node {
+    /// Returns the newest erasure whose values are in no file of this machine.
+    pub fn erased(&self) -> Index {
+        self.inner.upkeep.erased()
+    }
+}

@@ -1,0 +1,78 @@
+//! A machine of the cluster: proposing commands, reading the state, watching events, managing
+//! members.
+//!
+//! The API (`api`) uses only the handles that this module exports.
+
+mod accounts;
+pub mod assemble;
+mod auto_compaction;
+mod backup;
+mod certificate_authority;
+mod client;
+mod cluster_events;
+mod condition_log;
+mod conditions;
+mod damage;
+mod details;
+mod erase;
+mod founding;
+mod handle;
+mod leader_clock;
+mod leader_lag;
+mod leases;
+mod login;
+mod members;
+mod mirror;
+mod mirror_status;
+mod operator;
+mod plans;
+mod readings;
+mod reads;
+mod redact;
+mod retention;
+mod rpc;
+#[cfg(test)]
+mod scripts;
+mod startup_gate;
+mod store_clock;
+mod top;
+mod transactions;
+mod writes;
+
+pub use auto_compaction::AutoCompaction;
+pub use certificate_authority::{PeerAutoTls, RotateError};
+pub use client::Client;
+pub use handle::Node;
+pub use leases::{KeptAlive, LeaseStatus};
+pub use login::Visitor;
+pub use members::Member;
+pub use operator::BackUpError;
+pub use reads::Freshness;
+pub use transactions::{RaftStatus, Responder, TxnError, TxnReceipt};
+
+pub use crate::cluster::members::{
+    JoinError, JoinPolicy, LeaveError, MemberError, MemberStatus, MetricsPolicy,
+};
+pub use crate::cluster::peers::{
+    Details, GapStatus, MemberAction, MemberRefusal, MirrorState, MirrorStatus,
+};
+pub use crate::cluster::reads_and_writes::data_limit::{Limits, TooLowForVote};
+pub use crate::cluster::reads_and_writes::{
+    ReadError, ReadPermit, Shutdown, Unavailable, View, WriteError,
+};
+pub use crate::machine::mirror::VerifyError;
+pub use crate::machine::past::{
+    Basis, CommitStream, CommitsError, Conflict, ConflictReason, Diff, Erasable, Hazard,
+    HazardCounts, HistoryQuery, Items, KeySelection, NetChange, PastError, PastEvent, PastEvents,
+    PlanId, PointInTime, Preview, RangeLookup, RangeView, RangeWatch, RevertQuery, RevertTarget,
+    Reverted, Review, Seen, SourcePlan, SourceState, SourceWrite, Start, Step, TimelinePart,
+    Traversal, TreeView, TtlPolicy, Undo, Undone, Watch, WatchError,
+};
+
+pub use crate::cluster::publishing::cursor::Cursor;
+pub(crate) use crate::machine::past::{
+    Measure, PastState, StateError, StatePoint, Top, TopQuery, check_complete,
+};
+pub(crate) use accounts::Accounts;
+pub(crate) use damage::DropError;
+pub(crate) use redact::is_removed;

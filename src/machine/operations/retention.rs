@@ -1,0 +1,144 @@
+//! Retention by prefix: the leader erases the values that are older than a setting, and compacted.
+//!
+//! Each erasure costs a small store a pass over its files (`upkeep::erase`). So they are rare, and there is none
+//! while nothing has been replaced.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use etcd_log::{Command, Erase, EraseBound, KeyRange, RaftIndex, Revision};
+use etcd_projections::{Position, Retention, compacted};
+use tokio::time::{Instant, sleep};
+
+use super::handle::Node;
+use crate::cluster::authentication::Principal;
+use crate::machine::past::PastError;
+use crate::storage::backup::BackupTask;
+
+/// The interval at which the settings are looked at, while there are any.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// The bounds of the pause after an erasure, which is a quarter of the setting.
+const PAUSE: (Duration, Duration) = (Duration::from_mins(1), Duration::from_hours(24));
+
+/// How long work that an erasure would disturb may delay it.
+const MAX_DELAY: Duration = Duration::from_hours(1);
+
+/// How long keys may change without a compaction before that is logged, and logged again.
+const WARN_AFTER: Duration = Duration::from_hours(1);
+
+/// The timeout of a search, and of an erasure.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How far a setting is enforced.
+#[derive(Default)]
+struct Enforced {
+    upto: Position,
+    /// A position that it has yet to reach, and its revision.
+    noted: (Position, Revision),
+    erased_at: Option<Instant>,
+}
+
+impl Enforced {
+    /// Lets a pause that has just begun start again. It is for the time after the pass, in which other machines
+    /// fetch history and clean their backups.
+    fn delay_pause(&mut self) {
+        if let Some(begun) = self.erased_at.as_mut().filter(|it| it.elapsed() < INTERVAL * 10) {
+            *begun = Instant::now();
+        }
+    }
+}
+
+impl Node {
+    /// Enforces the settings whenever this machine leads, until it shuts down.
+    pub(super) async fn enforce_retention(self) {
+        let mut shutdown = self.shutdown();
+        tokio::select! {
+            // Timers must not be polled while the runtime shuts down.
+            biased;
+            () = shutdown.begun() => {}
+            () = self.enforce_all() => {}
+        }
+    }
+
+    async fn enforce_all(&self) {
+        let mut enforced = BTreeMap::<KeyRange, Enforced>::new();
+        let (mut changes, mut compaction) =
+            (self.inner.published.system_changes(), (None, Instant::now()));
+        let (mut applied, mut undisturbed_at) = (RaftIndex(0), Instant::now());
+        loop {
+            let settings = self.current().state.tree().retention();
+            enforced.retain(|range, _| settings.iter().any(|setting| setting.range == *range));
+            if settings.is_empty() {
+                let Ok(()) = changes.changed().await else { return };
+                compaction.1 = Instant::now();
+            } else if self.inner.consensus.leads() {
+                self.warn_without_compaction(&mut compaction);
+                let is_erasing = self.inner.upkeep.is_erasing();
+                let must_wait = self.would_disturb(applied) && undisturbed_at.elapsed() < MAX_DELAY;
+                undisturbed_at = if must_wait { undisturbed_at } else { Instant::now() };
+                for setting in settings {
+                    let enforced = enforced.entry(setting.range.clone()).or_default();
+                    if is_erasing {
+                        enforced.delay_pause();
+                    } else if !must_wait && let Err(error) = self.enforce(setting, enforced).await {
+                        tracing::debug!("cannot enforce a retention setting yet: {error}");
+                    }
+                }
+            }
+            applied = self.current().applied.unwrap_or_default().index;
+            sleep(INTERVAL).await;
+        }
+    }
+
+    /// Returns whether an erasure would make other work start again: the cleaning of the backup,
+    /// or the catching up of a follower that lacks an entry.
+    fn would_disturb(&self, entry: RaftIndex) -> bool {
+        let inner = &self.inner;
+        let backup = inner.backup_task.as_ref().and_then(BackupTask::cleanliness);
+        backup.is_some_and(|backup| backup.is_rewriting)
+            || inner.consensus.has_follower_before(entry)
+    }
+
+    async fn enforce(&self, setting: Retention, enforced: &mut Enforced) -> Result<(), PastError> {
+        let pause = Duration::from_secs(setting.seconds / 4).clamp(PAUSE.0, PAUSE.1);
+        if enforced.erased_at.is_some_and(|last| last.elapsed() < pause) {
+            return Ok(());
+        }
+        if enforced.noted.0 <= enforced.upto {
+            let now = self.current();
+            enforced.noted = (now.state.position(), now.state.tree().revision());
+        }
+        let now = self.time(&self.current());
+        let outlived = self
+            .inner
+            .past
+            .outlived(setting.clone(), enforced.upto, enforced.noted, now, TIMEOUT)
+            .await?;
+        let is_current = self.current().state.tree().retention().contains(&setting);
+        let Some((upto, has_values)) = outlived.filter(|_| is_current) else { return Ok(()) };
+        if has_values {
+            let bound = EraseBound { index: upto.index, event: upto.event };
+            let erase = Erase { retention: true, ..Erase::new(setting.range, Some(bound)) };
+            self.client(Principal::Owner).propose(Command::Erase(Box::new(erase)), TIMEOUT).await?;
+            enforced.erased_at = Some(Instant::now());
+        }
+        enforced.upto = enforced.upto.max(upto);
+        Ok(())
+    }
+
+    /// Logs if the compacted revision, which was `last` at a time, stays behind.
+    fn warn_without_compaction(&self, (last, since): &mut (Option<Revision>, Instant)) {
+        let now = self.current();
+        let compacted = compacted(now.state.tree());
+        let is_mirror = now.state.tree().mirror().is_some();
+        if is_mirror || compacted != *last || compacted == Some(now.state.tree().revision()) {
+            (*last, *since) = (compacted, Instant::now());
+        } else if since.elapsed() >= WARN_AFTER {
+            *since = Instant::now();
+            tracing::warn!(
+                "retention by prefix erases nothing: no compaction for an hour; set --auto-compaction-retention"
+            );
+        }
+    }
+}

@@ -1,0 +1,487 @@
+//! Reverts: bring keys back to a past state, with one command.
+//!
+//! ```text
+//! request ─▶ changes since then ─▶ changes meanwhile? ─▶ revert, based on command N ─▶ log
+//!               ▲                     │ at these keys     │ refused: another command after N
+//!               └─────────────────────┴───────────────────┘
+//! ```
+//!
+//! The command is only valid for the state from which it was computed, and is refused if another
+//! command comes first. Under constant writes to other keys there is always another one. Therefore
+//! the events that arrived during the computation are checked, which is fast however long it took,
+//! and the leader updates the base of the command for those that follow (`proposer::rebase`). Only
+//! if an event affects the reverted keys is the revert computed again. Keys without events since
+//! the point in time are not read. A refresh does not conflict with a revert: the key keeps the
+//! deadline that was renewed meanwhile.
+//!
+//! That describes the revert of one whole subtree. A *selective* one has a guard
+//! instead: the log refuses it only if one of the keys that it changes has changed meanwhile.
+//!
+//! The changes of a large revert are written first, in several commands (`stages`). The last
+//! command then takes the place of the single one.
+//!
+//! An *undo* is a selective revert with two more rules. It leaves alone the keys in which the `review` finds a
+//! `hazard`, and it fails unless it has the changes that the user has seen (`plan_id`).
+//!
+//! With a request id, a revert is idempotent. An earlier result is looked up before the
+//! computation, and again if that fails: the current state says nothing about the earlier result.
+//!
+//! Values, deadlines and the absence of directories are reverted. *Limit*: an empty directory does
+//! not come back.
+//!
+//! *Time to live*: By default a key gets the time that it had left at that point in time. This is
+//! the safest choice: a temporary key does not become permanent, like a lock without expiry, and no
+//! key comes back only to expire at once, because its deadline has passed.
+
+mod kubernetes;
+mod lost;
+pub(super) mod model;
+pub(super) mod plan;
+mod review;
+mod room;
+pub(super) mod selection;
+mod source;
+mod stages;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use etcd_log::{
+    Command, IdempotentCommand, Index, KeyPath, LogTime, RequestHash, RequestId, Restore, Revert,
+    Revision, StagedRestore, UserName, Value,
+};
+use etcd_projections::{KeyTree, Position, Refusal, RequestRecord, is_reserved};
+
+use crate::base::memory::Hold;
+use crate::base::util::blocking::busy;
+use crate::cluster::publishing::recent_commits::Receipt;
+use crate::cluster::reads_and_writes::data_limit::DataLimits;
+use crate::cluster::reads_and_writes::{ReadPermit, Unavailable, WriteError, authored, concerns};
+use crate::machine::past::deadline::Deadline;
+use crate::machine::past::error::PastError;
+use crate::machine::past::handle::Past;
+use crate::machine::past::mirror_gaps::{KnownGaps, check_complete};
+use crate::machine::past::moment::{PointInTime, Reached};
+use crate::machine::past::reader::Reader;
+use crate::storage::events::{EventStore, Interest};
+
+use lost::plan_lost;
+pub use model::hazard::{Hazard, HazardCounts, OutsideStep, Warning};
+pub use model::key::{Conflict, ConflictReason};
+pub use model::plan_id::PlanId;
+pub use model::present::FoundSource;
+use model::present::Present;
+pub(crate) use model::present::SourceKeys;
+pub use model::query::{Basis, KeySelection, RevertQuery, TtlPolicy, Undo, Undone};
+use model::scene::Scene;
+use plan::Plan;
+pub use plan::Preview;
+pub use review::Review;
+use room::check_room;
+pub use source::{SourcePlan, SourceState, SourceWrite};
+use stages::stage;
+
+/// How many times a revert is computed again because of conflicting commands.
+const TRIES: usize = 20;
+
+/// The result of a revert.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Reverted {
+    /// The last command before the reverted point in time.
+    pub at: Index,
+    /// The number of changed keys.
+    pub changed: usize,
+    /// The index of the command; `None` if nothing had to change, and there was no request id.
+    pub index: Option<Index>,
+    /// The position after the command, or else of the state in which nothing had to change; `None` in a repeated result.
+    pub position: Option<Position>,
+    /// Whether this is the result of an earlier request with the same id.
+    pub is_repeated: bool,
+    /// The number of keys that had a lease, and now never expire; 0 in a repeated result.
+    pub permanent: usize,
+    /// The keys that were left alone; none in a repeated result.
+    pub conflicts: Vec<Conflict>,
+    /// The hazards of the changes; empty in a repeated result.
+    pub review: Review,
+}
+
+impl Reverted {
+    fn again(first: &RequestRecord) -> Self {
+        let (at, index) = (first.request.at.unwrap_or_default(), Some(first.index));
+        let changed = usize::try_from(first.changed).unwrap_or(usize::MAX);
+        Self { at, changed, index, is_repeated: true, ..Self::default() }
+    }
+}
+
+/// The request id of a revert, and what belongs to it.
+struct Once {
+    id: RequestId,
+    hash: RequestHash,
+    since: Index,
+    /// The user of the request.
+    by: Option<UserName>,
+}
+
+/// Adds the request id to a revert, if it has one.
+fn command_of(revert: Command, once: Option<&Once>) -> Command {
+    let Some(Once { id, hash, since, .. }) = once else { return revert };
+    let (id, hash, since) = (id.clone(), *hash, *since);
+    Command::As(IdempotentCommand { id, hash, since, command: Box::new(revert) })
+}
+
+/// The computed changes of a revert.
+struct ComputedRevert {
+    command: Command,
+    /// The result if the command succeeds, without its index.
+    result: Reverted,
+    /// Whether it has no changes.
+    is_empty: bool,
+    /// Whether no event has affected the keys since the computation began.
+    is_current: bool,
+}
+
+/// What a revert needs of the machine.
+pub trait RevertTarget {
+    /// Waits until this machine has applied every write that was answered.
+    fn catch_up(&self, timeout: Duration) -> impl Future<Output = Result<(), Unavailable>> + Send;
+
+    /// Proposes a command, and waits for its result.
+    fn propose(
+        &self,
+        command: Command,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<Receipt, WriteError>> + Send;
+}
+
+impl Past {
+    /// Returns what a revert would change, without changing anything. A relative point in time
+    /// refers to `now`. The caller checks its [`Basis`]. With `limits`, the preview also says whether
+    /// there is room for its changes.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::revert`].
+    pub(crate) async fn preview_revert(
+        &self,
+        mut query: RevertQuery,
+        source: Option<Arc<SourceKeys>>,
+        limits: Option<&DataLimits>,
+        now: LogTime,
+        timeout: Duration,
+    ) -> Result<Preview, PastError> {
+        if query.undone == Undone::Lost(None) && source.is_none() {
+            let gap = self.last_restore(Revision(0), timeout).await?.ok_or(PastError::NoRestore)?;
+            query.undone = Undone::Lost(Some(gap.start.revision));
+        }
+        let scope = query.keys.scope();
+        let Plan { command, fits, mut preview, .. } =
+            self.plan(query, source, now, Deadline::after(timeout)).await?;
+        if let Some(limits) = limits {
+            let state = self.published.now().state.clone();
+            let checked = busy(true, move || check_room(&state, limits, &scope, command, !fits));
+            preview.refusal = checked.err();
+        }
+        Ok(preview)
+    }
+
+    /// Reverts keys; with a request id, only once. A relative point in
+    /// time refers to `now`, however many attempts it takes.
+    ///
+    /// # Errors
+    ///
+    /// If the point in time is in the future, or no longer kept; if it is a time before the first
+    /// command; if a key was changed after `if_index`; if the revert is too large; or if it cannot
+    /// be written within `timeout`.
+    pub(crate) async fn revert(
+        &self,
+        target: &impl RevertTarget,
+        (query, now): (RevertQuery, LogTime),
+        id: Option<RequestId>,
+        by: Option<UserName>,
+        timeout: Duration,
+    ) -> Result<Reverted, PastError> {
+        let (deadline, mut tried) = (Deadline::after(timeout), 0);
+        let since = self.published.index();
+        let once = id.map(|id| Once { id, hash: query.hash(), since, by: by.clone() });
+        loop {
+            tried += 1;
+            if let Some(once) = &once {
+                target.catch_up(deadline.left()).await?;
+                if let Some(before) = self.done_before(once)? {
+                    return Ok(before);
+                }
+            }
+            let ComputedRevert { command, result, is_empty, is_current } =
+                match self.compute_revert(target, (&query, now), by.as_ref(), deadline).await {
+                    Ok(computed) => computed,
+                    // The revert may have succeeded meanwhile, which may have caused the error.
+                    Err(error) => {
+                        let Some(once) = &once else { return Err(error) };
+                        if target.catch_up(deadline.left()).await.is_err() {
+                            return Err(error);
+                        }
+                        return self.done_before(once)?.ok_or(error);
+                    }
+                };
+            if is_empty && once.is_none() {
+                return Ok(result);
+            }
+            if !is_current && tried < TRIES {
+                continue;
+            }
+            let command = authored(by.clone(), command_of(command, once.as_ref()));
+            let commit = target.propose(command, deadline.left()).await?.commit;
+            let result = Reverted {
+                index: Some(commit.position.index),
+                position: Some(commit.position),
+                ..result
+            };
+            match &commit.result {
+                Ok(_) => {
+                    // As for a repeated request: some keys may have expired before the revert.
+                    let first = once.and_then(|once| self.done_before(&once).ok()?);
+                    let changed = first.map_or(result.changed, |first| first.changed);
+                    return Ok(Reverted { changed, ..result });
+                }
+                Err(Refusal::Repeated(first)) => return Ok(Reverted::again(first)),
+                Err(Refusal::Overtaken { .. } | Refusal::NotStaged(_)) if tried < TRIES => {}
+                Err(Refusal::NothingToDo) => return Ok(Reverted { changed: 0, ..result }),
+                Err(refusal) => return Err(PastError::Refused(refusal.clone())),
+            }
+        }
+    }
+
+    /// Returns the result of an earlier revert with the same request id.
+    fn done_before(&self, once: &Once) -> Result<Option<Reverted>, PastError> {
+        let Once { id, hash, by, .. } = once;
+        let now = self.published.now();
+        match now.state.requests().get(by.as_ref(), id, now.state.position().time) {
+            None => Ok(None),
+            Some(first) if first.request.hash.agrees_with(*hash) => {
+                Ok(Some(Reverted::again(first)))
+            }
+            Some(_) => Err(PastError::Refused(Refusal::RequestIdUsed)),
+        }
+    }
+
+    /// Computes the command of a revert for the current state, and stages its changes if they are many.
+    async fn compute_revert(
+        &self,
+        target: &impl RevertTarget,
+        (query, now): (&RevertQuery, LogTime),
+        by: Option<&UserName>,
+        deadline: Deadline,
+    ) -> Result<ComputedRevert, PastError> {
+        let Plan { command, guard, fits, preview, .. } =
+            self.plan(query.clone(), None, now, deadline).await?;
+        query.basis().check(preview.id)?;
+        let Preview { changes, position: base, permit, permanent, conflicts, review, .. } = preview;
+        let hold = permit.map(ReadPermit::into_hold).unwrap_or_default();
+        let (at, changed, key) = (command.at, changes.len(), query.keys.scope());
+        let result = Reverted {
+            at,
+            changed,
+            index: None,
+            position: Some(base),
+            is_repeated: false,
+            permanent,
+            conflicts,
+            review,
+        };
+        busy(!fits, || drop(changes));
+        hold.keep_only(0);
+        let is_empty = command.changes.is_empty();
+        let mut command = if !fits {
+            let staged = stage(target, (&key, command), by, (deadline, &hold)).await?;
+            Command::RestoreStaged(StagedRestore { guard, ..staged })
+        } else if let Some(guard) = guard {
+            Command::Revert(Revert { at, base: base.index, guard, changes: command.changes })
+        } else {
+            Command::Restore(command)
+        };
+        if is_empty || guard.is_some() {
+            return Ok(ComputedRevert { command, result, is_empty, is_current: true });
+        }
+        let events = self.events.clone().ok_or(PastError::NoStore)?;
+        let newest = self.published.position();
+        let reader = Reader { events, hold: Hold::default(), deadline };
+        let looking = deadline.within(move || is_untouched(&reader, (base, newest), &key));
+        let is_current = looking.await?;
+        if let Command::Restore(Restore { base, .. })
+        | Command::RestoreStaged(StagedRestore { base, .. }) = &mut command
+            && is_current
+        {
+            *base = newest.index;
+        }
+        Ok(ComputedRevert { command, result, is_empty, is_current })
+    }
+
+    /// Computes a revert for the current state, once the events since then are stored.
+    async fn plan(
+        &self,
+        query: RevertQuery,
+        source: Option<Arc<SourceKeys>>,
+        now: LogTime,
+        deadline: Deadline,
+    ) -> Result<Plan, PastError> {
+        self.look(deadline, move |past, reader, view| {
+            let scene = Scene {
+                reader: &reader,
+                query: &query,
+                present: Present { tree: &view.tree, source: source.as_deref() },
+                base: view.position,
+                now: now.max(view.position.time),
+                oldest: past.oldest(),
+            };
+            let mut plan = match (past.plan_in(scene, &Reached::of(&view, now)), &source) {
+                // It must not wait for the memory that the keys of the source hold.
+                (Err(PastError::Shortage(shortage)), Some(source)) => {
+                    return Err(source.memory.beside(shortage).into());
+                }
+                (plan, _) => plan?,
+            };
+            let current = plan.preview.changes.iter().flat_map(|change| &change.from);
+            plan.preview.applied = view.applied;
+            plan.preview.permit = view.into_permit(current.map(Value::len).sum());
+            Ok(plan)
+        })
+        .await
+    }
+
+    fn plan_in(&self, scene: Scene<'_>, reached: &Reached) -> Result<Plan, PastError> {
+        let Scene { reader, query, present, base, now, .. } = scene;
+        let span = self.undone_span(&reader.events, query, reached);
+        if let Err(PastError::BeforeFirst { moment }) = span {
+            // A mirror knows no empty state, and names its oldest one instead.
+            KnownGaps::of(present.tree).check_outside(moment, now, Position::default())?;
+        }
+        let Some(span) = span? else { return plan_lost(self, scene) };
+        check_undone(present.tree, (&query.undone, now), span)?;
+        if let Some((key, index)) = query.whole_subtree().zip(query.if_index) {
+            self.check_unchanged(&reader.events, (index, base), key, reader.deadline)?;
+        }
+        selection::plan(scene, span)
+    }
+
+    /// Returns the positions before the first change that may be undone, and after the last; `None` for lost writes.
+    fn undone_span(
+        &self,
+        events: &EventStore,
+        query: &RevertQuery,
+        reached: &Reached,
+    ) -> Result<Option<(Position, Position)>, PastError> {
+        let (from, to, by, begin) = match &query.undone {
+            Undone::Lost(_) => return Ok(None),
+            Undone::After(at) => (*at, None, &None, self.bound_at(events, *at, reached)?),
+            Undone::Commands { from, to, by } => {
+                (*from, *to, by, self.position_before(events, *from, reached)?)
+            }
+        };
+        // A time that is too early would delete everything. An index requests that explicitly.
+        let is_explicit = matches!(from, PointInTime::Index(_) | PointInTime::Revision(_));
+        let is_too_early = begin.index == Index(0) && !is_explicit;
+        if is_too_early && by.is_none() && !query.only_deleted {
+            return Err(PastError::BeforeFirst { moment: from });
+        }
+        let end = to.map_or(Ok(reached.newest), |to| self.position_after(events, to, reached))?;
+        if let Some(to) = to.filter(|to| end < begin || from.is_number_after(*to)) {
+            return Err(PastError::Backwards { from, to });
+        }
+        if is_too_early && by.is_none() && matches!(query.undone, Undone::Commands { .. }) {
+            // All that was taken over from etcd has the time of the first command, however old it is.
+            let first = self.bound_at(events, PointInTime::Index(Index(1)), reached)?;
+            let taken_over = self.bound_at(events, PointInTime::Time(first.time), reached)?;
+            return Ok(Some((taken_over, end.max(taken_over))));
+        }
+        Ok(Some((begin, end)))
+    }
+
+    /// Fails if a key has changed after a command, or if that is no longer known.
+    fn check_unchanged(
+        &self,
+        events: &EventStore,
+        (index, now): (Index, Position),
+        key: &KeyPath,
+        deadline: Deadline,
+    ) -> Result<(), PastError> {
+        let oldest = self.oldest();
+        let since = index.max(Index(oldest.0 - 1));
+        check_unchanged(events, (since, now), key, deadline)?;
+        if index.next() >= oldest {
+            return Ok(());
+        }
+        Err(if self.upkeep.is_fetching() {
+            PastError::not_stored(index)
+        } else {
+            PastError::Gone { moment: PointInTime::Index(index), oldest }
+        })
+    }
+}
+
+/// Returns whether no event between two positions affects the revert of a key.
+pub(super) fn is_untouched(
+    reader: &Reader,
+    between: (Position, Position),
+    key: &KeyPath,
+) -> Result<bool, PastError> {
+    reader.visit(between, Interest::All, |record| {
+        Ok(record.change().is_none_or(|change| !concerns(&change.event().key, key)))
+    })
+}
+
+/// Fails if a key has changed after a command, with that key and the command that changed it.
+fn check_unchanged(
+    events: &EventStore,
+    (index, now): (Index, Position),
+    key: &KeyPath,
+    deadline: Deadline,
+) -> Result<(), PastError> {
+    let mut reader = events.before(now, Interest::Below(key.clone()));
+    // Reads backwards, to name the latest change.
+    loop {
+        deadline.check()?;
+        let chunk = match reader.next(1) {
+            Ok(Some(chunk)) => chunk,
+            Ok(None) => return Ok(()),
+            Err(gap) if gap.at.index <= index => return Ok(()),
+            Err(gap) => return Err(gap.into()),
+        };
+        for stored in &chunk.stored {
+            if stored.position.index <= index {
+                return Ok(());
+            }
+            if let Some(event) = stored.change().map(etcd_projections::KeyChange::event)
+                && !is_reserved(&event.key)
+            {
+                return Err(PastError::Changed { key: event.key.to_string(), index: event.index });
+            }
+        }
+        if chunk.reached.index <= index {
+            return Ok(());
+        }
+    }
+}
+
+/// Refuses a revert that selects a user, or begins or ends in a gap. These are the positions before and after what
+/// it undoes.
+fn check_undone(
+    tree: &KeyTree,
+    (undone, now): (&Undone, LogTime),
+    (begin, end): (Position, Position),
+) -> Result<(), PastError> {
+    if tree.mirror().is_some() && matches!(undone, Undone::Commands { by: Some(_), .. }) {
+        return Err(PastError::NoUsers);
+    }
+    check_complete(tree)?;
+    let (before, last) = match undone {
+        Undone::Lost(_) => return Ok(()),
+        Undone::After(at) => (*at, None),
+        Undone::Commands { from: PointInTime::Revision(first), to, .. } => {
+            (PointInTime::Revision(Revision(first.0.saturating_sub(1))), *to)
+        }
+        Undone::Commands { from, to, .. } => (*from, *to),
+    };
+    let gaps = KnownGaps::of(tree);
+    gaps.check_outside(before, now, begin)?;
+    last.map_or(Ok(()), |last| gaps.check_outside(last, now, end))
+}

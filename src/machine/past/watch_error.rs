@@ -1,0 +1,72 @@
+//! The reasons for the end of a watch.
+
+use std::sync::Arc;
+
+use etcd_log::{EventNumber, Index, Revision};
+use etcd_projections::{Denied, Gap, Skipped};
+
+use crate::cluster::publishing::cursor::Cursor;
+use crate::cluster::publishing::replay::ReplayError;
+
+/// Why a watch ended.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum WatchError {
+    /// The machine is shutting down.
+    #[error("the machine is shutting down")]
+    Shutdown,
+    /// The requested history is no longer kept.
+    #[error("{cursor} is no longer kept; the oldest command is {oldest}")]
+    Gone {
+        /// The requested position.
+        cursor: Cursor,
+        /// The oldest command that is kept.
+        oldest: Index,
+    },
+    /// The cluster was restored since: the client may know of changes that are lost.
+    #[error("{cursor} is from before the cluster was restored; it continues with {first}")]
+    Restored {
+        /// The requested position.
+        cursor: Cursor,
+        /// The first position after the restore.
+        first: Cursor,
+    },
+    /// No machine has the event after which the watch begins: the position is from another history.
+    #[error("{after} is not in this cluster; the newest event is {newest}")]
+    Ahead {
+        /// The requested position.
+        after: EventNumber,
+        /// The newest event of the cluster.
+        newest: EventNumber,
+    },
+    /// The watch has reached a gap of a mirror, in which changes are missing.
+    #[error("the mirror has a gap after {}", .0.start.revision)]
+    Gap(Box<Gap>),
+    /// The event is not stored, and the log from which to restore it cannot be read.
+    #[error("cannot read the log")]
+    Log(#[source] Arc<ReplayError>),
+    /// The event is not stored, because the event store cannot be opened or written.
+    #[error("this machine stores no events")]
+    NoStore,
+    /// The next change of a range is no longer kept, or has a value that is erased.
+    #[error("the next change can no longer be read")]
+    Unreadable {
+        /// The revision from which a new watch misses no readable change.
+        next: Revision,
+    },
+    /// The client has lost its permission to read the events.
+    #[error(transparent)]
+    Denied(#[from] Denied),
+}
+
+impl Cursor {
+    /// Checks that the cursor is after all skipped numbers.
+    pub(super) fn check_after(self, skipped: Skipped) -> Result<(), WatchError> {
+        let first = match self {
+            Self::Index(index) if index <= skipped.index => Self::Index(skipped.index.next()),
+            Self::Number(number) if number <= skipped.event => Self::Number(skipped.event.next()),
+            Self::Index(_) | Self::Number(_) => return Ok(()),
+        };
+        Err(WatchError::Restored { cursor: self, first })
+    }
+}

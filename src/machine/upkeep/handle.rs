@@ -1,0 +1,66 @@
+//! The handle through which the rest of a machine asks about the files of its history, and asks for work.
+
+use std::ops::Deref;
+use std::sync::Arc;
+
+use etcd_log::{Index, RaftIndex};
+use tokio::sync::watch;
+
+use super::refill::{RefillQueue, Unfillable};
+use super::starts::WrongCheckpoints;
+use super::status::Status;
+use crate::cluster::publishing::cursor::Cursor;
+use crate::cluster::publishing::published::StateReader;
+use crate::storage::checkpoint::CheckpointStore;
+use crate::storage::directory::log_stream::LogSource;
+use crate::storage::events::EventStore;
+
+/// The upkeep of a running machine. Clones share it.
+#[derive(Clone, Debug)]
+pub(crate) struct Upkeep {
+    pub(super) parts: Arc<UpkeepParts>,
+}
+
+/// The parts of [`Upkeep`].
+#[derive(Debug)]
+pub(crate) struct UpkeepParts {
+    pub(super) status: watch::Receiver<Status>,
+    /// The newest erasure that something waits for.
+    pub(super) hurried: watch::Sender<Index>,
+    /// The point before which an operator has given up damaged history.
+    pub(super) abandoned_before: watch::Sender<Option<RaftIndex>>,
+    pub(super) refill_queue: RefillQueue,
+    pub(super) wrong_checkpoints: WrongCheckpoints,
+    pub(super) log: LogSource,
+    pub(super) checkpoints: CheckpointStore,
+    pub(super) published: StateReader,
+}
+
+impl Upkeep {
+    /// Lets the pass for the pending erasures begin soon.
+    pub(crate) fn hurry_erasure(&self) {
+        let last = self.published.erasures().last();
+        self.hurried.send_if_modified(|hurried| std::mem::replace(hurried, last) != last);
+    }
+
+    /// Waits until an event is stored, and has the part with it restored first. Returns at once if it is in no gap.
+    ///
+    /// # Errors
+    ///
+    /// If that part cannot be restored.
+    pub(crate) async fn until_stored(
+        &self,
+        events: &EventStore,
+        requested: Cursor,
+    ) -> Result<(), Unfillable> {
+        self.refill_queue.until_stored(events, &self.log, requested).await
+    }
+}
+
+impl Deref for Upkeep {
+    type Target = UpkeepParts;
+
+    fn deref(&self) -> &UpkeepParts {
+        &self.parts
+    }
+}

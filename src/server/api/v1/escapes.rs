@@ -1,0 +1,148 @@
+//! JSON escaping as in Go's `encoding/json` of 2013.
+//!
+//! The exact bytes of the first etcd's responses are part of the API. Go escapes `<`, `>` and `&`,
+//! which browsers could take for markup, and U+2028 and U+2029, which end a line in JavaScript, as
+//! `\uXXXX`. Of the control characters, only `\n` and `\r` have short forms, where serde has more.
+//! Any JSON parser reads the same text from both.
+
+use std::io::{self, Write};
+use std::sync::LazyLock;
+
+use serde::Serialize;
+use serde_json::ser::{CharEscape, Formatter, Serializer};
+
+/// Serializes a value as one line of JSON.
+///
+/// # Panics
+///
+/// If the value cannot be represented in JSON. Plain data always can.
+pub(in crate::server::api) fn to_vec(value: &impl Serialize) -> Vec<u8> {
+    let mut line = Vec::with_capacity(128);
+    let mut serializer = Serializer::with_formatter(&mut line, GoFormatter);
+    value.serialize(&mut serializer).expect("a line is plain data");
+    line
+}
+
+const HEX: [u8; 16] = *b"0123456789abcdef";
+
+/// Escapes text as Go did.
+pub(super) struct GoFormatter;
+
+impl Formatter for GoFormatter {
+    fn write_string_fragment<W: ?Sized + Write>(
+        &mut self,
+        writer: &mut W,
+        fragment: &str,
+    ) -> io::Result<()> {
+        if !needs_check(fragment.as_bytes()) {
+            return writer.write_all(fragment.as_bytes());
+        }
+        let mut written = 0;
+        for (at, text) in fragment.match_indices(['<', '>', '&', '\u{2028}', '\u{2029}']) {
+            writer.write_all(&fragment.as_bytes()[written..at])?;
+            let code = text.chars().next().map_or(0, u32::from);
+            write!(writer, "\\u{code:04x}")?;
+            written = at + text.len();
+        }
+        writer.write_all(&fragment.as_bytes()[written..])
+    }
+
+    fn write_char_escape<W: ?Sized + Write>(
+        &mut self,
+        writer: &mut W,
+        escape: CharEscape,
+    ) -> io::Result<()> {
+        match escape {
+            CharEscape::Quote => writer.write_all(br#"\""#),
+            CharEscape::ReverseSolidus => writer.write_all(br"\\"),
+            CharEscape::Solidus => writer.write_all(b"/"),
+            CharEscape::LineFeed => writer.write_all(br"\n"),
+            CharEscape::CarriageReturn => writer.write_all(br"\r"),
+            CharEscape::Backspace => writer.write_all(br"\u0008"),
+            CharEscape::Tab => writer.write_all(br"\u0009"),
+            CharEscape::FormFeed => writer.write_all(br"\u000c"),
+            // A value may contain many of them, and `write!` takes ten times as long.
+            CharEscape::AsciiControl(byte) => {
+                let digit = |half: u8| HEX[usize::from(half & 15)];
+                writer.write_all(&[b'\\', b'u', b'0', b'0', digit(byte >> 4), digit(byte)])
+            }
+        }
+    }
+}
+
+/// Returns whether a text certainly has no character to escape. The loop has no early exit, so that
+/// the compiler vectorizes it.
+pub(super) fn needs_no_escape(bytes: &[u8]) -> bool {
+    // Most keys are too short for that.
+    if bytes.len() < 32 {
+        let is_plain = &*IS_PLAIN;
+        return bytes.iter().all(|byte| is_plain[usize::from(*byte)]);
+    }
+    bytes.iter().fold(0, |found, byte| found | u8::from(may_need_escape(*byte))) == 0
+}
+
+/// Whether each byte certainly needs no escape.
+static IS_PLAIN: LazyLock<[bool; 256]> = LazyLock::new(|| {
+    let mut is_plain = [false; 256];
+    (0..=u8::MAX).for_each(|byte| is_plain[usize::from(byte)] = !may_need_escape(byte));
+    is_plain
+});
+
+/// Returns whether a byte is a control character, `"` or `&`, `<` or `>`, `\`, or the first one of U+2028.
+#[expect(clippy::needless_bitwise_bool, reason = "without an early exit, loops are vectorized")]
+fn may_need_escape(byte: u8) -> bool {
+    (byte < b' ') | (byte | 4 == b'&') | (byte | 2 == b'>') | (byte == b'\\') | (byte == 0xE2)
+}
+
+/// Returns whether there may be characters to escape, besides those that every JSON writer escapes.
+/// The loop has no early exit, either.
+fn needs_check(bytes: &[u8]) -> bool {
+    // U+2028 and U+2029 begin with E2 in UTF-8, which is rare in European text.
+    bytes.iter().fold(false, |found, byte| found | matches!(byte, b'<' | b'>' | b'&' | 0xE2))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn json(text: &str) -> String {
+        String::from_utf8(to_vec(&text)).unwrap()
+    }
+
+    #[test]
+    fn markup_and_line_separators_are_escaped() {
+        assert_eq!(json("<a&b>"), r#""\u003ca\u0026b\u003e""#);
+        assert_eq!(json("x\u{2028}y\u{2029}"), r#""x\u2028y\u2029""#);
+        // These begin with the same byte as the separators.
+        assert_eq!(json("\u{2027}\u{202a} – €"), "\"\u{2027}\u{202a} – €\"");
+    }
+
+    #[test]
+    fn only_newlines_have_short_escapes() {
+        assert_eq!(json("\n\r"), r#""\n\r""#);
+        assert_eq!(json("\t\u{8}\u{c}\0\u{1f}"), r#""\u0009\u0008\u000c\u0000\u001f""#);
+    }
+
+    #[test]
+    fn other_characters_are_not_escaped() {
+        assert_eq!(json("a/'ä🗝\u{7f}"), "\"a/'ä🗝\u{7f}\"");
+        assert_eq!(json(r#"say "a\b""#), r#""say \"a\\b\"""#);
+    }
+
+    #[test]
+    fn text_needs_no_escape_if_it_is_written_unchanged() {
+        let texts = ('\0'..'\u{3000}').flat_map(|it| [it.to_string(), format!("{it:x<40}")]);
+        for text in texts {
+            let is_unchanged = json(&text) == format!("\"{text}\"");
+            assert!(is_unchanged || !needs_no_escape(text.as_bytes()), "{text:?}");
+            // Of the others, only those that share a byte with the line separators are examined.
+            assert!(!is_unchanged || needs_no_escape(text.as_bytes()) || &*text >= "\u{2000}");
+        }
+    }
+
+    #[test]
+    fn every_character_round_trips() {
+        let text: String = ('\0'..'\u{3000}').collect();
+        assert_eq!(serde_json::from_slice::<String>(&to_vec(&text)).unwrap(), text);
+    }
+}

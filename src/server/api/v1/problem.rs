@@ -1,0 +1,470 @@
+//! Problems: every response with a status of 400 or more, its code and its line of text.
+//!
+//! The texts for invalid requests are beside the checks. Here are those for the errors of other
+//! folders.
+
+mod past;
+
+use std::borrow::Cow;
+use std::time::Duration;
+
+use bytesize::ByteSize;
+use etcd_log::{EventNumber, Index, Restore};
+use etcd_projections::{Denied, Permission, Refusal, unknown_variant};
+use hyper::header::{self, HeaderName, HeaderValue};
+
+use crate::base::health::{self, LimitKind};
+use crate::cluster::authentication::LoginError;
+use crate::machine::operations::{Cursor, Node, ReadError, Unavailable, WriteError};
+use crate::server::api::transport::body::BodyError;
+use crate::server::api::transport::error_code::ErrorCode;
+use crate::server::api::transport::response::Response;
+
+/// The supported authentication schemes (RFC 9110, section 11.6.1).
+const SCHEMES: HeaderValue =
+    HeaderValue::from_static("Basic realm=\"etcd\", charset=\"UTF-8\", Bearer");
+
+/// The header with the code of the condition that fails a health check.
+const X_ETCD_CONDITION: HeaderName = HeaderName::from_static("x-etcd-condition");
+
+/// The header with the next step, for errors whose text cannot change.
+const X_ETCD_HINT: HeaderName = HeaderName::from_static("x-etcd-hint");
+
+/// The text for everything that does not exist, as in the first etcd.
+const NOT_FOUND: &str = "404 page not found";
+
+/// The text at the data limit, unless a setting has fixed that.
+const NEEDS_MEMORY: &str = "Data Limit Reached: Delete Keys, Or Give The Machines More Memory";
+
+/// The maximum number of shown characters of an unknown name.
+const NAME_CHARS: usize = 64;
+
+/// Why a request fails.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Problem {
+    /// The kind of the error, which determines the status.
+    code: ErrorCode,
+    text: Cow<'static, str>,
+    /// Boxed, so that results are small.
+    header: Option<Box<(HeaderName, HeaderValue)>>,
+    /// The condition that fails a health check.
+    condition: Option<health::Code>,
+    closes_connection: bool,
+    /// Whether the cause is that other machines do not respond.
+    lacks_machines: bool,
+}
+
+impl Problem {
+    /// Creates a problem from its code and its line of text.
+    pub fn new(code: ErrorCode, text: impl Into<Cow<'static, str>>) -> Self {
+        Self {
+            code,
+            text: text.into(),
+            header: None,
+            condition: None,
+            closes_connection: false,
+            lacks_machines: false,
+        }
+    }
+
+    /// Returns its line of text.
+    pub(in crate::server::api) fn text(&self) -> &str {
+        &self.text
+    }
+
+    /// Replaces its line of text.
+    pub(in crate::server::api) fn with_text(self, text: &'static str) -> Self {
+        Self { text: text.into(), ..self }
+    }
+
+    /// Returns the status of its response.
+    pub(in crate::server::api) fn status(&self) -> hyper::StatusCode {
+        self.code.status()
+    }
+
+    /// A part of the request is invalid.
+    pub fn invalid(text: impl Into<Cow<'static, str>>) -> Self {
+        Self::new(ErrorCode::InvalidRequest, text)
+    }
+
+    /// A part of the request has an unknown name. The name is shortened: a client that does not
+    /// send a form sends one field with a very long name.
+    pub fn unknown(what: &str, name: &str) -> Self {
+        let end = name.char_indices().nth(NAME_CHARS).map_or(name.len(), |(at, _)| at);
+        let rest = if end < name.len() { "..." } else { "" };
+        let name = if name.is_empty() { "(No Name)" } else { &name[..end] };
+        Self::invalid(format!("{what}: {name}{rest}"))
+    }
+
+    /// The key does not exist.
+    pub fn not_found() -> Self {
+        Self::new(ErrorCode::KeyNotFound, NOT_FOUND)
+    }
+
+    /// The API has no such path.
+    pub fn unknown_path() -> Self {
+        Self::new(ErrorCode::UnknownPath, NOT_FOUND)
+    }
+
+    /// The machine or token does not exist.
+    pub fn unknown_name() -> Self {
+        Self::new(ErrorCode::NameNotFound, NOT_FOUND)
+    }
+
+    /// The path supports only these methods.
+    pub fn method(allowed: &'static str) -> Self {
+        Self::new(ErrorCode::MethodNotAllowed, "Method Not Allowed")
+            .with(header::ALLOW, HeaderValue::from_static(allowed))
+    }
+
+    /// Only the owner of the data directory may send the request.
+    pub fn owner_only() -> Self {
+        let text = "Not Permitted: Use The Admin Socket In The Machine's Directory";
+        Self::new(ErrorCode::NotPermitted, text)
+    }
+
+    /// The machine cannot respond now.
+    pub fn unavailable(code: ErrorCode, text: &'static str) -> Self {
+        Self::new(code, text).with(header::RETRY_AFTER, HeaderValue::from_static("1"))
+    }
+
+    /// The client has to wait before it tries again.
+    pub fn too_early(code: ErrorCode, what: &str, wait: Duration) -> Self {
+        // Fractions of a second are rounded up.
+        let seconds = wait.as_secs() + u64::from(wait.subsec_nanos() > 0);
+        let text = format!("{what}: Wait {seconds} Seconds");
+        Self::new(code, text).with(header::RETRY_AFTER, HeaderValue::from(seconds))
+    }
+
+    fn with(self, name: HeaderName, value: HeaderValue) -> Self {
+        Self { header: Some(Box::new((name, value))), ..self }
+    }
+
+    /// Creates the problem of a path that no route has. Its text is that of the first etcd, so a header says more.
+    pub(super) fn unknown_route(path: &str) -> Self {
+        let hint = if path.starts_with("/v2/") {
+            "The API of etcd 2 is not served. Keys are below /v1/keys/, and watches below /v1/watch/"
+        } else {
+            "Keys are below /v1/keys/. All paths are described in /v1/openapi.yaml"
+        };
+        Self::unknown_path().with_hint(hint)
+    }
+
+    /// Says what the client can do next.
+    pub(super) fn with_hint(self, hint: &'static str) -> Self {
+        self.with(X_ETCD_HINT, HeaderValue::from_static(hint))
+    }
+
+    /// Names the condition that fails a health check.
+    pub(super) fn with_condition(self, condition: health::Code) -> Self {
+        Self { condition: Some(condition), ..self }
+    }
+
+    /// Closes the connection after the response.
+    pub fn closing(self) -> Self {
+        Self { closes_connection: true, ..self }
+    }
+
+    /// Adds what the machine knows of the cause: the machines that do not respond, or the setting that limits the data.
+    pub fn explained(self, node: &Node) -> Self {
+        if self.text == NEEDS_MEMORY {
+            return self.naming_data_limit(node.kind_of_data_limit());
+        }
+        let names = if self.lacks_machines { node.missing() } else { Vec::new() };
+        if names.is_empty() {
+            return self;
+        }
+        let verb = if names.len() == 1 { "Does" } else { "Do" };
+        let text = format!("{}: {} {verb} Not Respond", self.text, names.join(", "));
+        Self { text: text.into(), ..self }
+    }
+
+    /// Names the setting that limits the data, if that limit is the cause.
+    pub(in crate::server::api) fn naming_data_limit(self, kind: LimitKind) -> Self {
+        if self.text != NEEDS_MEMORY {
+            return self;
+        }
+        self.with_text(match kind {
+            LimitKind::DataLimit => "Data Limit Reached: Delete Keys, Or Raise --data-limit",
+            LimitKind::QuotaBackendBytes => {
+                "Data Limit Reached: Delete Keys, Or Raise --quota-backend-bytes"
+            }
+            LimitKind::Memory | LimitKind::Quota => NEEDS_MEMORY,
+        })
+    }
+
+    /// Returns the response: a status, a code and a line of text.
+    pub fn into_response(self) -> Response {
+        let mut response = Response::error(self.code, self.text);
+        if let Some(condition) = self.condition {
+            response = response.with(X_ETCD_CONDITION, HeaderValue::from_static(condition.name()));
+        }
+        if let Some(header) = self.header {
+            response = response.with(header.0, header.1);
+        }
+        if self.closes_connection { response.closing() } else { response }
+    }
+}
+
+impl Unavailable {
+    fn code(self) -> ErrorCode {
+        match self {
+            Self::NoLeader => ErrorCode::NoLeader,
+            Self::NoMajority => ErrorCode::NoMajority,
+            Self::NotReached | Self::Listing | Self::StoppedListing | Self::SourceNotReached => {
+                ErrorCode::Behind
+            }
+            Self::Busy | Self::NoMemory | Self::Overloaded => ErrorCode::Overloaded,
+            Self::Late => ErrorCode::HistoryUnavailable,
+            Self::LostFiles | Self::NoSpace => ErrorCode::NotReady,
+        }
+    }
+
+    fn text(self) -> &'static str {
+        match self {
+            Self::NoLeader => "No Leader",
+            Self::NoMajority => "No Majority",
+            Self::LostFiles => "Files Of This Machine Have Vanished: Writes Are Refused",
+            Self::NoSpace => "This Machine Has No Disk Space To Catch Up With The Leader",
+            Self::NotReached => "Index Not Reached",
+            Self::Busy => "Too Many Large Responses In Progress",
+            Self::NoMemory => "No Memory For The Response: Retry Later",
+            Self::Overloaded => "Overloaded",
+            Self::Listing => "The Mirror Is Copying The Keys Of etcd",
+            Self::StoppedListing => {
+                "The Mirror Has Stopped While Copying The Keys: Read An Earlier Revision"
+            }
+            Self::SourceNotReached => "The Mirror May Be Behind etcd",
+            Self::Late => "Reading History Timed Out: Raise timeout=",
+        }
+    }
+}
+
+/// Describes that a watch starts before the oldest kept event.
+pub(in crate::server::api) fn history_expired(cursor: Cursor, oldest: Index) -> String {
+    let (from, requested) = start_of(cursor);
+    format!("Watch {from}: {requested} Is No Longer Kept; The Oldest Is {}", oldest.0)
+}
+
+/// Describes a watch that begins before the cluster was restored.
+pub(in crate::server::api) fn before_restore(cursor: Cursor, first: Cursor) -> String {
+    let ((from, requested), (_, first)) = (start_of(cursor), start_of(first));
+    format!(
+        "Watch {from}: {requested} Is From Before The Cluster Was Restored; The Oldest Is {first}"
+    )
+}
+
+/// Describes a watch that begins after an event which the cluster does not have.
+pub(in crate::server::api) fn beyond_newest(after: EventNumber, newest: EventNumber) -> String {
+    let (requested, newest) = (after.0, newest.0);
+    format!("Watch After Event: {requested} Is Not In This Cluster; The Newest Is {newest}")
+}
+
+fn start_of(cursor: Cursor) -> (&'static str, u64) {
+    match cursor {
+        Cursor::Index(index) => ("From Index", index.0),
+        Cursor::Number(number) => ("From Event", number.0),
+    }
+}
+
+/// Describes which permission is missing.
+#[deny(clippy::wildcard_enum_match_arm)]
+pub(in crate::server::api) fn not_permitted(denied: &Denied) -> String {
+    let Denied { by, wanted: permission } = denied;
+    let Some(user) = by else { return "User Or Token Required".to_owned() };
+    match permission {
+        Permission::Read(key) | Permission::ReadBelow(key) if key.is_top() => {
+            format!("Not Permitted: {user} May Not Read All Keys")
+        }
+        Permission::Read(key) | Permission::ReadBelow(key) => {
+            format!("Not Permitted: {user} May Not Read {key}")
+        }
+        Permission::Write(key) | Permission::WriteBelow(key) => {
+            format!("Not Permitted: {user} May Not Write {key}")
+        }
+        Permission::ReadRange(range) => {
+            format!("Not Permitted: {user} May Not Read The Range {range}")
+        }
+        Permission::WriteRange(range) => {
+            format!("Not Permitted: {user} May Not Write The Range {range}")
+        }
+        Permission::Everything => format!("Not Permitted: {user} Is Not root"),
+        Permission::InPerson => {
+            format!("Not Permitted: {user} Must Authenticate With A Password Or Certificate")
+        }
+        _ => unknown_variant(permission),
+    }
+}
+
+impl From<BodyError> for Problem {
+    fn from(error: BodyError) -> Self {
+        match error {
+            BodyError::TooLarge => {
+                Self::new(ErrorCode::TooLarge, "Body Too Large: The Limit Is 1 MiB").closing()
+            }
+            BodyError::TimedOut => Self::new(ErrorCode::RequestTimeout, "Body Timed Out").closing(),
+            BodyError::Incomplete => Self::invalid("Body Incomplete"),
+            BodyError::NoMemory => Unavailable::Overloaded.into(),
+        }
+    }
+}
+
+impl From<Refusal> for Problem {
+    #[deny(clippy::wildcard_enum_match_arm)]
+    fn from(refusal: Refusal) -> Self {
+        let conflict = ErrorCode::Conflict;
+        let (code, text) = match refusal {
+            Refusal::KeyNotFound => return Self::not_found(),
+            Refusal::RequestForgotten => return WriteError::Unknown.into(),
+            Refusal::Denied(denied) => return denied.into(),
+            Refusal::Mirror(urls) => return WriteError::Mirror(urls).into(),
+            Refusal::TestFailed { found, expected } => {
+                (ErrorCode::TestFailed, format!("Test {found}=={expected} fails"))
+            }
+            Refusal::NotAFile(key) => (ErrorCode::NotAFile, format!("Not A File: {key}")),
+            Refusal::NotADirectory(key) => {
+                (ErrorCode::NotADirectory, format!("Not A Directory: {key}"))
+            }
+            Refusal::NotEmpty(key) => (ErrorCode::NotEmpty, format!("Not Empty: {key}")),
+            Refusal::KeyExists(key) => (ErrorCode::KeyExists, format!("Key Already Exists: {key}")),
+            Refusal::InvalidMachine(name) => {
+                (ErrorCode::InvalidRequest, format!("Invalid Machine: {name}"))
+            }
+            Refusal::Overtaken { base: Index(base) } => {
+                (conflict, format!("Overtaken: Another Command Was Applied After Index {base}"))
+            }
+            Refusal::LeaseFull(id) => (conflict, format!("Too Many Keys Have The Lease {id}")),
+            Refusal::NothingToDo => (conflict, "Nothing To Do".to_owned()),
+            Refusal::Erased => (conflict, "Refused: The Reason Was Erased".to_owned()),
+            Refusal::Repeated(first) => {
+                let index = first.index.0;
+                (conflict, format!("Duplicate Request: Refused At Index {index}, Reason Expired"))
+            }
+            Refusal::RequestIdUsed => {
+                (conflict, "Idempotency Key Was Used For Another Command".to_owned())
+            }
+            Refusal::RootNeeded => (conflict, "User root With A Password Required".to_owned()),
+            Refusal::TooManyTokens(user) => (conflict, format!("Too Many Tokens For User {user}")),
+            Refusal::AccountNotFound(key) => (ErrorCode::NameNotFound, format!("Not Found: {key}")),
+            Refusal::Reserved(key) => {
+                (ErrorCode::Reserved, format!("Reserved For The System: {key}"))
+            }
+            Refusal::OverQuota { prefix, max } => {
+                let text = format!("Quota Exceeded: At Most {} Under {prefix}", ByteSize(max));
+                (ErrorCode::QuotaExceeded, text)
+            }
+            // Only the etcd v3 API and mirrors send these commands.
+            Refusal::Compacted(_)
+            | Refusal::FutureRevision(_)
+            | Refusal::LeaseNotFound(_)
+            | Refusal::LeaseExists(_)
+            | Refusal::OtherHistory(_)
+            | Refusal::TooManyLeases => unreachable!("{refusal}"),
+            Refusal::TreeTooLarge(key) => {
+                let (max, bytes) = (Restore::MAX_CHANGES, Restore::MAX_BYTES.div_ceil(1 << 20));
+                let text = format!(
+                    "Delete: {key} Exceeds The Limit, {} Keys ({max} Keys Or {bytes} MiB Until All \
+                     Machines Are Upgraded); Delete The Directories In It First",
+                    etcd_log::Command::MAX_CHANGES
+                );
+                (ErrorCode::TooMuch, text)
+            }
+            Refusal::NotStaged(_) => {
+                (ErrorCode::Conflict, "Restore: Another Restore Of This Key Has Begun".to_owned())
+            }
+            _ => unknown_variant(&refusal),
+        };
+        Self::new(code, text)
+    }
+}
+
+impl From<Denied> for Problem {
+    /// Responds with 401 without a user, and 403 with one.
+    fn from(denied: Denied) -> Self {
+        let text = not_permitted(&denied);
+        match denied.by {
+            Some(_) => Self::new(ErrorCode::NotPermitted, text),
+            None => {
+                Self::new(ErrorCode::Unauthenticated, text).with(header::WWW_AUTHENTICATE, SCHEMES)
+            }
+        }
+    }
+}
+
+impl From<LoginError> for Problem {
+    fn from(error: LoginError) -> Self {
+        match error {
+            LoginError::Wrong => Self::new(ErrorCode::Unauthenticated, "Wrong User Or Password")
+                .with(header::WWW_AUTHENTICATE, SCHEMES),
+            LoginError::TooManyTries(wait) => {
+                Self::too_early(ErrorCode::TooManyTries, "Too Many Tries", wait)
+            }
+        }
+    }
+}
+
+impl From<ReadError> for Problem {
+    fn from(error: ReadError) -> Self {
+        match error {
+            ReadError::Denied(denied) => denied.into(),
+            ReadError::Unavailable(unavailable) => unavailable.into(),
+        }
+    }
+}
+
+impl From<Unavailable> for Problem {
+    fn from(which: Unavailable) -> Self {
+        let lacks_machines = matches!(which, Unavailable::NoLeader | Unavailable::NoMajority);
+        Self { lacks_machines, ..Self::unavailable(which.code(), which.text()) }
+    }
+}
+
+impl From<WriteError> for Problem {
+    fn from(error: WriteError) -> Self {
+        match error {
+            WriteError::Unavailable(which) => which.into(),
+            WriteError::DiskFull => Self::new(
+                ErrorCode::DiskFull,
+                "Disk Nearly Full: Writes Are Refused Until There Is Room",
+            ),
+            WriteError::DataLimit => Self::new(ErrorCode::DataLimit, NEEDS_MEMORY),
+            WriteError::TooManyDeletions => Self::new(
+                ErrorCode::TooMuch,
+                "Too Many Changes At Once For The Memory Of The Machines: Delete Or Revert In Parts",
+            ),
+            WriteError::TooLarge => {
+                Self::new(ErrorCode::TooMuch, "Too Large For The Memory Of The Machines")
+            }
+            WriteError::UpgradeNotFinished(why) => {
+                Self::new(ErrorCode::UpgradeNotFinished, format!("Upgrade Not Finished: {why}"))
+            }
+            WriteError::Denied(denied) => Refusal::Denied(denied).into(),
+            WriteError::Mirror(urls) => {
+                Self::new(ErrorCode::Mirror, format!("This Is A Mirror: Write To {urls}"))
+            }
+            WriteError::OwnerOnly => Self::owner_only(),
+            WriteError::Unknown => Self::new(
+                ErrorCode::OutcomeUnknown,
+                "Outcome Unknown: The Write May Or May Not Have Happened",
+            ),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn refusal_with_an_erased_reason_is_a_conflict() {
+        assert_eq!(Problem::from(Refusal::Erased).code, ErrorCode::Conflict);
+    }
+
+    #[test]
+    fn name_of_a_field_is_cut_between_characters() {
+        let text = |name: &str| Problem::unknown("Unknown Field", name).text;
+        assert_eq!(text(""), "Unknown Field: (No Name)");
+        assert_eq!(text(&"ä".repeat(64)), format!("Unknown Field: {}", "ä".repeat(64)));
+        assert_eq!(text(&"ä".repeat(65)), format!("Unknown Field: {}...", "ä".repeat(64)));
+    }
+}

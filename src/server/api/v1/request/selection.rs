@@ -1,0 +1,71 @@
+//! The keys of a revert or a history, whose fields may be repeated.
+
+use etcd_log::KeyPath;
+
+use super::Fields;
+use super::key::{exact_key, key_in};
+use crate::base::util::key_pattern::KeyPattern;
+use crate::machine::operations::KeySelection;
+use crate::server::api::v1::api_request::ApiRequest;
+use crate::server::api::v1::problem::Problem;
+
+/// The fields that select keys.
+pub(super) const SELECTING: [&str; 3] = ["key", "exact", "match"];
+
+/// The fields that any request may repeat.
+pub(super) const PATTERNS: [&str; 2] = ["pattern", "skip"];
+
+impl Fields {
+    /// Returns each occurrence of one of [`PATTERNS`].
+    pub(in crate::server::api) fn patterns(&self, name: &str) -> Result<Vec<KeyPattern>, Problem> {
+        let given: Vec<_> = self.known.iter().filter(|(found, _)| *found == name).collect();
+        if given.len() > KeySelection::MAX {
+            return Err(Problem::invalid(format!("More Than {} Patterns", KeySelection::MAX)));
+        }
+        given.into_iter().map(|(_, range)| pattern(&self.text[range.clone()])).collect()
+    }
+
+    /// Parses a request as [`Self::of_request`], and keeps each field that selects keys.
+    pub(in crate::server::api) async fn of_selection(
+        request: &mut ApiRequest,
+    ) -> Result<Self, Problem> {
+        Self::of_form(request, true).await
+    }
+
+    /// Returns the keys that the fields select, or else the subtree of the path.
+    pub(in crate::server::api) fn selection(&self, path: KeyPath) -> Result<KeySelection, Problem> {
+        let given: Vec<_> =
+            self.known.iter().filter(|(name, _)| SELECTING.contains(name)).collect();
+        let (mut subtrees, mut patterns) = (Vec::new(), Vec::new());
+        let skipped = self.patterns("skip")?;
+        if matches!(*given, [] | [("exact", _)]) {
+            subtrees.push(self.subtree_or_all(path, "Restore")?);
+            return Ok(KeySelection { subtrees, patterns, skipped });
+        }
+        if given.len() + skipped.len() > KeySelection::MAX {
+            let max = KeySelection::MAX;
+            return Err(Problem::invalid(format!("Restore: More Than {max} Keys And Patterns")));
+        }
+        if !path.is_root() || self.flag("all")? {
+            let text = "Restore: Key And Match Cannot Be Combined With All Or A Key In The Path";
+            return Err(Problem::invalid(text));
+        }
+        for (name, range) in given {
+            match (*name, &self.text[range.clone()]) {
+                // It may be an unset variable.
+                (_, []) => {
+                    return Err(Problem::invalid(format!("Restore: {name} Must Not Be Empty")));
+                }
+                ("key", field) => subtrees.push(key_in(field)?),
+                ("exact", field) => subtrees.push(exact_key(field)?),
+                (_, field) => patterns.push(pattern(field)?),
+            }
+        }
+        Ok(KeySelection { subtrees, patterns, skipped })
+    }
+}
+
+fn pattern(field: &[u8]) -> Result<KeyPattern, Problem> {
+    let text = str::from_utf8(field).map_err(|_| Problem::invalid("Match Must Be UTF-8"))?;
+    text.parse().map_err(|error| Problem::invalid(format!("Match: Not A Pattern: {error}")))
+}

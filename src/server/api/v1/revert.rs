@@ -1,0 +1,291 @@
+//! Reverts and their previews.
+//!
+//! ```text
+//! POST /v1/restore/P?at=3                       {"action":"RESTORE","key":"/p","at":3,"changed":2,"index":42}
+//! POST /v1/restore?key=/a&match=/b/*&at=3       the same, for several keys
+//! POST /v1/restore/P?from=4&to=5&dry_run=true   {"key":"/p/a","from":"2","to":"1"}
+//!                                               {"key":"/p/b","conflict":"changed","index":7,"by":"eve"}
+//! POST /v1/restore/P?at=3&dry_run=true&for_source=true
+//!                                               {"cluster":"cdf818194e3a8c32","revision":9,"diverged":false,"time":"…"}
+//!                                               {"key":"/p/a","from":"2","to":"1","modRevision":8}
+//! ```
+
+use std::borrow::Cow;
+use std::sync::Arc;
+use std::time::Duration;
+
+use etcd_log::{KeyPath, RequestId, UserName, Value};
+use etcd_projections::{Refusal, is_reserved};
+use hyper::header::{HeaderName, HeaderValue};
+use itertools::Itertools as _;
+use serde::Serialize;
+
+use super::api_request::ApiRequest;
+use super::escapes::to_vec;
+use super::idempotency::idempotency_key;
+use super::mirror::not_a_mirror;
+use super::past::{change_line, send_lines};
+use super::problem::Problem;
+use super::request::{Fields, REQUEST_TIMEOUT};
+use crate::machine::operations::{
+    Client, Conflict, ConflictReason, NetChange, PastError, PointInTime, Preview, RevertQuery,
+    RevertTarget as _, Reverted, Review, SourceWrite, Undone, WriteError,
+};
+use crate::server::api::transport::connection_state::ConnectionState;
+use crate::server::api::transport::response::Response;
+use crate::server::api::transport::slow_readers::{RESPONSE_TIMEOUT, spawn_writer};
+
+/// The default timeout of a revert, which is enough for a million keys.
+const REVERT_TIMEOUT: Duration = Duration::from_mins(1);
+
+/// The fields that a revert and an undo have.
+pub(super) const FIELDS: [&str; 13] = [
+    "exact", "all", "key", "match", "at", "from", "to", "by", "deleted", "leases", "if_index",
+    "dry_run", "timeout",
+];
+
+/// The number of conflicts that the result of a revert lists. A preview lists all.
+const MAX_CONFLICTS: usize = 1000;
+
+/// The number of keys of a preview that had a lease, and would never expire.
+const X_ETCD_PERMANENT: HeaderName = HeaderName::from_static("x-etcd-permanent");
+
+/// The number of changed keys with each hazard, as `lease=2,orphan=1`.
+const X_ETCD_HAZARDS: HeaderName = HeaderName::from_static("x-etcd-hazards");
+
+/// What to do first outside the store, for people.
+const X_ETCD_STEPS: HeaderName = HeaderName::from_static("x-etcd-steps");
+
+/// The result of a revert.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct ResultLine<'a> {
+    action: &'a str,
+    key: String,
+    at: u64,
+    changed: usize,
+    index: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    permanent: Option<usize>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    conflicts: Vec<ConflictLine<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    more_conflicts: Option<usize>,
+}
+
+/// A change that a client writes to the source of a mirror.
+#[derive(Serialize)]
+struct WriteLine<'a> {
+    key: Cow<'a, str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    from: Option<Cow<'a, str>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    to: Option<Cow<'a, str>>,
+    #[serde(flatten)]
+    write: SourceWrite,
+}
+
+/// A key that is left alone.
+#[derive(Default, Serialize)]
+struct ConflictLine<'a> {
+    key: String,
+    conflict: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    index: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    by: Option<&'a UserName>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    hazard: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reason: Option<&'a str>,
+}
+
+impl<'a> ConflictLine<'a> {
+    fn of(Conflict { key, reason }: &'a Conflict) -> Self {
+        let line = |conflict| Self { key: key.to_string(), conflict, ..Self::default() };
+        match reason {
+            ConflictReason::Changed { index, by } => {
+                Self { index: Some(index.0), by: by.as_ref(), ..line("changed") }
+            }
+            ConflictReason::ChangedInSource => {
+                Self { reason: Some("changed after the first plan"), ..line("changed") }
+            }
+            ConflictReason::Expired => line("expired"),
+            ConflictReason::Erased => line("erased"),
+            ConflictReason::Held => {
+                Self { reason: Some("a client holds it for a lock or an election"), ..line("held") }
+            }
+            ConflictReason::Hazard(warning) => Self {
+                hazard: Some(warning.hazard.name()),
+                reason: Some(&warning.reason),
+                ..line("hazard")
+            },
+        }
+    }
+}
+
+/// Undoes changes of keys, or shows what that would do.
+pub(super) async fn revert(
+    client: &Client,
+    path: KeyPath,
+    request: &mut ApiRequest,
+) -> Result<Response, Problem> {
+    let (connection, id) = (Arc::clone(&request.connection), idempotency_key(request)?);
+    let fields = Fields::of_selection(request).await?;
+    fields.allow_only(&[&FIELDS[..], &["ttl", "for_source"]].concat())?;
+    let query = query(path, &fields)?;
+    let timeout = timeout(client, &fields).await?;
+    let undone = query.undone.clone();
+    let problem = |error| Problem::past(subject(&undone, &error), error);
+    let (dry_run, for_source) = (fields.flag("dry_run")?, fields.flag("for_source")?);
+    let source = client.source_to_revert(&query).map_err(problem)?;
+    match source {
+        None if for_source => {
+            return Err(not_a_mirror());
+        }
+        Some(urls) if !dry_run => return Err(WriteError::Mirror(urls).into()),
+        _ => {}
+    }
+    if for_source {
+        let planned = Box::pin(client.preview_for_source(query, timeout)).await.map_err(problem)?;
+        let state = planned.source.as_ref().map(|source| to_vec(&source.state));
+        return Ok(preview(state, planned, connection));
+    }
+    if dry_run {
+        let planned = client.preview_revert(query, timeout).await.map_err(problem)?;
+        return Ok(preview(None, Preview { source: None, ..planned }, connection));
+    }
+    apply(client, (query, id), timeout, problem).await
+}
+
+pub(super) async fn timeout(client: &Client, fields: &Fields) -> Result<Duration, Problem> {
+    if let Some(timeout) = fields.timeout()? {
+        return Ok(timeout);
+    }
+    // Without a majority, it fails as soon as any other request.
+    client.catch_up(REQUEST_TIMEOUT).await?;
+    Ok(REVERT_TIMEOUT)
+}
+
+/// Changes the keys. `problem` describes an error.
+pub(super) async fn apply(
+    client: &Client,
+    (query, id): (RevertQuery, Option<RequestId>),
+    timeout: Duration,
+    problem: impl FnOnce(PastError) -> Problem,
+) -> Result<Response, Problem> {
+    let key = query.keys.scope().to_string();
+    let before = client.position();
+    let reverted = match client.revert(query, id, timeout).await {
+        Ok(reverted) => reverted,
+        // Several states may have had a part in these. A watch from before them misses nothing.
+        Err(error @ (PastError::Changed { .. } | PastError::Outdated | PastError::Refused(_))) => {
+            return Ok(problem(error).into_response().decided_at(before));
+        }
+        Err(error) => return Err(problem(error)),
+    };
+    let Reverted { at, changed, index, position, is_repeated, permanent, conflicts, review } =
+        reverted;
+    let position = match (position, index) {
+        (None, Some(first)) => client.position_of_command(first).await,
+        _ => position,
+    };
+    let if_any = |count| (count > 0).then_some(count);
+    let mut response = Response::json(to_vec(&ResultLine {
+        action: "RESTORE",
+        key,
+        at: at.0,
+        changed,
+        index: index.or(position.map(|it| it.index)).unwrap_or_default().0,
+        permanent: if_any(permanent),
+        conflicts: conflicts.iter().take(MAX_CONFLICTS).map(ConflictLine::of).collect(),
+        more_conflicts: if_any(conflicts.len().saturating_sub(MAX_CONFLICTS)),
+    }));
+    if let Some(position) = position {
+        response = response.decided_at(position);
+    }
+    Ok(if is_repeated { response.replayed() } else { with_review(response, &review) })
+}
+
+fn with_review(response: Response, review: &Review) -> Response {
+    let hazards =
+        review.hazards.iter().map(|(hazard, count)| format!("{hazard}={count}")).join(",");
+    let steps = review.steps.iter().map(|step| step.before()).join("; ");
+    let if_any = |text: String| HeaderValue::try_from(text).ok().filter(|it| !it.is_empty());
+    response.with(X_ETCD_HAZARDS, if_any(hazards)).with(X_ETCD_STEPS, if_any(steps))
+}
+
+pub(super) fn query(path: KeyPath, fields: &Fields) -> Result<RevertQuery, Problem> {
+    let keys = fields.selection(path)?;
+    if let Some(key) = keys.roots().into_iter().find(is_reserved) {
+        return Err(Refusal::Reserved(key).into());
+    }
+    let (at, from) = (fields.point_in_time("at", "At")?, fields.point_in_time("from", "From")?);
+    let is_lost = fields.flag("lost")?;
+    let undone = match (at, from, fields.point_in_time("to", "To")?, fields.by()?) {
+        _ if is_lost && fields.has("if_index") => {
+            Err("Undo: Lost Cannot Be Combined With if_index")
+        }
+        (None, None, None, None) if is_lost => Ok(Undone::Lost(None)),
+        (Some(PointInTime::Revision(at)), None, None, None) if is_lost => {
+            Ok(Undone::Lost(Some(at)))
+        }
+        _ if is_lost => Err("Undo: Lost Cannot Be Combined With From, To Or By; At Must Be rev:N"),
+        (Some(at), None, None, None) => Ok(Undone::After(at)),
+        (None, Some(from), to, by) => Ok(Undone::Commands { from, to, by }),
+        (Some(_), ..) => Err("Restore: At Cannot Be Combined With From, To Or By"),
+        (None, None, None, None) => Err("Restore: At Required"),
+        (None, None, ..) => Err("Restore: From Required"),
+    };
+    Ok(RevertQuery {
+        keys,
+        undone: undone.map_err(Problem::invalid)?,
+        only_deleted: fields.flag("deleted")?,
+        if_index: fields.if_index()?,
+        ttl: fields.ttl_policy()?,
+        leases: fields.flag("leases")?,
+        undo: None,
+    })
+}
+
+/// Returns the field that an error refers to, or else the request.
+pub(super) fn subject(undone: &Undone, error: &PastError) -> &'static str {
+    match (error.point_in_time(), undone) {
+        (None, _) | (_, Undone::Lost(_)) => "Restore",
+        (Some(point), Undone::After(at)) if point == *at => "At",
+        (Some(_), Undone::After(_)) => "if_index",
+        (Some(point), Undone::Commands { from, .. }) if point == *from => "From",
+        (Some(_), Undone::Commands { .. }) => "To",
+    }
+}
+
+fn write_line(NetChange { key, from, to }: &NetChange, write: SourceWrite) -> Vec<u8> {
+    let [from, to] = [from, to].map(|value| value.as_ref().map(Value::encoded));
+    to_vec(&WriteLine { key: key.escaped(), from, to, write })
+}
+
+/// Streams a first line if there is one, the changes as a diff does, and then the conflicts.
+pub(super) fn preview(
+    head: Option<Vec<u8>>,
+    preview: Preview,
+    connection: Arc<ConnectionState>,
+) -> Response {
+    let Preview {
+        changes, position, applied, permit, permanent, conflicts, source, review, ..
+    } = preview;
+    let mut writes = source.map(|source| source.writes).unwrap_or_default().into_iter();
+    let conflicts = conflicts.into_iter().map(|conflict| to_vec(&ConflictLine::of(&conflict)));
+    let changes = changes.into_iter().map(move |change| match writes.next() {
+        Some(write) => write_line(&change, write),
+        None => change_line(&change),
+    });
+    let lines = head.into_iter().chain(changes).chain(conflicts);
+    let permanent = (permanent > 0).then(|| HeaderValue::from(permanent));
+    let hold = permit.as_ref().map(|permit| permit.hold.clone()).unwrap_or_default();
+    let pieces = spawn_writer(connection, Some(RESPONSE_TIMEOUT), hold, |output| async move {
+        let _permit = permit;
+        send_lines(lines, &output).await
+    });
+    let response = Response::pieces(pieces).of_json_lines().read_at(position, applied);
+    with_review(response, &review).with(X_ETCD_PERMANENT, permanent)
+}

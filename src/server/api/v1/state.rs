@@ -1,0 +1,53 @@
+//! `GET /v1/state?at=WHEN`: the whole state at a point in time, for `etcd snapshot`. Only `root` may read it.
+//!
+//! The lines of JSON are a header, and then the items of a checkpoint.
+
+use std::io::{self, Write};
+use std::sync::Arc;
+
+use serde::Serialize;
+
+use super::api_request::ApiRequest;
+use super::problem::Problem;
+use super::request::{Fields, REQUEST_TIMEOUT};
+use crate::base::util::error_chain::ErrorChain;
+use crate::machine::operations::{Client, StateError};
+use crate::server::api::transport::error_code::ErrorCode;
+use crate::server::api::transport::response::Response;
+use crate::server::api::transport::slow_readers::written_by;
+
+/// Streams the state at `at`, or the newest one.
+pub(super) async fn state(client: &Client, request: &ApiRequest) -> Result<Response, Problem> {
+    let fields = Fields::of_query(request);
+    let (at, timeout) = (fields.point_in_time("at", "At")?, fields.timeout()?);
+    let state = client.state_at(at, fields.freshness()?, timeout.unwrap_or(REQUEST_TIMEOUT));
+    let state = state.await.map_err(problem)?;
+    let (connection, hold) = (Arc::clone(&request.connection), state.hold());
+    let pieces = written_by(connection, hold, move |out| {
+        write_line(out, &state.header)?;
+        for item in state.items() {
+            write_line(out, &item.map_err(io::Error::other)?)?;
+        }
+        Ok(())
+    });
+    Ok(Response::pieces(pieces).of_json_lines())
+}
+
+fn write_line(out: &mut dyn Write, line: &impl Serialize) -> io::Result<()> {
+    serde_json::to_writer(&mut *out, line)?;
+    out.write_all(b"\n")
+}
+
+fn problem(error: StateError) -> Problem {
+    match error {
+        StateError::Past(error) => Problem::past("At", error),
+        StateError::InsideBatch(at) => Problem::invalid(format!(
+            "At: More Keys Expired At The Same Time; Use An Index Near {}",
+            at.index.0
+        )),
+        StateError::Replay(_) | StateError::MissingKey => {
+            let text = format!("At: Replay Failed: {}", ErrorChain(&error));
+            Problem::new(ErrorCode::HistoryUnavailable, text)
+        }
+    }
+}

@@ -1,0 +1,128 @@
+//! An undo: a dry run makes a plan, and a second request applies it by its id.
+//!
+//! ```text
+//! POST /v1/undo/P?at=3&dry_run=true    {"plan":"9-18…-5e…","before":[],"after":[],"harms":{…}}
+//!                                      {"key":"/p/a","from":"2","to":"1"}
+//!                                      {"key":"/p/b","conflict":"hazard","hazard":"lease","reason":"…"}
+//! POST /v1/undo/P?at=3&plan=9-7-1…-5…  {"action":"RESTORE","key":"/p","at":3,"changed":1,"index":42,…}
+//! ```
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
+use std::str::FromStr;
+use std::sync::Arc;
+
+use etcd_log::{KeyPath, Revision};
+use serde::{Deserialize, Serialize};
+
+use super::api_request::ApiRequest;
+use super::escapes::to_vec;
+use super::idempotency::idempotency_key;
+use super::mirror::not_a_mirror;
+use super::problem::Problem;
+use super::request::Fields;
+use super::revert::{self, FIELDS, apply, preview, subject, timeout};
+use crate::machine::operations::{
+    Basis, Client, Conflict, PastError, PlanId, Preview, RevertQuery, SourceState, Undo, WriteError,
+};
+use crate::server::api::transport::response::Response;
+
+/// The fields that only an undo has.
+const OWN_FIELDS: [&str; 5] = ["lost", "skip", "include", "plan", "within"];
+
+/// The first line of a plan.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct PlanHead {
+    /// Its id.
+    pub(crate) plan: PlanId,
+    /// What to do outside the store before it is applied, and afterwards.
+    pub(crate) before: Vec<String>,
+    pub(crate) after: Vec<String>,
+    /// What each hazard of its keys may cause.
+    harms: BTreeMap<String, String>,
+    /// For lost writes, the last revision before the restore.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) lost_after: Option<Revision>,
+    /// On a mirror, the etcd that it is for.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) source: Option<SourceState>,
+    /// The error text that applying it is expected to get, for lack of permission or of room.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) refusal: Option<String>,
+}
+
+impl PlanHead {
+    fn of(preview: &Preview, refusal: Option<String>) -> Self {
+        let Preview { id, review, source, conflicts, lost_after, .. } = preview;
+        let mut hazards: BTreeSet<_> = review.hazards.keys().copied().collect();
+        hazards.extend(conflicts.iter().filter_map(Conflict::hazard));
+        Self {
+            harms: hazards.iter().map(|it| (it.to_string(), it.harm().to_owned())).collect(),
+            lost_after: *lost_after,
+            plan: *id,
+            before: review.steps.iter().map(|step| step.before().to_owned()).collect(),
+            after: review.steps.iter().filter_map(|step| step.after()).map(String::from).collect(),
+            source: source.as_ref().map(|source| source.state.clone()),
+            refusal,
+        }
+    }
+}
+
+/// Plans an undo, or applies a plan.
+pub(super) async fn undo(
+    client: &Client,
+    path: KeyPath,
+    request: &mut ApiRequest,
+) -> Result<Response, Problem> {
+    let id = idempotency_key(request)?;
+    let fields = Fields::of_selection(request).await?;
+    let query = query(path, &fields)?;
+    let timeout = timeout(client, &fields).await?;
+    let undone = query.undone.clone();
+    let problem = |error| match error {
+        // A revert advises `at=0`, which deletes all selected keys.
+        PastError::BeforeFirst { moment } => Problem::invalid(format!(
+            "{moment} Is Before The First Command; Name A Later Time, Or An Index"
+        )),
+        error => Problem::past(subject(&undone, &error), error),
+    };
+    let source = client.source_to_revert(&query).map_err(problem)?;
+    if source.is_none() && undone.is_lost() {
+        return Err(not_a_mirror());
+    }
+
+    if fields.flag("dry_run")? {
+        let planned = Box::pin(client.plan_undo(query, timeout)).await.map_err(problem)?;
+        let refusal = planned.refusal.clone().map(|error| {
+            problem(error).naming_data_limit(client.kind_of_data_limit()).text().to_owned()
+        });
+        let head = to_vec(&PlanHead::of(&planned, refusal));
+        return Ok(preview(Some(head), planned, Arc::clone(&request.connection)));
+    }
+    if let Some(urls) = source {
+        return Err(WriteError::Mirror(urls).into());
+    }
+    if !matches!(query.basis(), Basis::Exactly(_)) {
+        return Err(Problem::invalid("Undo: Plan Required; Get One With dry_run=true"));
+    }
+    apply(client, (query, id), timeout, problem).await
+}
+
+fn query(path: KeyPath, fields: &Fields) -> Result<RevertQuery, Problem> {
+    fields.allow_only(&[&FIELDS[..], &OWN_FIELDS].concat())?;
+    let basis = match (fields.text("plan")?, fields.text("within")?) {
+        (None, None) => Basis::Fresh,
+        (Some(id), None) => Basis::Exactly(parse("Plan", &id)?),
+        (None, Some(id)) => Basis::Within(parse("Within", &id)?),
+        (Some(_), Some(_)) => return Err(Problem::invalid("Plan And Within Cannot Be Combined")),
+    };
+    let names = fields.text("include")?.unwrap_or_default();
+    let included = names.split_terminator(',').map(|name| parse("Include", name));
+    let undo = Undo { included: included.collect::<Result<_, _>>()?, basis };
+    Ok(revert::query(path, fields)?.into_undo(undo))
+}
+
+fn parse<T: FromStr<Err: Display>>(field: &str, text: &str) -> Result<T, Problem> {
+    text.parse().map_err(|error| Problem::invalid(format!("{field}: {error}")))
+}

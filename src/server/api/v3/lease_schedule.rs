@@ -1,0 +1,68 @@
+//! Whether the client of a stream of keep-alives follows a schedule.
+//!
+//! If so, its extensions may wait briefly, to share a sync with others. That must not slow down a client that waits for
+//! each response: one that opens a stream for an extension, or asks again at once.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// A client that asks again after such a pause has not waited for its last response.
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// How a client has used its stream so far.
+#[derive(Default)]
+pub(super) struct Habits {
+    last_response: Option<Instant>,
+    unanswered: usize,
+    /// Whether it has ever sent a request before it had the response to the last one.
+    sends_ahead: bool,
+}
+
+impl Habits {
+    /// Notes a request, and returns whether it follows a schedule. A stream with many leases has no pauses, so there
+    /// `is_due` decides by the age of the lease.
+    pub(super) fn note_request(&mut self, is_due: impl FnOnce() -> bool) -> bool {
+        self.sends_ahead |= self.unanswered > 0;
+        self.unanswered += 1;
+        self.last_response.is_some_and(|at| at.elapsed() >= PAUSE || (self.sends_ahead && is_due()))
+    }
+
+    pub(super) fn note_response(&mut self) {
+        self.unanswered -= 1;
+        self.last_response = Some(Instant::now());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::advance;
+
+    use super::*;
+    use crate::base::util::timeout;
+
+    #[tokio::test(start_paused = true)]
+    async fn client_that_waits_for_responses_has_a_schedule_only_after_a_pause() {
+        timeout::begin();
+        let mut habits = Habits::default();
+        advance(PAUSE).await;
+        assert!(!habits.note_request(|| true), "the first request, as of KeepAliveOnce");
+        habits.note_response();
+        assert!(!habits.note_request(|| true), "it asks again at once");
+        habits.note_response();
+        advance(PAUSE).await;
+        assert!(habits.note_request(|| false));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn client_that_sends_ahead_has_a_schedule_for_the_leases_that_are_due() {
+        timeout::begin();
+        let mut habits = Habits::default();
+        assert!(!habits.note_request(|| true));
+        assert!(!habits.note_request(|| true));
+        habits.note_response();
+        habits.note_response();
+        assert!(habits.note_request(|| true));
+        assert!(!habits.note_request(|| false));
+    }
+}

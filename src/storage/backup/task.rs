@@ -1,0 +1,178 @@
+//! The backup task of a machine: its settings, its status, and its series at a destination.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use etcd_log::{ClusterId, Index, IoError, Retain};
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use super::BackupError;
+use super::encryption::Recipient;
+use super::layout::Series;
+use super::mount::Mount;
+use super::part::PartSizes;
+use super::reach_file::ReachFile;
+use super::series::StoredSeries;
+use super::shared::{Checked, Cleanliness, Shared};
+use super::source::BackupSource;
+use super::store::{BackupStore, BackupUrl};
+use crate::storage::directory::release::Release;
+
+/// Opens a destination.
+type Open = fn(&BackupUrl) -> Result<Arc<dyn BackupStore>, BackupError>;
+
+/// The settings of a continuous backup.
+#[derive(Clone, Debug)]
+pub struct Continuous {
+    /// Its destination.
+    pub url: BackupUrl,
+    /// The interval between copies. If all machines are lost, so are the writes of about one.
+    pub interval: Duration,
+    /// How much history it keeps.
+    pub retain: Retain,
+    /// The interval at which the newest chain is read back.
+    pub check_interval: Duration,
+    /// The earlier release that must be able to use it.
+    pub compatible_with: Option<Release>,
+}
+
+/// A task that backs up the log of a machine. Clones share their state.
+#[derive(Clone, Debug)]
+pub struct BackupTask {
+    pub(super) source: BackupSource,
+    /// The directory for temporary files.
+    pub(super) drafts: PathBuf,
+    /// The public key for which the files are encrypted, if they are.
+    pub(crate) recipient: Option<Recipient>,
+    pub(crate) continuous: Option<Continuous>,
+    pub(crate) started: Instant,
+    pub(super) shared: Arc<Shared>,
+    pub(super) sizes: PartSizes,
+    pub(super) open: Open,
+}
+
+/// The progress of a backup.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupStatus {
+    /// The backup's directory at its destination.
+    pub folder: String,
+    /// The last command in the backup.
+    pub index: Index,
+    /// Whether the backup contains all committed commands.
+    #[serde(rename = "all")]
+    pub is_all: bool,
+}
+
+/// The series of a machine's cluster at a destination.
+#[derive(Clone)]
+pub(super) struct Place {
+    pub(super) destination: Arc<dyn BackupStore>,
+    /// Where it was mounted when it was opened.
+    pub(super) mount: Option<Mount>,
+    url: BackupUrl,
+    source: BackupSource,
+    drafts: PathBuf,
+}
+
+impl BackupTask {
+    /// Returns the task of a machine, with a directory for temporary files.
+    pub fn new(
+        source: BackupSource,
+        drafts: PathBuf,
+        recipient: Option<Recipient>,
+        continuous: Option<Continuous>,
+    ) -> Self {
+        Self {
+            source,
+            drafts,
+            recipient,
+            continuous,
+            started: Instant::now(),
+            shared: Arc::default(),
+            sizes: PartSizes::DEFAULT,
+            open: BackupUrl::open,
+        }
+    }
+
+    /// Replaces how destinations are opened, and the size at which short parts are joined.
+    pub fn simulated(self, open: Open, long_bytes: u64) -> Self {
+        Self { open, sizes: PartSizes::of(long_bytes), ..self }
+    }
+
+    /// Returns the last command in the continuous backup, if there is one.
+    pub fn backed_up(&self) -> Option<Index> {
+        self.continuous.as_ref().map(|_| self.shared.facts().copied)
+    }
+
+    /// Returns how far the continuous backup is with the erasures, if there is one.
+    pub fn cleanliness(&self) -> Option<Cleanliness> {
+        self.continuous.as_ref().map(|_| self.shared.facts().cleanliness.clone())
+    }
+
+    /// Returns what the last check of the continuous backup has found.
+    pub fn checked(&self) -> Checked {
+        self.shared.facts().checked.clone()
+    }
+
+    /// Makes the continuous backup copy at once.
+    pub(crate) fn wake(&self) {
+        self.shared.wake.notify_one();
+    }
+
+    /// Opens a destination, with a directory for the temporary files of the calling thread. Fails if it is that of
+    /// the continuous backup, and is no longer mounted.
+    pub(super) fn place(&self, url: &BackupUrl, drafts: &Path) -> Result<Place, BackupError> {
+        let mount = Mount::of(url);
+        let recorded = ReachFile::read(&self.source, url);
+        if let (Some(mount), Some(earlier)) = (&mount, recorded.mount_point()) {
+            mount.require(earlier)?;
+        }
+
+        fs::create_dir_all(drafts).map_err(IoError::at("create", drafts))?;
+        Ok(Place {
+            destination: (self.open)(url)?,
+            mount,
+            url: url.clone(),
+            source: self.source.clone(),
+            drafts: drafts.to_owned(),
+        })
+    }
+}
+
+impl Place {
+    /// Returns the series of another cluster at the same destination.
+    pub(super) fn of_cluster(&self, cluster: ClusterId) -> Self {
+        Self { source: BackupSource { cluster, ..self.source.clone() }, ..self.clone() }
+    }
+
+    /// Reads what the machine has recorded of this destination.
+    pub(super) fn reach_file(&self) -> ReachFile {
+        ReachFile::read(&self.source, &self.url)
+    }
+
+    /// Returns all series, by machine and oldest first.
+    pub(super) fn all(&self) -> Result<Vec<Series>, BackupError> {
+        let names = self.destination.folders(&self.source.cluster.to_string())?;
+        let mut all: Vec<_> = names.iter().filter_map(|name| Series::parse(name)).collect();
+        all.sort();
+        Ok(all)
+    }
+
+    /// Returns those of this machine, oldest first.
+    pub(super) fn own(&self) -> Result<Vec<Series>, BackupError> {
+        let mut own = self.all()?;
+        own.retain(|series| series.node == self.source.node);
+        Ok(own)
+    }
+
+    pub(super) fn open(&self, series: Series) -> Result<StoredSeries, BackupError> {
+        let destination = Arc::clone(&self.destination);
+        let folder = series.folder(self.source.cluster);
+        let stored = StoredSeries::open(destination, &self.url, folder, &self.drafts)?;
+        let disk = self.source.checkpoints.disk().clone();
+        Ok(StoredSeries { disk, mount: self.mount.clone(), ..stored })
+    }
+}

@@ -1,0 +1,5 @@
+//! The files of etcd: its snapshots, and the data directory of a member.
+
+pub mod member;
+pub mod names;
+pub(crate) mod snapshot;

@@ -1,0 +1,27 @@
+//! A key of etcd, with the unsigned numbers of this store.
+
+use crate::base::v3_messages::KeyValue;
+
+/// A version of a key. etcd stores and sends it as a [`KeyValue`].
+#[derive(Debug, Default)]
+pub(crate) struct KeyRecord {
+    pub(crate) key: Vec<u8>,
+    pub(crate) created: u64,
+    pub(crate) modified: u64,
+    pub(crate) version: u64,
+    pub(crate) value: Vec<u8>,
+    pub(crate) lease: u64,
+}
+
+impl From<KeyValue> for KeyRecord {
+    fn from(message: KeyValue) -> Self {
+        Self {
+            key: message.key,
+            created: message.create_revision.cast_unsigned(),
+            modified: message.mod_revision.cast_unsigned(),
+            version: message.version.cast_unsigned(),
+            value: message.value.into(),
+            lease: message.lease.cast_unsigned(),
+        }
+    }
+}
