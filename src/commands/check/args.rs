@@ -6,11 +6,11 @@ use std::path::{PathBuf, absolute};
 
 use clap::builder::Resettable;
 use clap::error::ErrorKind;
-use clap::{ArgGroup, Args, CommandFactory as _, FromArgMatches as _};
+use clap::{ArgGroup, Args, FromArgMatches as _};
 
+use super::connect::anchor_sockets;
 use super::{Check, Invocation, Level, Process, Report, Subject};
 use crate::base::util::error_chain::ErrorChain;
-use crate::commands::command_line::Cli;
 use crate::commands::flags::environment;
 use crate::commands::flags::home_dir::PathResolver;
 use crate::commands::flags::trust_args::{CONNECTION, TrustArgs, first_line, may_have_password};
@@ -66,11 +66,12 @@ pub(crate) struct CheckArgs {
 }
 
 impl CheckArgs {
-    pub(crate) fn run(self) -> Result<(), Box<dyn Error>> {
+    /// Runs the check. `program` is the definition of the whole command line, by which settings are read.
+    pub(crate) fn run(self, program: clap::Command) -> Result<(), Box<dyn Error>> {
         // These paths must not depend on the working directory, which becomes that of the process.
         let mut connection = connection(self.url, &self.trust)?;
         if self.pid.is_some() {
-            connection.anchor_sockets()?;
+            anchor_sockets(&mut connection)?;
         }
         let clients = self.client.iter().chain(&self.trust.certificate).map(absolute);
         let clients = clients.collect::<Result<Vec<_>, _>>()?;
@@ -84,7 +85,7 @@ impl CheckArgs {
         let invocation = invocation.transpose().map_err(|error| usage(&error))?;
         let mut report = Report::default();
         let (options, has_client_port) =
-            invocation.map_or((None, false), |it| read_settings(it, &mut report));
+            invocation.map_or((None, false), |it| read_settings(program, it, &mut report));
         let check = Check { options, has_client_port, process, connection };
         wait(async |out| {
             match snapshot {
@@ -123,8 +124,12 @@ fn connection(urls: Vec<String>, trust: &TrustArgs) -> Result<Connection, Box<dy
 
 /// Reads settings as a start does, and reports all that it refuses. Returns the options that the others give, and
 /// whether the flags of the client port are among those.
-fn read_settings(invocation: Invocation, report: &mut Report) -> (Option<Options>, bool) {
-    let command = PathResolver::default().install(Cli::command());
+fn read_settings(
+    program: clap::Command,
+    invocation: Invocation,
+    report: &mut Report,
+) -> (Option<Options>, bool) {
+    let command = PathResolver::default().install(program);
     let line: Vec<_> = invocation.line.into_iter().map(current_flag).collect();
     let variables = environment::read(invocation.environment.into_iter());
     let MergedSettings { line, warnings, errors, .. } = merge(&command, &line, variables);
@@ -173,7 +178,7 @@ fn parse_all(command: &clap::Command, line: &[OsString]) -> (Option<ServeArgs>, 
 /// Returns the flags of a machine with this command line, or the error with which it would stop.
 fn parse(command: &clap::Command, line: &[OsString]) -> Result<ServeArgs, String> {
     let matches = command.clone().try_get_matches_from(line);
-    matches.and_then(|it| Cli::from_arg_matches(&it)).map(|cli| cli.serve).map_err(|error| {
+    matches.and_then(|it| ServeArgs::from_arg_matches(&it)).map_err(|error| {
         // The paragraphs after the first one are about the usage.
         let text = error.to_string();
         let first = text.trim_start_matches("error: ").split("\n\n").next().unwrap_or_default();

@@ -18,74 +18,75 @@ use crate::server::process::Options;
 /// The certificate that etcd makes for `--auto-tls`, in its data directory.
 const AUTO_CERTIFICATE: &str = "fixtures/client/cert.pem";
 
-impl Connection {
-    /// Makes the paths of Unix sockets independent of the working directory.
-    pub(crate) fn anchor_sockets(&mut self) -> io::Result<()> {
-        for url in &mut self.urls {
-            if let Some((scheme, path)) = socket_of(url) {
-                *url = format!("{scheme}://{}", absolute(path)?.display());
-            }
+/// Makes the paths of Unix sockets independent of the working directory.
+pub(super) fn anchor_sockets(connection: &mut Connection) -> io::Result<()> {
+    for url in &mut connection.urls {
+        if let Some((scheme, path)) = socket_of(url) {
+            *url = format!("{scheme}://{}", absolute(path)?.display());
         }
-        Ok(())
     }
+    Ok(())
+}
 
-    /// Returns an endpoint and the members of its cluster, or reports why there is none.
-    pub(super) async fn open(
-        &self,
-        options: Option<&Options>,
-        report: &mut Report,
-    ) -> Option<(Endpoint, Vec<Member>)> {
-        let (tls, mut failures) = (self.tls(options), Vec::new());
-        for url in self.urls(options) {
-            let tls = match &tls {
-                Err(error) if url.starts_with("https://") || url.starts_with("unixs://") => {
-                    failures.push(format!("{url}: {}", ErrorChain(error)));
-                    continue;
-                }
-                tls => tls.as_ref().ok().and_then(Option::as_ref),
-            };
-            match Endpoint::open(&url, tls, self.login.as_ref()).await {
-                Ok(opened) => {
-                    report.state("endpoint", Fact::Text(url));
-                    return Some(opened);
-                }
-                Err(CallError::Transport(why)) => failures.push(format!("{url}: {why}")),
-                Err(CallError::Refused(_, why)) if why.contains("learner") => {
-                    failures.push(format!("{url}: {why}"));
-                }
-                Err(refusal) => {
-                    report_failure(&url, &refusal, report);
-                    return None;
-                }
+/// Returns an endpoint and the members of its cluster, or reports why there is none.
+pub(super) async fn open(
+    connection: &Connection,
+    options: Option<&Options>,
+    report: &mut Report,
+) -> Option<(Endpoint, Vec<Member>)> {
+    let (tls, mut failures) = (tls_for(connection, options), Vec::new());
+    for url in urls_to_try(connection, options) {
+        let tls = match &tls {
+            Err(error) if url.starts_with("https://") || url.starts_with("unixs://") => {
+                failures.push(format!("{url}: {}", ErrorChain(error)));
+                continue;
             }
-        }
-        if failures.is_empty() {
-            failures.push("the settings name no usable endpoint".to_owned());
-        }
-        let remedy = if options.is_some_and(|it| it.tls.auto) && !cfg!(feature = "aws-lc-rs") {
-            "with --auto-tls, the member has a key of P-521, which needs a build with --features aws-lc-rs"
-        } else {
-            "name a running member that has a vote with -u, and for TLS, --ca-file, --cert-file and --key-file"
+            tls => tls.as_ref().ok().and_then(Option::as_ref),
         };
-        let why = failures.join("; ");
-        let message = format!("cannot read the members and the data: {why}; {remedy}");
-        report.add(Level::Unchecked, Subject::Endpoint, message);
-        None
-    }
-
-    fn urls(&self, options: Option<&Options>) -> Vec<String> {
-        if self.urls.is_empty() {
-            return options.map(urls_of).unwrap_or_default();
+        match Endpoint::open(&url, tls, connection.login.as_ref()).await {
+            Ok(opened) => {
+                report.state("endpoint", Fact::Text(url));
+                return Some(opened);
+            }
+            Err(CallError::Transport(why)) => failures.push(format!("{url}: {why}")),
+            Err(CallError::Refused(_, why)) if why.contains("learner") => {
+                failures.push(format!("{url}: {why}"));
+            }
+            Err(refusal) => {
+                report_failure(&url, &refusal, report);
+                return None;
+            }
         }
-        self.complete_urls()
     }
+    if failures.is_empty() {
+        failures.push("the settings name no usable endpoint".to_owned());
+    }
+    let remedy = if options.is_some_and(|it| it.tls.auto) && !cfg!(feature = "aws-lc-rs") {
+        "with --auto-tls, the member has a key of P-521, which needs a build with --features aws-lc-rs"
+    } else {
+        "name a running member that has a vote with -u, and for TLS, --ca-file, --cert-file and --key-file"
+    };
+    let why = failures.join("; ");
+    let message = format!("cannot read the members and the data: {why}; {remedy}");
+    report.add(Level::Unchecked, Subject::Endpoint, message);
+    None
+}
 
-    fn tls(&self, options: Option<&Options>) -> Result<Option<ClientTls>, TlsFileError> {
-        let given = self.authority.clone().map(|path| vec![path]);
-        let trusted = given.or(options.map(trusted_by)).filter(|files| !files.is_empty());
-        let identity = self.identity.clone().or_else(|| identity_in(options?));
-        trusted.map(|trusted| ClientTls::for_etcd(&trusted, identity)).transpose()
+fn urls_to_try(connection: &Connection, options: Option<&Options>) -> Vec<String> {
+    if connection.urls.is_empty() {
+        return options.map(urls_of).unwrap_or_default();
     }
+    connection.complete_urls()
+}
+
+fn tls_for(
+    connection: &Connection,
+    options: Option<&Options>,
+) -> Result<Option<ClientTls>, TlsFileError> {
+    let given = connection.authority.clone().map(|path| vec![path]);
+    let trusted = given.or(options.map(trusted_by)).filter(|files| !files.is_empty());
+    let identity = connection.identity.clone().or_else(|| identity_in(options?));
+    trusted.map(|trusted| ClientTls::for_etcd(&trusted, identity)).transpose()
 }
 
 /// Reports a call that has failed, so that the rest is unchecked.

@@ -59,7 +59,7 @@ impl Check {
         if let Some(dir) = &dir {
             report.state("data directory", Fact::Text(dir.display().to_string()));
         }
-        let opened = self.connection.open(self.client_port(), report).await;
+        let opened = connect::open(&self.connection, self.client_port(), report).await;
         let is_alone = opened.as_ref().is_some_and(|(_, members)| machine::is_alone(members));
         machine::check_certificates(options, clients, is_alone, report);
         let Some((endpoint, members)) = opened else { return };
@@ -90,7 +90,8 @@ impl Check {
     ) -> Result<(), InvalidSnapshot> {
         let expected = report.with_warnings(Subject::Keys, || Expected::read(snapshot));
         let expected = expected.map_err(|error| InvalidSnapshot(snapshot.to_owned(), error))?;
-        if let Some((endpoint, _)) = self.connection.open(self.client_port(), report).await
+        if let Some((endpoint, _)) =
+            connect::open(&self.connection, self.client_port(), report).await
             && let Err(error) = expected.compare(&endpoint, report).await
         {
             report_failure(&endpoint.url, &error, report);

@@ -12,36 +12,18 @@
 //! Data of another etcd is not damage, but also keeps a machine from starting. So does the cluster, if
 //! it still has the machine whose disk was lost, and a directory that is an older or a second copy.
 
-use std::error::Error;
 use std::io;
 use std::path::Path;
 
 use etcd_log::LogError;
 
 use crate::base::health::remedy::REPLACE;
-use crate::base::util::error_chain::ErrorChain;
 use crate::cluster::members::taken_name;
 use crate::machine::join::JoinRefused;
 use crate::server::process::ServeError;
 use crate::storage::checkpoint::CheckpointError;
 use crate::storage::directory::data_dir::DataDirError;
 use crate::storage::directory::recovery::RecoveryError;
-
-/// An error of a command, followed by advice that only the command line can give.
-#[derive(Debug, thiserror::Error)]
-#[error("{text}; {advice}")]
-pub(crate) struct Advised {
-    text: String,
-    advice: &'static str,
-    /// The exit status of the original error.
-    pub(crate) status: u8,
-}
-
-impl Advised {
-    pub(crate) fn new(error: &(dyn Error + 'static), advice: &'static str) -> Self {
-        Self { text: ErrorChain(error).to_string(), advice, status: super::status(error) }
-    }
-}
 
 /// How to keep the data of an etcd 3.
 const TAKE_OVER: &str = "; to keep its keys, run etcdctl snapshot save on the previous cluster, stop it, move this directory away, run etcd restore SNAPSHOT -d DIR --name NAME --initial-cluster MEMBERS on each member, and start again";

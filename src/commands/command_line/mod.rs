@@ -1,7 +1,7 @@
 //! The command line. Without a subcommand, `etcd` runs a machine, with the flags of the original
 //! etcd.
 
-pub(crate) mod advice;
+mod advice;
 mod help;
 mod proxies;
 mod stray_mirror;
@@ -48,6 +48,7 @@ use crate::commands::serve::etcd_settings::Contradiction;
 use crate::commands::serve::settings::{MergedSettings, SettingError, is_tool, merge};
 use crate::commands::serve::tls_args::current_flag;
 use crate::commands::shared::TrustError;
+use crate::commands::shared::advised::Advised;
 use crate::commands::shared::output::start_logging;
 use crate::commands::snapshot::args::SnapshotArgs;
 use crate::commands::status::Unhealthy;
@@ -256,7 +257,7 @@ impl Cli {
             Some(Command::Bench(command)) => command.run(),
             Some(Command::Ca(command)) => command.run(),
             Some(Command::Cert(command)) => command.run(),
-            Some(Command::Check(args)) => args.run(),
+            Some(Command::Check(args)) => args.run(Self::command()),
             Some(Command::Erase(args)) => args.run(),
             Some(Command::Import(args)) => args.run(),
             Some(Command::JoinToken(args)) => args.run(),
@@ -300,8 +301,8 @@ pub fn status(error: &(dyn Error + 'static)) -> u8 {
     if let Some(CommandStatus(status)) = error.downcast_ref() {
         return *status;
     }
-    if let Some(error) = error.downcast_ref::<advice::Advised>() {
-        return error.status;
+    if let Some(Advised { error, .. }) = error.downcast_ref() {
+        return status(&**error);
     }
     if let Some(error) = error.downcast_ref::<KeyError>() {
         return error.status();

@@ -11,6 +11,7 @@ use crate::base::util::point_in_time::{PointInTime, span_of};
 use crate::commands::erase;
 use crate::commands::flags::cluster_arg::ClusterArg;
 use crate::commands::flags::key_arg::ExactArg;
+use crate::commands::flags::when::WhenParser;
 use crate::commands::keys::KeyError;
 use crate::commands::shared::output::wait;
 use crate::commands::shared::warn_of_clock_gap;
@@ -35,7 +36,7 @@ pub(crate) struct EraseArgs {
     prefix: bool,
     /// Keep the values that the keys had at this point in
     /// time, and later ones
-    #[arg(long, value_name = "WHEN", allow_hyphen_values = true, verbatim_doc_comment)]
+    #[arg(long, value_name = "WHEN", allow_hyphen_values = true, value_parser = WhenParser, verbatim_doc_comment)]
     before: Option<PointInTime>,
     /// Show what would be erased, and erase nothing
     #[arg(long)]

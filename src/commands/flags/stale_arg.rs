@@ -5,7 +5,7 @@ use std::error::Error;
 use clap::Args;
 use etcd_follow::Client;
 
-use crate::commands::command_line::advice::Advised;
+use crate::commands::shared::advised::Advised;
 
 /// Whether a command needs a majority.
 #[derive(Clone, Copy, Debug, Args)]
@@ -26,7 +26,7 @@ impl StaleArg {
         let mut client = client.stale(self.stale);
         match command(&mut client) {
             Err(error) if client.lacks_majority() && !self.stale => {
-                Err(Advised::new(&*error, ADVICE).into())
+                Err(Advised { error, advice: ADVICE }.into())
             }
             done => done,
         }

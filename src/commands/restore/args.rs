@@ -11,6 +11,7 @@ use super::{Restore, Room, Target};
 use crate::base::util::point_in_time::PointInTime;
 use crate::commands::backup::args::IdentityArg;
 use crate::commands::flags::values::{parse_name, parse_size};
+use crate::commands::flags::when::WhenParser;
 use crate::commands::restore;
 use crate::commands::serve::default_names::DEFAULT_NAME;
 use crate::commands::serve::etcd_settings::{Members, parse_members, parse_switch};
@@ -45,7 +46,7 @@ pub(crate) struct RestoreArgs {
     others: Vec<BackupUrl>,
     /// Restore the state at this point in time: an index, a
     /// date and time, or a duration before the end (-1h30m)
-    #[arg(long, value_name = "WHEN", allow_hyphen_values = true, verbatim_doc_comment)]
+    #[arg(long, value_name = "WHEN", allow_hyphen_values = true, value_parser = WhenParser, verbatim_doc_comment)]
     at: Option<PointInTime>,
     /// If the newest state is damaged, restore the last
     /// intact one, and lose all later writes

@@ -1,5 +1,6 @@
 //! What several commands need: the client, output and tables, and the files of a new cluster.
 
+pub(super) mod advised;
 pub(super) mod client;
 pub(super) mod clock_gap;
 pub(super) mod key_name;

@@ -13,6 +13,7 @@ use crate::commands::backup::args::IdentityArg;
 use crate::commands::etcdctl::foreign_commands;
 use crate::commands::flags::cluster_arg::ClusterArg;
 use crate::commands::flags::stale_arg::StaleArg;
+use crate::commands::flags::when::WhenParser;
 use crate::commands::log::LogPath;
 use crate::commands::shared::output::wait;
 use crate::storage::backup::BackupUrl;
@@ -35,7 +36,7 @@ pub(crate) struct SnapshotArgs {
     surplus: Option<String>,
     /// Point in time: an index, rev:376,
     /// 02:00, or -1h30m [default: the newest]
-    #[arg(long, value_name = "WHEN", allow_hyphen_values = true, verbatim_doc_comment)]
+    #[arg(long, value_name = "WHEN", allow_hyphen_values = true, value_parser = WhenParser, verbatim_doc_comment)]
     at: Option<PointInTime>,
     /// Read these backups, not a machine
     #[arg(long, value_name = "PATH|URL", conflicts_with_all = ["url", "dir"])]

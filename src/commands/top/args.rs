@@ -9,6 +9,7 @@ use crate::commands::flags::cluster_arg::ClusterArg;
 use crate::commands::flags::key_arg::PrefixArg;
 use crate::commands::flags::stale_arg::StaleArg;
 use crate::commands::flags::values::parse_limit;
+use crate::commands::flags::when::WhenParser;
 use crate::commands::keys::args::run;
 use crate::commands::keys::{Reading, scope_to_read};
 use crate::commands::shared::warn_of_clock_gap;
@@ -33,11 +34,11 @@ pub(crate) struct TopArgs {
     /// Count the changes after this point in time: an
     /// index, yesterday, "2026-12-26 02:00", or -1h30m
     /// [default: five minutes before the end]
-    #[arg(long, alias = "since", value_name = "WHEN", allow_hyphen_values = true)]
+    #[arg(long, alias = "since", value_name = "WHEN", allow_hyphen_values = true, value_parser = WhenParser)]
     #[arg(verbatim_doc_comment)]
     from: Option<PointInTime>,
     /// End at this point in time [default: now]
-    #[arg(long, alias = "until", value_name = "WHEN", allow_hyphen_values = true)]
+    #[arg(long, alias = "until", value_name = "WHEN", allow_hyphen_values = true, value_parser = WhenParser)]
     to: Option<PointInTime>,
     /// Order the writers by changes or bytes
     /// [default: changes]

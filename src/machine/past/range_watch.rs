@@ -22,7 +22,7 @@ use super::mirror_gaps::gap_from_revision;
 use super::old_events::{EventSource, OldEvents, Wanted};
 use super::revision::end_of;
 use super::room::Room;
-use super::watch_error::WatchError;
+use super::watch_error::{WatchError, check_after_skipped};
 use crate::base::memory::Reservation;
 use crate::base::util::blocking::blocking;
 use crate::cluster::publishing::cursor::Cursor;
@@ -303,7 +303,7 @@ impl RangeWatch {
             return Ok(());
         };
         // The ring begins after skipped numbers, so each watch from before them gets here.
-        cursor.check_after(Skipped::of(self.past.published.now().state.tree()))?;
+        check_after_skipped(cursor, Skipped::of(self.past.published.now().state.tree()))?;
         let old_events = self.old_events.get_or_insert_with(|| {
             let wanted = Wanted::Changes(Interest::Range {
                 range: self.range.clone(),

@@ -7,7 +7,7 @@ use etcd_projections::{Gap, Skipped, State, TreeEvent, WatchRing};
 
 use super::mirror_gaps::gap_from_cursor;
 use super::watch::Start;
-use super::watch_error::WatchError;
+use super::watch_error::{WatchError, check_after_skipped};
 use crate::base::util::scope::Scope;
 use crate::cluster::publishing::cursor::Cursor;
 use crate::cluster::publishing::filter::Filter;
@@ -39,7 +39,7 @@ impl ReplayedWatch {
                 Cursor::Number(EventNumber(number.saturating_add(1)))
             }
         };
-        cursor.check_after(Skipped::of(state.tree()))?;
+        check_after_skipped(cursor, Skipped::of(state.tree()))?;
 
         let ring = state.ring().clone();
         let first = match cursor {

@@ -29,7 +29,7 @@ use super::handle::Past;
 use super::mirror_gaps::gap_from_cursor;
 use super::old_events::{EventSource, OldEvents, Part, Wanted};
 use super::unconfirmed_start::UnconfirmedStart;
-use super::watch_error::WatchError;
+use super::watch_error::{WatchError, check_after_skipped};
 use crate::cluster::publishing::cursor::Cursor;
 use crate::cluster::publishing::filter::Filter;
 use crate::cluster::publishing::watch_hub::Listener;
@@ -337,7 +337,7 @@ impl Watch {
         notified: Option<Pin<&mut Notified<'_>>>,
     ) -> Result<Option<Arc<TreeEvent>>, WatchError> {
         // The ring begins after skipped numbers, so each watch from before them gets here.
-        self.cursor.check_after(Skipped::of(self.past.published.now().state.tree()))?;
+        check_after_skipped(self.cursor, Skipped::of(self.past.published.now().state.tree()))?;
         let now = self.past.published.position();
         let behind = self.behind.get_or_insert_with(|| {
             let prefix = self.filter.prefix.clone();

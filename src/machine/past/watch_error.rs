@@ -59,14 +59,12 @@ pub enum WatchError {
     Denied(#[from] Denied),
 }
 
-impl Cursor {
-    /// Checks that the cursor is after all skipped numbers.
-    pub(super) fn check_after(self, skipped: Skipped) -> Result<(), WatchError> {
-        let first = match self {
-            Self::Index(index) if index <= skipped.index => Self::Index(skipped.index.next()),
-            Self::Number(number) if number <= skipped.event => Self::Number(skipped.event.next()),
-            Self::Index(_) | Self::Number(_) => return Ok(()),
-        };
-        Err(WatchError::Restored { cursor: self, first })
-    }
+/// Checks that a cursor is after all skipped numbers.
+pub(super) fn check_after_skipped(cursor: Cursor, skipped: Skipped) -> Result<(), WatchError> {
+    let first = match cursor {
+        Cursor::Index(index) if index <= skipped.index => Cursor::Index(skipped.index.next()),
+        Cursor::Number(number) if number <= skipped.event => Cursor::Number(skipped.event.next()),
+        Cursor::Index(_) | Cursor::Number(_) => return Ok(()),
+    };
+    Err(WatchError::Restored { cursor, first })
 }

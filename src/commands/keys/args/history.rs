@@ -14,7 +14,7 @@ use crate::commands::flags::key_arg::PrefixArg;
 use crate::commands::flags::secrets_arg::SecretsArg;
 use crate::commands::flags::stale_arg::StaleArg;
 use crate::commands::flags::values::parse_limit;
-use crate::commands::flags::when::revision;
+use crate::commands::flags::when::{WhenParser, revision};
 use crate::commands::keys::{self, Reading};
 use crate::commands::log::{DiffQuery, HistoryQuery, remote};
 use crate::commands::shared::{warn_of_clock_gap, warn_of_unknown_key};
@@ -37,14 +37,14 @@ pub(crate) struct HistoryArgs {
     recursive: bool,
     /// Start at this point in time: an index,
     /// yesterday, "2026-12-26 02:00", or -1h30m
-    #[arg(long, alias = "since", value_name = "WHEN", allow_hyphen_values = true)]
+    #[arg(long, alias = "since", value_name = "WHEN", allow_hyphen_values = true, value_parser = WhenParser)]
     #[arg(verbatim_doc_comment)]
     from: Option<PointInTime>,
     /// Start at this revision of etcd v3
     #[arg(long, value_name = "N", conflicts_with = "from")]
     rev: Option<u64>,
     /// End at this point in time
-    #[arg(long, alias = "until", value_name = "WHEN", allow_hyphen_values = true)]
+    #[arg(long, alias = "until", value_name = "WHEN", allow_hyphen_values = true, value_parser = WhenParser)]
     to: Option<PointInTime>,
     /// Print only the changes of this user
     #[arg(long, value_name = "USER")]
@@ -79,14 +79,14 @@ pub(crate) struct DiffArgs {
     how: PrefixArg,
     /// Compare with the state after this index, or
     /// at yesterday, "2026-12-26 02:00", or -1h30m
-    #[arg(long, alias = "since", value_name = "WHEN", allow_hyphen_values = true)]
+    #[arg(long, alias = "since", value_name = "WHEN", allow_hyphen_values = true, value_parser = WhenParser)]
     #[arg(verbatim_doc_comment, required_unless_present = "rev")]
     from: Option<PointInTime>,
     /// Take this revision of etcd v3 as the first
     #[arg(long, value_name = "N", conflicts_with = "from")]
     rev: Option<u64>,
     /// Second point in time [default: now]
-    #[arg(long, alias = "until", value_name = "WHEN", allow_hyphen_values = true)]
+    #[arg(long, alias = "until", value_name = "WHEN", allow_hyphen_values = true, value_parser = WhenParser)]
     to: Option<PointInTime>,
     /// Print lines of JSON, as the API does
     #[arg(long)]

@@ -28,7 +28,7 @@ use crate::commands::flags::key_arg::{ExactArg, PrefixArg};
 use crate::commands::flags::secrets_arg::SecretsArg;
 use crate::commands::flags::stale_arg::StaleArg;
 use crate::commands::flags::values::parse_ttl;
-use crate::commands::flags::when::revision;
+use crate::commands::flags::when::{WhenParser, revision};
 use crate::commands::keys;
 use crate::commands::log::OutputStyle;
 use crate::commands::shared::output::is_closed_pipe;
@@ -129,7 +129,7 @@ pub(crate) struct GetArgs {
     how: PrefixArg,
     /// Read the key at this point in time: an index,
     /// yesterday, "2026-12-26 02:00", or -1h30m
-    #[arg(long, value_name = "WHEN", allow_hyphen_values = true, verbatim_doc_comment)]
+    #[arg(long, value_name = "WHEN", allow_hyphen_values = true, value_parser = WhenParser, verbatim_doc_comment)]
     at: Option<PointInTime>,
     /// Read the key at this revision of etcd v3
     #[arg(long, value_name = "N", conflicts_with = "at")]
@@ -221,7 +221,7 @@ pub(crate) struct ListArgs {
     values: bool,
     /// List the keys at this point in time: an index,
     /// yesterday, "2026-12-26 02:00", or -1h30m
-    #[arg(long, value_name = "WHEN", allow_hyphen_values = true, verbatim_doc_comment)]
+    #[arg(long, value_name = "WHEN", allow_hyphen_values = true, value_parser = WhenParser, verbatim_doc_comment)]
     at: Option<PointInTime>,
     /// List the keys at this revision of etcd v3
     #[arg(long, value_name = "N", conflicts_with = "at")]

@@ -15,6 +15,7 @@ use crate::base::util::scope::Scope;
 use crate::commands::flags::cluster_arg::ClusterArg;
 use crate::commands::flags::key_arg::ExactArg;
 use crate::commands::flags::secrets_arg::SecretsArg;
+use crate::commands::flags::when::WhenParser;
 use crate::commands::keys::{self, KeyError, WriteTo};
 use crate::commands::log::DiffQuery;
 use crate::commands::shared::{KeyName, warn_of_clock_gap};
@@ -50,16 +51,16 @@ pub(crate) struct RevertArgs {
     selection: SelectionArgs,
     /// Undo everything after this point in time: an
     /// index, rev:376, "2026-12-26 02:00", or -1h30m
-    #[arg(long, value_name = "WHEN", allow_hyphen_values = true, verbatim_doc_comment)]
+    #[arg(long, value_name = "WHEN", allow_hyphen_values = true, value_parser = WhenParser, verbatim_doc_comment)]
     at: Option<PointInTime>,
     /// Undo one command, or several: 81, 81..85
     #[arg(long, value_name = "INDEX", value_parser = parse_commands)]
     command: Option<(Index, Index)>,
     /// Undo the commands from this point in time on
-    #[arg(long, alias = "since", value_name = "WHEN", allow_hyphen_values = true)]
+    #[arg(long, alias = "since", value_name = "WHEN", allow_hyphen_values = true, value_parser = WhenParser)]
     from: Option<PointInTime>,
     /// End at this point in time [default: now]
-    #[arg(long, alias = "until", value_name = "WHEN", allow_hyphen_values = true)]
+    #[arg(long, alias = "until", value_name = "WHEN", allow_hyphen_values = true, value_parser = WhenParser)]
     #[arg(conflicts_with_all = ["at", "command"])]
     to: Option<PointInTime>,
     /// Undo only the commands of this user

@@ -11,7 +11,7 @@ use crate::base::util::point_in_time::PointInTime;
 use crate::base::util::scope::Scope;
 use crate::commands::flags::cluster_arg::ClusterArg;
 use crate::commands::flags::key_arg::PrefixArg;
-use crate::commands::flags::when::revision;
+use crate::commands::flags::when::{WhenParser, revision};
 use crate::commands::keys::{self, CommandStatus, KeyError, Reading};
 use crate::commands::log::{Following, Selection, remote};
 use crate::commands::shared::{KeyName, warn_of_clock_gap};
@@ -50,7 +50,7 @@ pub(crate) struct WatchArgs {
     how: PrefixArg,
     /// Begin with the changes since this point in time:
     /// an index, a date and time, or -1h30m
-    #[arg(long, alias = "since", value_name = "WHEN", allow_hyphen_values = true)]
+    #[arg(long, alias = "since", value_name = "WHEN", allow_hyphen_values = true, value_parser = WhenParser)]
     #[arg(verbatim_doc_comment, conflicts_with = "exec")]
     from: Option<PointInTime>,
     /// Begin with this revision of etcd v3, which may

@@ -10,6 +10,7 @@ use super::log_arg::{LOG_HELP, LogArg};
 use super::search::wait;
 use crate::base::util::point_in_time::PointInTime;
 use crate::commands::flags::values::parse_name;
+use crate::commands::flags::when::WhenParser;
 use crate::commands::log::{self, Fork, Import, LogPath, OutputStyle, Projection, ToolError};
 
 /// Up to when to replay, and what for.
@@ -19,7 +20,7 @@ pub(crate) struct ReplayArgs {
     log: LogArg,
     /// Stop at this point in time: an index, a date and
     /// time, or a duration before the end (-10m)
-    #[arg(long, alias = "to", value_name = "WHEN", allow_hyphen_values = true)]
+    #[arg(long, alias = "to", value_name = "WHEN", allow_hyphen_values = true, value_parser = WhenParser)]
     #[arg(verbatim_doc_comment)]
     at: Option<PointInTime>,
     /// Print one projection in full: tree, ring or expiry
@@ -76,7 +77,7 @@ pub(crate) struct ImportArgs {
     #[arg(long, verbatim_doc_comment)]
     without_end: bool,
     /// Import the log only up to this point in time
-    #[arg(long, alias = "to", value_name = "WHEN", allow_hyphen_values = true)]
+    #[arg(long, alias = "to", value_name = "WHEN", allow_hyphen_values = true, value_parser = WhenParser)]
     at: Option<PointInTime>,
 }
 
@@ -95,7 +96,7 @@ pub(crate) struct ForkArgs {
     log: PathBuf,
     /// Fork at this point in time: an index, a date and
     /// time, or a duration before the end (-10m)
-    #[arg(long, alias = "to", value_name = "WHEN", allow_hyphen_values = true)]
+    #[arg(long, alias = "to", value_name = "WHEN", allow_hyphen_values = true, value_parser = WhenParser)]
     #[arg(verbatim_doc_comment)]
     at: PointInTime,
     /// Data directory of the new machine (new or empty)

@@ -19,6 +19,7 @@ use crate::commands::flags::key_arg::ExactArg;
 use crate::commands::flags::secrets_arg::SecretsArg;
 use crate::commands::flags::trust_args::TrustArgs;
 use crate::commands::flags::values::{parse_limit, with_client_port};
+use crate::commands::flags::when::WhenParser;
 use crate::commands::keys::{self, Reading};
 use crate::commands::log::{
     self, Action, Condition, DiffQuery, Following, HistoryQuery, LogPath, OutputStyle, Selection,
@@ -33,11 +34,11 @@ pub(crate) struct SpanArgs {
     /// Start at this point in time: an index, a date and
     /// time, or a duration before the end of the log (in
     /// a running cluster: before now)
-    #[arg(long, alias = "since", value_name = "WHEN", allow_hyphen_values = true)]
+    #[arg(long, alias = "since", value_name = "WHEN", allow_hyphen_values = true, value_parser = WhenParser)]
     #[arg(verbatim_doc_comment)]
     pub(crate) from: Option<PointInTime>,
     /// End at this point in time; --at means the same
-    #[arg(long, aliases = ["until", "at"], value_name = "WHEN", allow_hyphen_values = true)]
+    #[arg(long, aliases = ["until", "at"], value_name = "WHEN", allow_hyphen_values = true, value_parser = WhenParser)]
     pub(crate) to: Option<PointInTime>,
 }
 
@@ -318,17 +319,17 @@ pub(crate) struct DiffArgs {
     /// or a duration before the end (with --url: before
     /// now)
     #[arg(verbatim_doc_comment)]
-    #[arg(value_name = "A", allow_hyphen_values = true, required_unless_present = "from")]
+    #[arg(value_name = "A", allow_hyphen_values = true, value_parser = WhenParser, required_unless_present = "from")]
     first: Option<PointInTime>,
     /// Second point in time [default: the end]
-    #[arg(value_name = "B", allow_hyphen_values = true)]
+    #[arg(value_name = "B", allow_hyphen_values = true, value_parser = WhenParser)]
     second: Option<PointInTime>,
     /// The same as A
-    #[arg(long, alias = "since", value_name = "WHEN", allow_hyphen_values = true)]
+    #[arg(long, alias = "since", value_name = "WHEN", allow_hyphen_values = true, value_parser = WhenParser)]
     #[arg(conflicts_with = "first")]
     from: Option<PointInTime>,
     /// The same as B
-    #[arg(long, alias = "until", value_name = "WHEN", allow_hyphen_values = true)]
+    #[arg(long, alias = "until", value_name = "WHEN", allow_hyphen_values = true, value_parser = WhenParser)]
     #[arg(conflicts_with = "second")]
     to: Option<PointInTime>,
     #[command(flatten)]

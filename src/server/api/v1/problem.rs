@@ -206,37 +206,38 @@ impl Problem {
     }
 }
 
-impl Unavailable {
-    fn code(self) -> ErrorCode {
-        match self {
-            Self::NoLeader => ErrorCode::NoLeader,
-            Self::NoMajority => ErrorCode::NoMajority,
-            Self::NotReached | Self::Listing | Self::StoppedListing | Self::SourceNotReached => {
-                ErrorCode::Behind
-            }
-            Self::Busy | Self::NoMemory | Self::Overloaded => ErrorCode::Overloaded,
-            Self::Late => ErrorCode::HistoryUnavailable,
-            Self::LostFiles | Self::NoSpace => ErrorCode::NotReady,
+fn code_of(reason: Unavailable) -> ErrorCode {
+    match reason {
+        Unavailable::NoLeader => ErrorCode::NoLeader,
+        Unavailable::NoMajority => ErrorCode::NoMajority,
+        Unavailable::NotReached
+        | Unavailable::Listing
+        | Unavailable::StoppedListing
+        | Unavailable::SourceNotReached => ErrorCode::Behind,
+        Unavailable::Busy | Unavailable::NoMemory | Unavailable::Overloaded => {
+            ErrorCode::Overloaded
         }
+        Unavailable::Late => ErrorCode::HistoryUnavailable,
+        Unavailable::LostFiles | Unavailable::NoSpace => ErrorCode::NotReady,
     }
+}
 
-    fn text(self) -> &'static str {
-        match self {
-            Self::NoLeader => "No Leader",
-            Self::NoMajority => "No Majority",
-            Self::LostFiles => "Files Of This Machine Have Vanished: Writes Are Refused",
-            Self::NoSpace => "This Machine Has No Disk Space To Catch Up With The Leader",
-            Self::NotReached => "Index Not Reached",
-            Self::Busy => "Too Many Large Responses In Progress",
-            Self::NoMemory => "No Memory For The Response: Retry Later",
-            Self::Overloaded => "Overloaded",
-            Self::Listing => "The Mirror Is Copying The Keys Of etcd",
-            Self::StoppedListing => {
-                "The Mirror Has Stopped While Copying The Keys: Read An Earlier Revision"
-            }
-            Self::SourceNotReached => "The Mirror May Be Behind etcd",
-            Self::Late => "Reading History Timed Out: Raise timeout=",
+fn text_of(reason: Unavailable) -> &'static str {
+    match reason {
+        Unavailable::NoLeader => "No Leader",
+        Unavailable::NoMajority => "No Majority",
+        Unavailable::LostFiles => "Files Of This Machine Have Vanished: Writes Are Refused",
+        Unavailable::NoSpace => "This Machine Has No Disk Space To Catch Up With The Leader",
+        Unavailable::NotReached => "Index Not Reached",
+        Unavailable::Busy => "Too Many Large Responses In Progress",
+        Unavailable::NoMemory => "No Memory For The Response: Retry Later",
+        Unavailable::Overloaded => "Overloaded",
+        Unavailable::Listing => "The Mirror Is Copying The Keys Of etcd",
+        Unavailable::StoppedListing => {
+            "The Mirror Has Stopped While Copying The Keys: Read An Earlier Revision"
         }
+        Unavailable::SourceNotReached => "The Mirror May Be Behind etcd",
+        Unavailable::Late => "Reading History Timed Out: Raise timeout=",
     }
 }
 
@@ -415,7 +416,7 @@ impl From<ReadError> for Problem {
 impl From<Unavailable> for Problem {
     fn from(which: Unavailable) -> Self {
         let lacks_machines = matches!(which, Unavailable::NoLeader | Unavailable::NoMajority);
-        Self { lacks_machines, ..Self::unavailable(which.code(), which.text()) }
+        Self { lacks_machines, ..Self::unavailable(code_of(which), text_of(which)) }
     }
 }
 

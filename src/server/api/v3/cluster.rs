@@ -29,15 +29,13 @@ const LIMIT_TOO_LOW: Failure = Failure(
 const TOO_FEW_MEMBERS: Failure =
     Failure(Unknown, "etcdserver: re-configuration failed due to not enough started members");
 
-impl From<operations::Member> for Member {
-    fn from(member: operations::Member) -> Self {
-        Self {
-            id: member.node.0,
-            name: member.name.as_deref().unwrap_or_default().to_owned(),
-            peer_urls: member.peer_urls.iter().map(ToString::to_string).collect(),
-            client_urls: member.client_urls.iter().map(ToString::to_string).collect(),
-            is_learner: member.is_learner,
-        }
+fn message_of(member: &operations::Member) -> Member {
+    Member {
+        id: member.node.0,
+        name: member.name.as_deref().unwrap_or_default().to_owned(),
+        peer_urls: member.peer_urls.iter().map(ToString::to_string).collect(),
+        client_urls: member.client_urls.iter().map(ToString::to_string).collect(),
+        is_learner: member.is_learner,
     }
 }
 
@@ -80,7 +78,7 @@ pub(super) async fn member_list(
     timeout: Duration,
 ) -> Result<Reply<MemberListResponse>, Failure> {
     let freshness = if request.linearizable { Freshness::Linearizable } else { Freshness::Stale };
-    Ok(list(client, client.members(freshness, timeout).await?).into())
+    Ok(list(client, &client.members(freshness, timeout).await?).into())
 }
 
 /// Adds a member, which the machine with one of its peer URLs becomes when it joins.
@@ -100,7 +98,7 @@ pub(super) async fn member_add(
     let MemberListResponse { header, members } = change(client, node, add, timeout).await?;
     let added =
         operations::Member { node, name: None, peer_urls, client_urls: Vec::new(), is_learner };
-    Ok(MemberAddResponse { header, member: Some(added.into()), members }.into())
+    Ok(MemberAddResponse { header, member: Some(message_of(&added)), members }.into())
 }
 
 /// Sets the peer URLs of a member.
@@ -138,7 +136,7 @@ pub(super) async fn member_remove(
         return Err(UNHEALTHY);
     }
     match client.leave(&members.remove(at).name_or_id(), timeout).await {
-        Ok(()) => Ok(list(client, members).into()),
+        Ok(()) => Ok(list(client, &members).into()),
         Err(LeaveError::NotFound(_)) => Err(MEMBER_NOT_FOUND),
         Err(LeaveError::Denied(denied)) => Err(denied.into()),
         Err(LeaveError::Write(error)) => Err(error.into()),
@@ -155,11 +153,11 @@ async fn change(
     timeout: Duration,
 ) -> Result<MemberListResponse, Failure> {
     client.manage_member(node, MemberAction::Change(change), timeout).await?;
-    Ok(list(client, client.known_members()))
+    Ok(list(client, &client.known_members()))
 }
 
-fn list(client: &Client, members: Vec<operations::Member>) -> MemberListResponse {
-    let members = members.into_iter().map(Member::from).collect();
+fn list(client: &Client, members: &[operations::Member]) -> MemberListResponse {
+    let members = members.iter().map(message_of).collect();
     MemberListResponse { header: header(client, client.revision()), members }
 }
 

@@ -4,7 +4,7 @@ use etcd_log::Index;
 use etcd_projections::Gap;
 use hyper::header::HeaderName;
 
-use super::Problem;
+use super::{Problem, code_of, text_of};
 use crate::machine::operations::{PastError, PointInTime, Unavailable, WriteError};
 use crate::server::api::transport::error_code::ErrorCode;
 use crate::server::api::v1::gap_text::read_in_gap;
@@ -87,7 +87,7 @@ impl Problem {
             PastError::Source(why) => Self::new(ErrorCode::Behind, format!("Source: {why}")),
             PastError::Refused(refusal) => refusal.into(),
             PastError::Unavailable(which) | PastError::Write(WriteError::Unavailable(which)) => {
-                Self::unavailable(which.code(), which.text())
+                Self::unavailable(code_of(which), text_of(which))
             }
             PastError::Write(error) => error.into(),
         }
