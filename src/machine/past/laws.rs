@@ -1,6 +1,9 @@
 //! Properties of past states and reverts, checked for random logs: a past state equals that of a
 //! replay, and a revert brings it back.
 
+#[path = "../../../tests/support/arbitrary_logs.rs"]
+mod arbitrary_logs;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,8 +29,9 @@ use super::tree_view::{Traversal, TreeView};
 use super::{Items, PastError, PointInTime, Step};
 use crate::base::memory::Hold;
 use crate::cluster::reads_and_writes::View;
-use crate::storage::events::fixtures::{self, log, prefix};
+use crate::storage::events::fixtures;
 use crate::storage::events::{EventStore, Interest, Origin, Record};
+use arbitrary_logs::{log, prefix};
 
 /// The states that a log led to, in order, and the event store.
 struct World {

@@ -1,5 +1,8 @@
 //! Property tests: for any history and any layout of files, a reader returns exactly the records.
 
+#[path = "../../../tests/support/arbitrary_logs.rs"]
+mod arbitrary_logs;
+
 use std::fs;
 
 use etcd_log::{EventNumber, Index, LogTime};
@@ -7,9 +10,10 @@ use etcd_projections::Position;
 use proptest::prelude::*;
 use proptest::sample::Index as Any;
 
-use super::fixtures::{history, log, open, prefix, push, read_all, record, recorder, stored};
+use super::fixtures::{history, open, push, read_all, record, recorder, stored};
 use super::{EventStore, Interest, Record};
 use crate::storage::directory::disk_space::DiskSpace;
+use arbitrary_logs::{log, prefix};
 
 fn interest() -> impl Strategy<Value = Interest> {
     prop_oneof![1 => Just(Interest::All), 4 => prefix().prop_map(Interest::Below)]
