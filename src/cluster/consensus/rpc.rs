@@ -227,7 +227,9 @@ impl Consensus {
         self.check_vote(from, vote, false)?;
         check_last_entry(vote, last).map_err(|refusal| self.validator.refused(from, refusal))?;
         // The former leader knows itself whether it has planned this. One that cannot be reached is deposed.
-        if succeeds.is_some_and(|leader| leader.node != self.me && !self.shuns(leader.node)) {
+        if succeeds.is_some_and(|leader| {
+            leader.node != self.me && !self.was_unreachable_leader(leader.node)
+        }) {
             self.liveness.note_planned_handover();
         }
         let mut request = VoteRequest::new(from_vote(vote), last.map(from_log_id));

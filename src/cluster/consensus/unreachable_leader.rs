@@ -23,7 +23,7 @@ use super::quorum;
 use crate::cluster::peers::{Request, Response, is_from_expected};
 
 /// For how many election timeouts a machine refuses the pre-votes of a leader that it could not reach.
-const SHUNNED_ELECTIONS: u32 = 3;
+const INELIGIBLE_ELECTIONS: u32 = 3;
 
 impl Consensus {
     /// Awaits a request to the leader. If it fails or takes long, the leader is probed.
@@ -53,8 +53,8 @@ impl Consensus {
             let vote = self.known_vote();
             // A leader that has failed is no longer heard by then, and an ordinary election follows.
             sleep(self.timing.election.0).await;
-            if self.only_hears(vote.node).await
-                && self.majority_only_hears(vote.node).await
+            if self.is_leader_unreachable(vote.node).await
+                && self.majority_finds_unreachable(vote.node).await
                 && self.is_fit_to_lead()
                 && !self.disk.is_low()
                 && self.campaign_as_successor(vote, None).await.is_ok()
@@ -68,7 +68,7 @@ impl Consensus {
     }
 
     /// Returns whether this machine hears from a leader, and gets no response from it.
-    pub async fn only_hears(&self, leader: NodeId) -> bool {
+    pub async fn is_leader_unreachable(&self, leader: NodeId) -> bool {
         let within = self.timing.election.0;
         let is_heard = || self.liveness.leader(within) == Some(leader);
         let is_unreachable = is_heard()
@@ -81,12 +81,12 @@ impl Consensus {
     }
 
     /// Returns whether a machine was recently such a leader, and so should not be elected again.
-    pub fn shuns(&self, node: NodeId) -> bool {
-        self.liveness.was_unreachable_leader(node, self.timing.election.1 * SHUNNED_ELECTIONS)
+    pub fn was_unreachable_leader(&self, node: NodeId) -> bool {
+        self.liveness.was_unreachable_leader(node, self.timing.election.1 * INELIGIBLE_ELECTIONS)
     }
 
     /// Returns whether enough other voters say so, too. One of an earlier version refuses the question.
-    async fn majority_only_hears(&self, leader: NodeId) -> bool {
+    async fn majority_finds_unreachable(&self, leader: NodeId) -> bool {
         // The probe may take one timeout to connect, and one for the response.
         let (request, max_wait) = (&Request::OnlyHears { leader }, self.timing.election.0 * 3);
         let others = self.other_voters().into_iter().filter(|node| *node != leader);

@@ -51,7 +51,7 @@ impl Handler for Node {
             }
             Request::TakeOver { vote, last } => consensus.take_over(sender, vote, last).await,
             Request::OnlyHears { leader } => {
-                Ok(Response::OnlyHears(consensus.only_hears(leader).await))
+                Ok(Response::OnlyHears(consensus.is_leader_unreachable(leader).await))
             }
             Request::Acknowledged => Ok(Response::Acknowledged(consensus.acknowledged_by(sender))),
             Request::LastEntry => Ok(Response::LastEntry(consensus.last_entry())),
@@ -131,7 +131,8 @@ impl Node {
         let Inner { consensus, members, .. } = &*self.inner;
         members.check_candidate(from, address).await?;
         // A machine with a suspicious entry, or that could not be reached as the leader, counts as one with an empty log.
-        let is_suspect = consensus.leader_validation.suspects(from) || consensus.shuns(from);
+        let is_suspect =
+            consensus.leader_validation.suspects(from) || consensus.was_unreachable_leader(from);
         Ok(consensus.pre_vote(from, last.filter(|_| !is_suspect)))
     }
 
