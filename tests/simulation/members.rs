@@ -61,7 +61,7 @@ impl Simulation {
         if self.sim.elapsed() < self.next_action || self.world.is_any_machine_damaged() {
             return;
         }
-        if self.needs_a_witness() {
+        if self.is_setting_back() {
             return;
         }
         let dice = self.world.dice();

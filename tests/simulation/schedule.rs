@@ -130,7 +130,7 @@ impl Simulation {
 
     /// Draws a fault, which often hits the leader. Returns it if it may begin.
     fn choose(&mut self, kind: usize) -> Option<Fault> {
-        if self.needs_a_witness() {
+        if self.is_setting_back() {
             return None;
         }
         let dice = self.world.dice();

@@ -4,7 +4,7 @@
 //! copy m2 ─▶ m2 acknowledges more ─▶ m2 restarts on the copy ─▶ it must stop ─▶ a new machine replaces it
 //! ```
 //!
-//! Only a running process that has led can find that out: the *witness*. So a disk is set back only while there is
+//! Only a running process that has led can detect that. So a disk is set back only while there is
 //! one, and no other fault begins until the machine has stopped.
 
 use std::sync::Arc;
@@ -35,14 +35,14 @@ impl Simulation {
     pub(crate) fn set_back(&mut self, name: &str) -> bool {
         let Some(OlderCopy { stored, last }) = self.older_copy.take() else { return false };
         let Some(node) = self.world.id_of(name) else { return false };
-        let has_witness = self.world.machines_up().iter().any(|(other, _, consensus)| {
+        let is_detectable = self.world.machines_up().iter().any(|(other, _, consensus)| {
             let acknowledged = consensus.acknowledged_by(node).map(|it| it.entry.index);
             other != name && consensus.leads_in().is_some() && acknowledged > last
         });
         let can_be_replaced = self.world.is_ready(name)
             && self.world.can_lose_a_machine()
             && self.may_lose_history_of(name);
-        if !has_witness || !can_be_replaced {
+        if !is_detectable || !can_be_replaced {
             return false;
         }
 
@@ -53,7 +53,7 @@ impl Simulation {
     }
 
     /// Whether a disk is about to be set back, or its machine has not stopped yet.
-    pub(crate) fn needs_a_witness(&self) -> bool {
+    pub(crate) fn is_setting_back(&self) -> bool {
         self.older_copy.is_some() || self.world.running_set_back().is_some()
     }
 }

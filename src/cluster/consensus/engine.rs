@@ -25,7 +25,7 @@ use super::longest_log::LongestLog;
 use super::message_validation::MessageValidator;
 use super::patience::Patience;
 use super::permanent_failure::PermanentFailure;
-use super::read_index::Witnesses;
+use super::read_index::ReadQuorum;
 use super::state_machine::StateMachine;
 use super::timing::Timing;
 use super::types::{RaftBatch, TypeConfig};
@@ -81,7 +81,7 @@ pub struct ConsensusParts {
     pub(super) conflict_check: Arc<Semaphore>,
     /// Shared by all that adds entries to the log of a leader, and exclusive during a handover.
     pub(super) proposing: RwLock<()>,
-    pub(super) witnesses: Witnesses,
+    pub(super) read_quorum: ReadQuorum,
     pub(super) patience: Patience,
     pub(super) disk: DiskSpace,
     pub(super) unsynced: Unsynced,

@@ -82,7 +82,7 @@ impl Consensus {
     pub(super) async fn check_at_start(self) {
         let at_start = (self.log_state)();
         let mut timer = self.idle_timer();
-        let first_round = self.ask_witnesses(self.other_voters(), &at_start);
+        let first_round = self.ask_acknowledged(self.other_voters(), &at_start);
         let (mut responded, ()) = join(first_round, self.find_longest_log(RESPONSE_TIMEOUT)).await;
         self.is_checked.send_replace(true);
         loop {
@@ -92,12 +92,12 @@ impl Consensus {
             }
             let mut unasked = self.other_voters();
             unasked.retain(|node| !responded.contains(node));
-            responded.extend(self.ask_witnesses(unasked, &at_start).await);
+            responded.extend(self.ask_acknowledged(unasked, &at_start).await);
         }
     }
 
     /// Asks members what this machine has acknowledged, and excludes it if it lacks that. Returns those that respond.
-    async fn ask_witnesses(&self, nodes: Vec<NodeId>, at_start: &LogState) -> Vec<NodeId> {
+    async fn ask_acknowledged(&self, nodes: Vec<NodeId>, at_start: &LogState) -> Vec<NodeId> {
         let asking = nodes.into_iter().map(async |node| {
             let response =
                 self.peers.ask(node, &Request::Acknowledged, &[], RESPONSE_TIMEOUT).await;

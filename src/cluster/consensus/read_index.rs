@@ -11,19 +11,19 @@
 //!
 //! # Why it is correct
 //!
-//! A *witness* of a leader is a machine whose vote was that leader's at some moment after the read began. The leader
+//! A machine *confirms* a leader if its vote was that leader's at some moment after the read began. The leader
 //! gives out an index if:
 //!
-//! 1. its witnesses are a majority of each set of voters;
+//! 1. a majority of each set of voters confirms it;
 //! 2. the index is at least that of an entry which it has written and committed itself; and
 //! 3. the index is at least each commit point that it has applied, or has declared to a follower.
 //!
 //! Votes only rise, and a machine stores one before it grants it. A later leader needs the vote of one of those
-//! witnesses. So by (1), none was elected when the read began. By (2), the index includes all that earlier leaders have
+//! machines. So by (1), none was elected when the read began. By (2), the index includes all that earlier leaders have
 //! committed. By (3), it includes all entries of this leader that any client can have seen. No clock is involved.
 //!
 //! The voters come from openraft's metrics, which may lack the last step of a change. Joint consensus makes the majorities
-//! before and after each step overlap. A machine that may have forgotten a vote is no witness (`exclusion`).
+//! before and after each step overlap. A machine that may have forgotten a vote confirms no leader (`exclusion`).
 //!
 //! A recent confirmation must not replace this exchange. After a handover, a successor is elected without any
 //! timeout, so openraft's leader lease proves nothing. `tests/scripts/read_barrier` has the cases in which a shortcut
@@ -52,23 +52,23 @@ const PREFERENCE: Duration = Duration::from_secs(1);
 
 /// Whom a leader asks for their votes.
 #[derive(Debug, Default)]
-pub(super) struct Witnesses {
+pub(super) struct ReadQuorum {
     /// Those that responded first when all were asked, and when that was.
     nearest: Mutex<Option<(BTreeSet<NodeId>, Instant)>>,
     /// Held during a request, so that a silent machine does not get a new connection for each read.
     turns: Mutex<BTreeMap<NodeId, Arc<tokio::sync::Mutex<()>>>>,
 }
 
-/// The witnesses that a leader has found for some reads.
+/// The machines that have confirmed a leader for some reads.
 struct Tally {
     leader: Vote,
     voters: Vec<BTreeSet<NodeId>>,
-    witnesses: BTreeSet<NodeId>,
+    confirmed_by: BTreeSet<NodeId>,
 }
 
 impl Tally {
     fn is_majority(&self) -> bool {
-        has_majority(&self.voters, None, |node| self.witnesses.contains(&node))
+        has_majority(&self.voters, None, |node| self.confirmed_by.contains(&node))
     }
 
     /// Returns the index that a commit point gives, if the leader has written its entry.
@@ -79,8 +79,8 @@ impl Tally {
 }
 
 impl Consensus {
-    /// Returns the vote with which this machine can be a witness.
-    pub(crate) fn vote_as_witness(&self) -> Option<Vote> {
+    /// Returns the vote with which this machine can confirm a leader.
+    pub(crate) fn vote_for_reads(&self) -> Option<Vote> {
         (*self.is_checked.borrow() && !self.stays_out()).then(|| self.known_vote())
     }
 
@@ -113,7 +113,7 @@ impl Consensus {
 
     fn begin_tally(&self) -> Option<Tally> {
         let leader = self.leads_by()?;
-        let mut tally = Tally { leader, voters: self.voters(), witnesses: BTreeSet::new() };
+        let mut tally = Tally { leader, voters: self.voters(), confirmed_by: BTreeSet::new() };
         self.count(&mut tally, self.me, self.known_vote());
         Some(tally)
     }
@@ -121,13 +121,13 @@ impl Consensus {
     fn count(&self, tally: &mut Tally, node: NodeId, vote: Vote) {
         let is_for_leader = (vote.term, vote.node) == (tally.leader.term, tally.leader.node);
         if is_for_leader && !self.network.acknowledged.is_set_back(node) {
-            tally.witnesses.insert(node);
+            tally.confirmed_by.insert(node);
         }
     }
 
     /// Asks the nearest voters, and the others if these are late or too few. Ends with a majority, or the last response.
     async fn ask_voters(&self, tally: &mut Tally) {
-        let nearest = lock(&self.witnesses.nearest).clone();
+        let nearest = lock(&self.read_quorum.nearest).clone();
         let nearest = nearest.filter(|(_, since)| since.elapsed() < PREFERENCE);
         let is_near = |node: &NodeId| nearest.as_ref().is_some_and(|(all, _)| all.contains(node));
         let others = tally.voters.iter().flatten().copied().filter(|node| *node != self.me);
@@ -155,14 +155,15 @@ impl Consensus {
             let Some((node, vote)) = response else { continue };
             self.count(tally, node, vote);
             if tally.is_majority() {
-                *lock(&self.witnesses.nearest) = Some((tally.witnesses.clone(), Instant::now()));
+                *lock(&self.read_quorum.nearest) =
+                    Some((tally.confirmed_by.clone(), Instant::now()));
                 return;
             }
         }
     }
 
     async fn ask_for_vote(&self, node: NodeId, leader: Vote) -> Option<Vote> {
-        let turn = Arc::clone(lock(&self.witnesses.turns).entry(node).or_default());
+        let turn = Arc::clone(lock(&self.read_quorum.turns).entry(node).or_default());
         let turn = turn.lock_owned().await;
         // A leader that has stepped down must not delay the election.
         self.network.check_leads(leader).ok()?;

@@ -26,7 +26,7 @@ use super::longest_log::LongestLog;
 use super::message_validation::{MessageValidator, check_stored_vote};
 use super::patience::Patience;
 use super::purge::Unreadable;
-use super::read_index::Witnesses;
+use super::read_index::ReadQuorum;
 use super::snapshot::Checkpoints;
 use super::state_machine::StateMachine;
 use super::timing::Timing;
@@ -107,7 +107,7 @@ impl Consensus {
             longest_log: LongestLog::default(),
             conflict_check: Arc::new(Semaphore::new(1)),
             proposing: RwLock::default(),
-            witnesses: Witnesses::default(),
+            read_quorum: ReadQuorum::default(),
             patience: Patience::default(),
             disk,
             pauses: unsynced.pauses.clone(),

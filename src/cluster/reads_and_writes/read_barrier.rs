@@ -152,7 +152,7 @@ async fn round(consensus: Consensus, peers: Peers) -> Passed {
             confirmed.ok().flatten().map(Some).ok_or(Unavailable::NoMajority)
         }
         Role::Follower(leader) => {
-            consensus.suspecting_leader(ask(&peers, leader, consensus.vote_as_witness())).await
+            consensus.suspecting_leader(ask(&peers, leader, consensus.vote_for_reads())).await
         }
         Role::LeaderWithoutQuorum => Err(Unavailable::NoMajority),
         Role::NoLeader => Err(Unavailable::NoLeader),

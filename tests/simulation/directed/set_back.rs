@@ -41,13 +41,13 @@ fn slow_down_names(simulation: &mut Simulation, of: &str) {
 
 #[test]
 #[ignore = "slow_computing"]
-fn leader_is_the_witness() {
+fn leader_detects_the_loss() {
     follower_stops(|_, _, _| {});
 }
 
 #[test]
 #[ignore = "slow_computing"]
-fn former_leader_is_the_witness() {
+fn former_leader_detects_the_loss() {
     follower_stops(|simulation, _, other| hand_over(simulation, other));
 }
 

@@ -4,7 +4,7 @@
 //! state                        the role, term, last entry and applied index of each machine
 //! members                      the members, as the machine lists them
 //! get KEY…   ring   log        applied values; the events in memory; the entries not shown yet
-//! witness                      the vote that it would send with a read
+//! read_vote                    the vote that it would send with a read
 //! expired                      how many keys have expired at which logged time
 //! checkpoint                   writes a checkpoint of the applied state, and shows its index
 //! ```
@@ -76,11 +76,7 @@ pub(super) fn checkpoint(cluster: &Cluster, me: NodeId) -> Fallible<Vec<String>>
     Ok(vec![format!("at {}", now.state.position().index)])
 }
 
-pub(super) fn witness(node: &Node) -> Vec<String> {
-    let vote = node.inner.consensus.vote_as_witness();
-    vec![
-        vote.map_or("no witness".to_owned(), |it| {
-            format!("witness of n{} in {}", it.node.0, it.term)
-        }),
-    ]
+pub(super) fn read_vote(node: &Node) -> Vec<String> {
+    let vote = node.inner.consensus.vote_for_reads();
+    vec![vote.map_or("no vote".to_owned(), |it| format!("vote for n{} in {}", it.node.0, it.term))]
 }

@@ -126,7 +126,7 @@ impl Runner<'_> {
             "state" => return Ok(inspect::state(cluster)),
             "members" => return inspect::members(&cluster.node(args.on)?).await,
             "get" => return inspect::get(&cluster.node(args.on)?, args),
-            "witness" => return Ok(inspect::witness(&cluster.node(args.on)?)),
+            "read_vote" => return Ok(inspect::read_vote(&cluster.node(args.on)?)),
             "ring" => return Ok(inspect::ring(&cluster.node(args.on)?)),
             "expired" => return Ok(inspect::expired(&cluster.node(args.on)?)),
             "log" => return Ok(inspect::log(cluster.host(args.on))),
