@@ -66,12 +66,12 @@ pub enum KeyError {
         reverted: usize,
     },
     /// An undo has not put all keys back for good.
-    #[error("not all keys are undone: {left} left alone, {relapsed} did not stay")]
+    #[error("not all keys are undone: {left} left alone, {overwritten} did not stay")]
     PartlyUndone {
         /// The number of keys with a conflict or a hazard.
         left: usize,
         /// The number of keys that were written again.
-        relapsed: usize,
+        overwritten: usize,
     },
     /// An undo would not make the changes of this plan.
     #[error("the plan is outdated, or was made with other arguments; nothing was changed")]

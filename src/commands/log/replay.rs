@@ -10,7 +10,7 @@ use super::progress::Progress;
 use super::source::Source;
 use super::span::report_last;
 use crate::base::util::point_in_time::{Bound, PointInTime};
-use crate::machine::past::Hindsight;
+use crate::machine::past::LaterFacts;
 
 /// Replays a log up to a point in time, with a ring of `ring` events.
 ///
@@ -44,13 +44,13 @@ pub(crate) struct StateAt {
     pub(crate) state: State,
     /// The time for which expiries are computed.
     pub(crate) time: LogTime,
-    pub(crate) hindsight: Hindsight,
+    pub(crate) later_facts: LaterFacts,
     /// Whether that is from the end of the log, and not from before damage.
     pub(crate) knows_end: bool,
 }
 
 impl StateAt {
-    /// Describes a state with the hindsight of a `later` one. `asked` is the point, if that is a time.
+    /// Describes a state with what a `later` one knows of it. `asked` is the point, if that is a time.
     pub(crate) fn new(
         state: State,
         asked: Option<LogTime>,
@@ -67,9 +67,9 @@ impl StateAt {
                 "{time} is after the last command of the mirror, at {last}; name a revision, such as {revision}"
             )));
         }
-        let mut hindsight = Hindsight::of(later.newest(), state.tree());
-        hindsight.behind_since = hindsight.behind_since.or(newest.mirror().map(|_| last));
-        Ok(Self { state, time, hindsight, knows_end })
+        let mut later_facts = LaterFacts::of(later.newest(), state.tree());
+        later_facts.behind_since = later_facts.behind_since.or(newest.mirror().map(|_| last));
+        Ok(Self { state, time, later_facts, knows_end })
     }
 }
 

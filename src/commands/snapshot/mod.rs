@@ -99,7 +99,7 @@ impl Snapshot<'_> {
             return Err(SnapshotError::Exists(file));
         }
         let chosen = accounts.read()?;
-        let StateAt { mut state, time, hindsight, knows_end } = match from {
+        let StateAt { mut state, time, later_facts, knows_end } = match from {
             SnapshotSource::Machine(client) => state_of_machine(client, at).await?,
             SnapshotSource::Log(log) => state_at(&log, at)?,
             SnapshotSource::Backups(url, keys) => state_in_backups(url, &keys, at, out)?,
@@ -108,23 +108,23 @@ impl Snapshot<'_> {
             return Err(ToolError::BeforeAll(at).into());
         }
         let position = state.position();
-        if !hindsight.lifetimes.is_empty() {
-            let learnt = Command::Mirror(MirrorStep::Lifetimes(hindsight.lifetimes));
+        if !later_facts.lifetimes.is_empty() {
+            let learnt = Command::Mirror(MirrorStep::Lifetimes(later_facts.lifetimes));
             state.commit(&Batch::new(position.time, vec![learnt]));
         }
         let tree = state.tree();
         // For passwords that etcd cannot use, the settings have a warning of their own.
-        let keeps_own = chosen.is_none() && !hindsight.is_mirror && state.access().is_enabled();
+        let keeps_own = chosen.is_none() && !later_facts.is_mirror && state.access().is_enabled();
         let settings = match chosen {
             Some(chosen) => chosen,
-            None if hindsight.is_mirror => SnapshotSettings::none(),
+            None if later_facts.is_mirror => SnapshotSettings::none(),
             None => SnapshotSettings::of(tree, state.access(), state.quotas()),
         };
         let may_be_open =
-            (knows_end && !hindsight.is_protected) || matches!(accounts, AccountChoice::Without);
+            (knows_end && !later_facts.is_protected) || matches!(accounts, AccountChoice::Without);
         let has_authentication = settings.has_authentication();
         if !may_be_open && !keeps_own && !has_authentication {
-            let may_lack_users = hindsight.is_mirror && !hindsight.has_password;
+            let may_lack_users = later_facts.is_mirror && !later_facts.has_password;
             if !(may_lack_users && matches!(accounts, AccountChoice::OfSnapshot(_))) {
                 return Err(SnapshotError::WouldBeOpen { is_certain: knows_end });
             }
@@ -132,7 +132,7 @@ impl Snapshot<'_> {
                 "authentication is disabled in those accounts, so the restored etcd is open unless it requires client certificates or has a private socket; if the source has users, take the accounts from a newer snapshot"
             );
         }
-        if let (None, Some(since)) = (at, hindsight.behind_since) {
+        if let (None, Some(since)) = (at, later_facts.behind_since) {
             tracing::warn!("the mirror is not current: changes after {since} may be missing");
         }
         warn_of_erased(tree);
@@ -142,7 +142,7 @@ impl Snapshot<'_> {
         new.write(|draft| writer.write(&mut BufWriter::new(draft)))?;
         let (file, revision, keys) = (&file, tree.revision(), writer.key_count());
         Ok(Written { file, position, revision, keys, has_authentication }
-            .report(hindsight.revision, out)?)
+            .report(later_facts.revision, out)?)
     }
 }
 
@@ -175,14 +175,15 @@ async fn state_of_machine(
     }
     let mut lines = response.check().map_err(ToolError::from)?.into_lines();
     let first = lines.next().await.map_err(ToolError::from)?.unwrap_or_default();
-    let StateHeader { state, time, hindsight } = serde_json::from_slice(&first).map_err(invalid)?;
+    let StateHeader { state, time, later_facts } =
+        serde_json::from_slice(&first).map_err(invalid)?;
     let mut items = Vec::<CheckpointItem>::new();
     while let Some(line) = lines.next().await.map_err(ToolError::from)? {
         items.push(serde_json::from_slice(&line).map_err(invalid)?);
     }
     // This fails if items are missing.
     let state = State::from_checkpoint(&state, items, 1).map_err(invalid)?;
-    Ok(StateAt { state, time, hindsight, knows_end: true })
+    Ok(StateAt { state, time, later_facts, knows_end: true })
 }
 
 fn invalid(error: impl Error + Send + Sync + 'static) -> SnapshotError {

@@ -273,7 +273,7 @@ impl Client {
             self.permit_at(Permission::Everything, &moments, freshness, timeout).await?;
         let mut state = self.node.inner.past.state_at(at, now).await?;
         let recorder = self.node.inner.recorder.get();
-        state.header.hindsight.has_password |=
+        state.header.later_facts.has_password |=
             recorder.is_some_and(|it| it.options.source.login.is_some());
         // The replay may have taken long.
         self.permit(Permission::Everything).map_err(PastError::from)?;

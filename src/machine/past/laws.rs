@@ -20,8 +20,8 @@ use super::deadline::Deadline;
 use super::diff::{Diff, NetChange};
 use super::history::{HistoryQuery, PastEvents};
 use super::reader::Reader;
+use super::revert::model::inputs::PlanInputs;
 use super::revert::model::present::Present;
-use super::revert::model::scene::Scene;
 use super::revert::plan::Plan;
 use super::revert::selection::plan;
 use super::revert::{RevertQuery, TtlPolicy, is_untouched};
@@ -124,9 +124,9 @@ impl World {
         let query = RevertQuery { ttl, ..RevertQuery::of(key.clone(), moment) };
         let present = Present { tree: self.state.tree(), source: None };
         let reader = &self.reader();
-        let scene =
-            Scene { reader, query: &query, present, base, now: base.time, oldest: Index(1) };
-        plan(scene, (then, base))
+        let inputs =
+            PlanInputs { reader, query: &query, present, base, now: base.time, oldest: Index(1) };
+        plan(inputs, (then, base))
     }
 
     /// Returns the events between two positions, as a history query does.

@@ -80,7 +80,7 @@ pub use revert::{
     PlanId, Preview, RevertQuery, RevertTarget, Reverted, Review, SourcePlan, SourceState,
     SourceWrite, TtlPolicy, Undo, Undone, Warning,
 };
-pub(crate) use state_at::{Hindsight, PastState, StateError, StateHeader, StatePoint};
+pub(crate) use state_at::{LaterFacts, PastState, StateError, StateHeader, StatePoint};
 pub use timeline::TimelinePart;
 pub(crate) use top::{DataReport, Measure, Top, TopQuery, TopReport, WritesReport};
 pub use tree_view::{Step, Traversal, TreeView};

@@ -44,7 +44,7 @@ const ALLOWANCE_BYTES: u64 = 16 << 20;
 /// What the newest state knows about an earlier one.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Hindsight {
+pub(crate) struct LaterFacts {
     /// Its revision.
     pub(crate) revision: Revision,
     /// Whether the keys are those of another etcd, which has other accounts.
@@ -60,7 +60,7 @@ pub(crate) struct Hindsight {
     pub(crate) lifetimes: Vec<(LeaseId, Ttl)>,
 }
 
-impl Hindsight {
+impl LaterFacts {
     pub(crate) fn of(newest: &State, then: &KeyTree) -> Self {
         let (mirror, leases) = (newest.tree().mirror(), then.leases());
         let assumed = leases.ids().filter(|id| leases.is_assumed(*id));
@@ -87,7 +87,8 @@ pub(crate) struct StateHeader {
     pub(crate) state: SnapshotHeader,
     /// The time for which expiries are computed.
     pub(crate) time: LogTime,
-    pub(crate) hindsight: Hindsight,
+    #[serde(rename = "hindsight")]
+    pub(crate) later_facts: LaterFacts,
 }
 
 /// Why there is no state.
@@ -178,8 +179,8 @@ impl Past {
             StatePoint::At(then) => return Err(StateError::InsideBatch(then)),
         };
         let values = self.values_at(then).await?;
-        let hindsight = Hindsight::of(&self.published.now().state, replayed.state().tree());
-        let header = StateHeader { state, time: then.time, hindsight };
+        let later_facts = LaterFacts::of(&self.published.now().state, replayed.state().tree());
+        let header = StateHeader { state, time: then.time, later_facts };
         Ok(PastState { header, replayed, values, _memory: memory })
     }
 

@@ -256,8 +256,8 @@ impl<L: LogStorage> Task<L> {
                 }
                 .boxed()
             }
-            Job::FetchMissing(patience) => {
-                ending_with(fetcher.fetch_missing(patience), Event::MissingAttempted)
+            Job::FetchMissing(waited) => {
+                ending_with(fetcher.fetch_missing(waited), Event::MissingAttempted)
             }
             Job::AskForOffers => ending_with(fetcher.ask_for_offers(), Event::Offered),
             Job::PlanFetch(offers) => ending_with(fetcher.plan(offers), Event::FetchPlanned),

@@ -156,11 +156,11 @@ export class Plan {
   /** Shows the result, and offers to undo it. */
   report({ changed, index }, done, message) {
     const result = message ?? `Undid ${count(changed)}, ${this.conflicts.length} left alone.`;
-    const relapses = el("span");
+    const overwritten = el("span");
     const onclick = () => this.takeBack(index, done).catch((error) => notify(error.message));
-    notify([result, ...this.head.after.map((step) => ` Now ${step}.`), relapses], button({ id: "undo", onclick }, "Undo"));
+    notify([result, ...this.head.after.map((step) => ` Now ${step}.`), overwritten], button({ id: "undo", onclick }, "Undo"));
     done();
-    setTimeout(() => this.readAgain(index, relapses).catch(() => fill(relapses, " The keys could not be read again.")), SETTLE_MS);
+    setTimeout(() => this.readAgain(index, overwritten).catch(() => fill(overwritten, " The keys could not be read again.")), SETTLE_MS);
   }
 
   /** Undoes its command. That needs no question if it is the exact opposite. */

@@ -50,7 +50,7 @@ pub(super) struct Claim {
 
 /// How the writer has to go on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Course {
+pub(super) enum WriterAction {
     #[default]
     Continue,
     /// The series lacks its newest parts.
@@ -73,7 +73,7 @@ pub(super) struct Facts {
     pub(super) new_bytes: u64,
     /// Whether the destination has refused a file since room was last made.
     pub(super) is_full: bool,
-    pub(super) course: Course,
+    pub(super) action: WriterAction,
     pub(super) checked: Checked,
     pub(super) cleanliness: Cleanliness,
 }
@@ -94,9 +94,9 @@ impl Shared {
         lock(&self.facts)
     }
 
-    /// Makes the writer change its course at once.
-    pub(super) fn redirect(&self, course: Course) {
-        self.facts().course = course;
+    /// Makes the writer take this action at once.
+    pub(super) fn redirect(&self, action: WriterAction) {
+        self.facts().action = action;
         self.wake.notify_one();
     }
 }

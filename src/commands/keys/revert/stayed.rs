@@ -18,19 +18,19 @@ use crate::machine::etcd_client::Endpoint;
 const CONCURRENT_READS: usize = 16;
 
 /// A key that did not stay.
-pub(super) struct Relapse {
+pub(super) struct OverwrittenKey {
     pub(super) key: KeyPath,
     /// `created`, `changed` or `deleted`.
     pub(super) how: &'static str,
 }
 
 /// Compares the keys below `scope` with their state after the command of the undo.
-pub(super) async fn relapses_in_store(
+pub(super) async fn overwritten_keys_in_store(
     client: &mut Client,
     scope: KeyPath,
     Index(undo): Index,
     plan: &mut Spool,
-) -> Result<Vec<Relapse>, KeyError> {
+) -> Result<Vec<OverwrittenKey>, KeyError> {
     let request = read_request("/v1/diff", &Scope::Subtree(scope)).query("from", undo);
     let mut diff = lines(client, request.query("timeout", SERVER_TIMEOUT_SECONDS)).await?;
     let mut changed = HashMap::new();
@@ -39,19 +39,19 @@ pub(super) async fn relapses_in_store(
         changed.extend(how_changed(from.as_ref(), to.as_ref()).map(|how| (key, how)));
     }
 
-    let mut relapses = Vec::new();
+    let mut overwritten_keys = Vec::new();
     plan.rewind()?;
     while let Some(ChangeLine { key, .. }) = plan.next_change()? {
-        relapses.extend(changed.get(&key).map(|how| Relapse { key, how }));
+        overwritten_keys.extend(changed.get(&key).map(|how| OverwrittenKey { key, how }));
     }
-    Ok(relapses)
+    Ok(overwritten_keys)
 }
 
 /// Reads the keys from etcd itself, since its mirror may not follow it.
-pub(super) async fn relapses_in_etcd(
+pub(super) async fn overwritten_keys_in_etcd(
     endpoint: &Endpoint,
     plan: &mut Spool,
-) -> Result<Vec<Relapse>, KeyError> {
+) -> Result<Vec<OverwrittenKey>, KeyError> {
     plan.rewind()?;
     let changes = stream::iter(std::iter::from_fn(|| plan.next_change().transpose()));
     let reads = changes.map(async |change| {
@@ -59,7 +59,7 @@ pub(super) async fn relapses_in_etcd(
         let now = endpoint.value(key.as_bytes()).await.map_err(|error| {
             KeyError::Unavailable(format!("cannot read {}: {}", endpoint.url, Printable(error)))
         })?;
-        Ok(how_changed(to.as_ref(), now.as_ref()).map(|how| Relapse { key, how }))
+        Ok(how_changed(to.as_ref(), now.as_ref()).map(|how| OverwrittenKey { key, how }))
     });
     reads.buffered(CONCURRENT_READS).try_filter_map(async |found| Ok(found)).try_collect().await
 }

@@ -20,7 +20,7 @@ use super::destination::Destination;
 use super::dialogue::{Dialogue, ask, confirm};
 use super::request::{Mode, lacks_destination, not_a_mirror, send};
 use super::spool::Spool;
-use super::stayed::{Relapse, relapses_in_etcd, relapses_in_store};
+use super::stayed::{OverwrittenKey, overwritten_keys_in_etcd, overwritten_keys_in_store};
 use super::write_to::WriteTo;
 use super::writer::{Writer, rehearse};
 use super::{Reverted, hazards_of, keys};
@@ -143,13 +143,17 @@ impl UndoCommand {
         }
 
         let left = plan.lines.conflicts;
-        let mut relapsed = 0;
+        let mut overwritten = 0;
         if plan.lines.changes > 0 {
             let applied = self.apply(client, &mut plan, out).await?;
             self.let_settle(&plan, out).await;
-            relapsed = self.read_again(client, &applied, &mut plan.lines, out).await?;
+            overwritten = self.read_again(client, &applied, &mut plan.lines, out).await?;
         }
-        if left + relapsed > 0 { Err(KeyError::PartlyUndone { left, relapsed }) } else { Ok(()) }
+        if left + overwritten > 0 {
+            Err(KeyError::PartlyUndone { left, overwritten })
+        } else {
+            Ok(())
+        }
     }
 
     async fn plan(&self, client: &mut Client, query: &RevertQuery) -> Result<Plan, KeyError> {
@@ -266,19 +270,19 @@ impl UndoCommand {
         plan: &mut Spool,
         out: &mut Dialogue<'_>,
     ) -> Result<usize, KeyError> {
-        let relapses = match applied {
+        let overwritten_keys = match applied {
             Applied::Store(index) => {
-                relapses_in_store(client, self.query.keys.scope(), *index, plan).await
+                overwritten_keys_in_store(client, self.query.keys.scope(), *index, plan).await
             }
-            Applied::Etcd(endpoint) => relapses_in_etcd(endpoint, plan).await,
+            Applied::Etcd(endpoint) => overwritten_keys_in_etcd(endpoint, plan).await,
         };
-        let relapses = relapses.inspect_err(|_| {
+        let overwritten_keys = overwritten_keys.inspect_err(|_| {
             tracing::warn!("the keys are written, but it is unknown whether they have stayed");
         })?;
-        for Relapse { key, how } in &relapses {
+        for OverwrittenKey { key, how } in &overwritten_keys {
             out.json(&json!({"key": key.escaped(), "afterwards": how}));
             out.text(&format!("! {key} did not stay: it was {how} again"));
         }
-        Ok(relapses.len())
+        Ok(overwritten_keys.len())
     }
 }

@@ -18,9 +18,9 @@ use etcd_projections::{
     Gap, GapBound, KeyRef, KeyRevisions, KeyState, KeyTree, Position, is_reserved,
 };
 
+use super::model::inputs::PlanInputs;
 use super::model::key::Earlier;
 use super::model::query::Undone;
-use super::model::scene::Scene;
 use super::plan::{Plan, Planner};
 use super::selection::KEY_BYTES;
 use crate::machine::past::deadline::Deadline;
@@ -130,8 +130,8 @@ fn has_gone_back(before: Option<KeyRevisions>, after: KeyRevisions, last: Revisi
 }
 
 /// Plans the return of the writes that a restore has lost.
-pub(super) fn plan_lost(past: &Past, scene: Scene<'_>) -> Result<Plan, PastError> {
-    let Scene { reader, present, base, query, .. } = scene;
+pub(super) fn plan_lost(past: &Past, inputs: PlanInputs<'_>) -> Result<Plan, PastError> {
+    let PlanInputs { reader, present, base, query, .. } = inputs;
     let history = History { past, reader, tree: present.tree, newest: base };
     let restored = history.restore(&query.undone, present.source.is_none())?;
 
@@ -150,8 +150,8 @@ pub(super) fn plan_lost(past: &Past, scene: Scene<'_>) -> Result<Plan, PastError
         candidates.push(Candidate { key, last, now });
     }
 
-    let snapshot = revision_of_snapshot(scene, &candidates, restored.before.revision);
-    let mut planner = Planner::new(scene, 0);
+    let snapshot = revision_of_snapshot(inputs, &candidates, restored.before.revision);
+    let mut planner = Planner::new(inputs, 0);
     for Candidate { key, last, now } in candidates {
         let revisions = last.as_ref().map(|state| state.revisions);
         let is_lost = if matches!(now, Now::Snapshot | Now::Unknown) {
@@ -182,14 +182,18 @@ pub(super) fn plan_lost(past: &Past, scene: Scene<'_>) -> Result<Plan, PastError
 
 /// Returns the newest revision that the snapshot is known to have. A later write may have used a revision again,
 /// and those after it prove nothing.
-fn revision_of_snapshot(scene: Scene<'_>, candidates: &[Candidate], last: Revision) -> Revision {
+fn revision_of_snapshot(
+    inputs: PlanInputs<'_>,
+    candidates: &[Candidate],
+    last: Revision,
+) -> Revision {
     let revisions_of = |origin: Now| {
         let keys = candidates.iter().filter(move |candidate| candidate.now == origin);
-        keys.filter_map(|candidate| Some(scene.present.get(&candidate.key)?.revisions.modified))
+        keys.filter_map(|candidate| Some(inputs.present.get(&candidate.key)?.revisions.modified))
     };
     let end = revisions_of(Now::LaterWrite).fold(last.next(), Revision::min);
     let unknown: BTreeSet<_> = revisions_of(Now::Unknown).collect();
-    let all = scene.present.keys_in(&KeyRange::all()).map(|found| found.revisions.modified);
+    let all = inputs.present.keys_in(&KeyRange::all()).map(|found| found.revisions.modified);
     all.filter(|revision| *revision < end && !unknown.contains(revision)).max().unwrap_or_default()
 }
 

@@ -67,13 +67,13 @@ use crate::storage::events::{EventStore, Interest};
 
 use lost::plan_lost;
 pub use model::hazard::{Hazard, HazardCounts, OutsideStep, Warning};
+use model::inputs::PlanInputs;
 pub use model::key::{Conflict, ConflictReason};
 pub use model::plan_id::PlanId;
 pub use model::present::FoundSource;
 use model::present::Present;
 pub(crate) use model::present::SourceKeys;
 pub use model::query::{Basis, KeySelection, RevertQuery, TtlPolicy, Undo, Undone};
-use model::scene::Scene;
 use plan::Plan;
 pub use plan::Preview;
 pub use review::Review;
@@ -325,7 +325,7 @@ impl Past {
         deadline: Deadline,
     ) -> Result<Plan, PastError> {
         self.look(deadline, move |past, reader, view| {
-            let scene = Scene {
+            let inputs = PlanInputs {
                 reader: &reader,
                 query: &query,
                 present: Present { tree: &view.tree, source: source.as_deref() },
@@ -333,7 +333,7 @@ impl Past {
                 now: now.max(view.position.time),
                 oldest: past.oldest(),
             };
-            let mut plan = match (past.plan_in(scene, &Reached::of(&view, now)), &source) {
+            let mut plan = match (past.plan_in(inputs, &Reached::of(&view, now)), &source) {
                 // It must not wait for the memory that the keys of the source hold.
                 (Err(PastError::Shortage(shortage)), Some(source)) => {
                     return Err(source.memory.beside(shortage).into());
@@ -348,19 +348,19 @@ impl Past {
         .await
     }
 
-    fn plan_in(&self, scene: Scene<'_>, reached: &Reached) -> Result<Plan, PastError> {
-        let Scene { reader, query, present, base, now, .. } = scene;
+    fn plan_in(&self, inputs: PlanInputs<'_>, reached: &Reached) -> Result<Plan, PastError> {
+        let PlanInputs { reader, query, present, base, now, .. } = inputs;
         let span = self.undone_span(&reader.events, query, reached);
         if let Err(PastError::BeforeFirst { moment }) = span {
             // A mirror knows no empty state, and names its oldest one instead.
             KnownGaps::of(present.tree).check_outside(moment, now, Position::default())?;
         }
-        let Some(span) = span? else { return plan_lost(self, scene) };
+        let Some(span) = span? else { return plan_lost(self, inputs) };
         check_undone(present.tree, (&query.undone, now), span)?;
         if let Some((key, index)) = query.whole_subtree().zip(query.if_index) {
             self.check_unchanged(&reader.events, (index, base), key, reader.deadline)?;
         }
-        selection::plan(scene, span)
+        selection::plan(inputs, span)
     }
 
     /// Returns the positions before the first change that may be undone, and after the last; `None` for lost writes.

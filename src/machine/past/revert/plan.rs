@@ -11,9 +11,9 @@ use etcd_projections::Position;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::kubernetes::rewind_deletion;
+use super::model::inputs::PlanInputs;
 use super::model::key::{Conflict, ConflictReason, Earlier, KeyTarget};
 use super::model::plan_id::PlanId;
-use super::model::scene::Scene;
 use super::review::{Review, review};
 use super::source::SourcePlan;
 use crate::cluster::reads_and_writes::ReadPermit;
@@ -82,26 +82,26 @@ fn fits(revert: &Restore, format: LogFormat) -> Result<bool, PastError> {
 
 /// Collects what a revert does to each key.
 pub(super) struct Planner<'a> {
-    scene: Scene<'a>,
+    inputs: PlanInputs<'a>,
     targets: Vec<KeyTarget>,
     conflicts: Vec<Conflict>,
 }
 
 impl<'a> Planner<'a> {
     /// Begins a plan for this many keys.
-    pub(super) fn new(scene: Scene<'a>, keys: usize) -> Self {
-        Self { scene, targets: Vec::with_capacity(keys), conflicts: Vec::new() }
+    pub(super) fn new(inputs: PlanInputs<'a>, keys: usize) -> Self {
+        Self { inputs, targets: Vec::with_capacity(keys), conflicts: Vec::new() }
     }
 
     /// Adds the next key, in the order of their bytes. Returns whether it differs from its earlier state.
     pub(super) fn add(&mut self, key: &KeyPath, mut earlier: Earlier) -> Result<bool, PastError> {
-        let scene = self.scene;
-        let returns = earlier.conflict.is_none() && scene.present.get(key).is_none();
-        if returns && scene.query.undoes_deletions() {
-            rewind_deletion(scene, key, &mut earlier)?;
+        let inputs = self.inputs;
+        let returns = earlier.conflict.is_none() && inputs.present.get(key).is_none();
+        if returns && inputs.query.undoes_deletions() {
+            rewind_deletion(inputs, key, &mut earlier)?;
         }
         let before = self.targets.len();
-        match KeyTarget::of(key, earlier, scene) {
+        match KeyTarget::of(key, earlier, inputs) {
             Ok(Some(_)) if self.is_changed_in_source(key)? => {
                 self.conflicts
                     .push(Conflict { key: key.clone(), reason: ConflictReason::ChangedInSource });
@@ -114,7 +114,7 @@ impl<'a> Planner<'a> {
 
     /// Returns whether the source of a mirror is known to have changed a key since the earlier plan.
     fn is_changed_in_source(&self, key: &KeyPath) -> Result<bool, PastError> {
-        let Scene { query, present, reader, base, .. } = self.scene;
+        let PlanInputs { query, present, reader, base, .. } = self.inputs;
         let Some(seen) = query.earlier_plan().filter(|_| present.tree.mirror().is_some()) else {
             return Ok(false);
         };
@@ -132,8 +132,8 @@ impl<'a> Planner<'a> {
         earlier: Earlier,
         event: EventNumber,
     ) -> Result<(), PastError> {
-        if !matches!(KeyTarget::of(key, earlier, self.scene), Ok(None)) {
-            let change = self.scene.reader.change(event, false)?;
+        if !matches!(KeyTarget::of(key, earlier, self.inputs), Ok(None)) {
+            let change = self.inputs.reader.change(event, false)?;
             let reason = ConflictReason::Changed {
                 index: change.event().index,
                 by: change.event().by.clone(),
@@ -153,14 +153,14 @@ impl<'a> Planner<'a> {
         at: Position,
         mut directories: Vec<KeyPath>,
     ) -> Result<Plan, PastError> {
-        let Scene { query, base, present, .. } = self.scene;
-        let review = review(self.scene, &mut self.targets, &mut self.conflicts)?;
-        let Self { scene, targets, conflicts } = self;
+        let PlanInputs { query, base, present, .. } = self.inputs;
+        let review = review(self.inputs, &mut self.targets, &mut self.conflicts)?;
+        let Self { inputs, targets, conflicts } = self;
         let hash = hash_of(&targets, &review);
         let id = match query.earlier_plan() {
             Some(earlier) => PlanId { hash, ..earlier },
             None => {
-                PlanId { event: base.event, revision: present.revision(), time: scene.now, hash }
+                PlanId { event: base.event, revision: present.revision(), time: inputs.now, hash }
             }
         };
 
@@ -177,7 +177,7 @@ impl<'a> Planner<'a> {
         let fits = fits(&command, present.tree.format())?;
 
         let preview = Preview {
-            source: SourcePlan::of(scene, &targets, at)?,
+            source: SourcePlan::of(inputs, &targets, at)?,
             permanent: targets.iter().filter(|target| target.is_permanent).count(),
             changes: targets.into_iter().map(|target| target.net).collect(),
             position: base,

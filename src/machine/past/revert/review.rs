@@ -8,8 +8,8 @@ use etcd_log::KeyPath;
 
 use super::kubernetes::{Registry, owners_first, registry_roots};
 use super::model::hazard::{Hazard, HazardCounts, OutsideStep, Warning};
+use super::model::inputs::PlanInputs;
 use super::model::key::{Conflict, ConflictReason, KeyTarget};
-use super::model::scene::Scene;
 use crate::machine::past::error::PastError;
 
 /// What the operator should know of the changes that stay in a plan.
@@ -26,17 +26,17 @@ pub struct Review {
 /// Reviews changes, which are in the order of their keys. For an undo, it turns those with a hazard into conflicts,
 /// and puts owners before their dependents.
 pub(super) fn review(
-    scene: Scene<'_>,
+    inputs: PlanInputs<'_>,
     targets: &mut Vec<KeyTarget>,
     conflicts: &mut Vec<Conflict>,
 ) -> Result<Review, PastError> {
-    let roots = registry_roots(scene.present, targets);
+    let roots = registry_roots(inputs.present, targets);
     loop {
         let mut found = Vec::new();
-        let review = review_once(scene, &roots, targets, &mut found)?;
+        let review = review_once(inputs, &roots, targets, &mut found)?;
         if found.is_empty() {
-            if scene.query.undo.is_some() {
-                owners_first(scene.present, &roots, targets);
+            if inputs.query.undo.is_some() {
+                owners_first(inputs.present, &roots, targets);
             }
             return Ok(review);
         }
@@ -52,22 +52,22 @@ pub(super) fn review(
 }
 
 fn review_once(
-    scene: Scene<'_>,
+    inputs: PlanInputs<'_>,
     roots: &[KeyPath],
     targets: &[KeyTarget],
     conflicts: &mut Vec<Conflict>,
 ) -> Result<Review, PastError> {
     let registries: Vec<_> =
-        roots.iter().map(|root| Registry::new(root, scene.present, targets)).collect();
+        roots.iter().map(|root| Registry::new(root, inputs.present, targets)).collect();
     let mut review = Review { registries: roots.to_vec(), ..Review::default() };
     for target in targets {
-        scene.reader.deadline.check()?;
+        inputs.reader.deadline.check()?;
         let mut warnings = warnings_of_any_key(target);
         for registry in &registries {
             warnings.extend(registry.warnings(target));
             review.steps.extend(registry.step(target));
         }
-        if let Some(warning) = warnings.iter().find(|it| !scene.query.includes(it.hazard)) {
+        if let Some(warning) = warnings.iter().find(|it| !inputs.query.includes(it.hazard)) {
             let reason = ConflictReason::Hazard(Box::new(warning.clone()));
             conflicts.push(Conflict { key: target.net.key.clone(), reason });
         }

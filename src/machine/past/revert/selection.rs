@@ -19,9 +19,9 @@ use etcd_projections::{
 };
 use itertools::Itertools as _;
 
+use super::model::inputs::PlanInputs;
 use super::model::key::{ConflictReason, Earlier};
 use super::model::query::{RevertQuery, Undone};
-use super::model::scene::Scene;
 use super::plan::{Plan, Planner};
 use crate::machine::past::error::PastError;
 use crate::machine::past::reader::Reader;
@@ -71,10 +71,10 @@ struct Search<'a> {
 
 /// Computes the revert of the changes in a span.
 pub(in crate::machine::past) fn plan(
-    scene: Scene<'_>,
+    inputs: PlanInputs<'_>,
     span: (Position, Position),
 ) -> Result<Plan, PastError> {
-    let Scene { reader, query, base, present, .. } = scene;
+    let PlanInputs { reader, query, base, present, .. } = inputs;
     let now = present.tree;
     let (selected, directories, command_end) = Default::default();
     let is_mirror = now.mirror().is_some();
@@ -93,7 +93,7 @@ pub(in crate::machine::past) fn plan(
     if query.leases && !is_mirror {
         find_lease_deadlines(reader, selected.values_mut().map(|it| &mut **it), (base, now))?;
     }
-    let mut planner = Planner::new(scene, selected.len());
+    let mut planner = Planner::new(inputs, selected.len());
     for (key, found) in selected {
         let key = key.path();
         if let Some((seen, last)) = query.earlier_plan().zip(found.last)

@@ -6,9 +6,9 @@ use etcd_log::{ClusterId, KeyPath, LeaseId, LogTime, Revision, Ttl, Value};
 use etcd_projections::{Mirror, Position, lease_key};
 use serde::{Deserialize, Serialize};
 
+use super::model::inputs::PlanInputs;
 use super::model::key::KeyTarget;
 use super::model::present::FoundSource;
-use super::model::scene::Scene;
 use crate::machine::past::error::PastError;
 use crate::machine::past::reader::Reader;
 use crate::storage::events::Interest;
@@ -58,16 +58,16 @@ pub struct SourcePlan {
 impl SourcePlan {
     /// Completes changes, which go back to a position.
     pub(super) fn of(
-        scene: Scene<'_>,
+        inputs: PlanInputs<'_>,
         targets: &[KeyTarget],
         at: Position,
     ) -> Result<Option<Self>, PastError> {
-        let tree = scene.present.tree;
+        let tree = inputs.present.tree;
         let Some(mirror) = tree.mirror() else { return Ok(None) };
         let Some(cluster) = mirror.source.cluster else { return Ok(None) };
         let leases = targets.iter().filter_map(|target| target.lease);
         let ended = leases.filter(|id| tree.leases().get(*id).is_none());
-        let ended = last_lifetimes(scene.reader, ended.map(lease_key), (at, scene.base))?;
+        let ended = last_lifetimes(inputs.reader, ended.map(lease_key), (at, inputs.base))?;
         let seconds = |id: LeaseId| {
             let ttl = tree.leases().get(id).map(|lease| lease.ttl);
             ttl.or_else(|| *ended.get(&lease_key(id))?).unwrap_or(Mirror::ASSUMED_TTL).get()
@@ -77,13 +77,13 @@ impl SourcePlan {
             lease: target.lease,
             ttl: target.lease.map(seconds),
         });
-        let found = scene.present.source.map(|keys| keys.source.clone());
+        let found = inputs.present.source.map(|keys| keys.source.clone());
         let diverged = mirror.diverged.is_some() || found.is_some();
         let state = SourceState {
             cluster,
             revision: tree.revision(),
             diverged,
-            time: scene.now,
+            time: inputs.now,
             found,
             unreachable: false,
         };

@@ -16,7 +16,7 @@ use crate::base::util::error_chain::ErrorChain;
 use crate::cluster::peers::{HistoryPart, PeerRefusal, Request};
 use crate::machine::upkeep::context::Context;
 use crate::machine::upkeep::phase::{
-    MissingAttempt, Part, PassExtent, Patience, Setback, Transfer,
+    MissingAttempt, Part, PassExtent, Setback, Transfer, WaitStatus,
 };
 use crate::machine::upkeep::plan::{Fetch, Offers};
 use crate::machine::upkeep::trim::TrimJobs;
@@ -50,9 +50,9 @@ impl<L: LogStorage> Fetcher<L> {
     }
 
     /// Fetches the history before a checkpoint from the leader, or gives up on it.
-    pub(crate) async fn fetch_missing(self, patience: Patience) -> MissingAttempt {
+    pub(crate) async fn fetch_missing(self, waited: WaitStatus) -> MissingAttempt {
         let mut attempt = MissingAttempt::default();
-        if let Err(error) = self.attempt_missing(patience, &mut attempt).await {
+        if let Err(error) = self.attempt_missing(waited, &mut attempt).await {
             attempt.setback = Some(setback(&error));
         }
         attempt
@@ -108,7 +108,7 @@ impl<L: LogStorage> Fetcher<L> {
 
     async fn attempt_missing(
         &self,
-        patience: Patience,
+        waited: WaitStatus,
         attempt: &mut MissingAttempt,
     ) -> Result<(), FetchError> {
         let upkeep = &self.context.upkeep;
@@ -117,11 +117,11 @@ impl<L: LogStorage> Fetcher<L> {
         let (first, last) = filler.missing_range();
         let erasure = upkeep.published.erasures().last();
 
-        let needed = Needed { first, last, erasure, skipped: patience.skipped };
+        let needed = Needed { first, last, erasure, skipped: waited.skipped };
         let (mut offers, silent) = self.offers(Some(needed)).await;
         attempt.silent = silent;
-        offers.is_overdue = patience.is_overdue;
-        offers.is_out_of_space = patience.is_out_of_space;
+        offers.is_overdue = waited.is_overdue;
+        offers.is_out_of_space = waited.is_out_of_space;
         let fetch = self.trim.plan_fetch(offers).await?;
         // The plan must not be one for a later checkpoint.
         if upkeep.log.missing().is_none_or(|missing| missing.index != last) {

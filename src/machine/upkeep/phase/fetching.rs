@@ -15,7 +15,7 @@ use etcd_log::{Index, NodeId, RaftIndex};
 use tokio::time::Instant;
 
 use super::messages::{
-    Effect, Facts, Job, MissingAttempt, Notice, Part, Patience, Setback, Transfer,
+    Effect, Facts, Job, MissingAttempt, Notice, Part, Setback, Transfer, WaitStatus,
 };
 use crate::machine::upkeep::plan::{Fetch, Offers};
 
@@ -127,7 +127,7 @@ impl Fetching {
         if facts.lacks_entries {
             if may_attempt {
                 self.stage = Stage::FetchingMissing;
-                effects.push(Effect::Start(Job::FetchMissing(self.wait.patience(facts))));
+                effects.push(Effect::Start(Job::FetchMissing(self.wait.status(facts))));
             }
             return;
         }
@@ -253,8 +253,8 @@ impl Fetching {
 }
 
 impl WaitForEntries {
-    /// Returns the patience of the next attempt.
-    fn patience(&mut self, facts: &Facts) -> Patience {
+    /// Returns the state of the wait, for the next attempt.
+    fn status(&mut self, facts: &Facts) -> WaitStatus {
         if facts.is_disk_full {
             self.full_since.get_or_insert(facts.now);
         } else {
@@ -264,7 +264,7 @@ impl WaitForEntries {
         let has_lasted =
             |since: Option<Instant>, time| since.is_some_and(|since| facts.now >= since + time);
         let skipped = self.last_source.take();
-        Patience {
+        WaitStatus {
             // The source that is skipped may have all entries, so its turn must come again.
             is_overdue: skipped.is_none() && has_lasted(self.silent_since, MAX_SILENCE),
             is_out_of_space: has_lasted(self.full_since, MAX_SHORTAGE),

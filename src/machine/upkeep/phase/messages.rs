@@ -95,7 +95,7 @@ pub(crate) enum Job {
     /// Take the next step of an erasure.
     Erase(EraseStep),
     /// Fetch the entries before a checkpoint from the leader, or give up on them.
-    FetchMissing(Patience),
+    FetchMissing(WaitStatus),
     /// Ask the other machines what history they have.
     AskForOffers,
     /// Find the next part to fetch from these offers.
@@ -144,7 +144,7 @@ pub(crate) struct PassExtent {
 
 /// How long a fetch of missing entries has waited.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Patience {
+pub(crate) struct WaitStatus {
     /// See [`Offers::is_overdue`].
     pub(crate) is_overdue: bool,
     /// See [`Offers::is_out_of_space`].

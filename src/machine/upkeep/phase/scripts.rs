@@ -245,9 +245,9 @@ fn part(name: &str) -> Result<Option<Part>, Box<dyn Error>> {
 fn describe(effect: &Effect) -> String {
     match effect {
         Effect::Start(Job::PlanFetch(_)) => "start PlanFetch".to_owned(),
-        Effect::Start(Job::FetchMissing(patience)) => {
-            let overdue = if patience.is_overdue { ", without the silent voters" } else { "" };
-            let full = if patience.is_out_of_space { ", may give up" } else { "" };
+        Effect::Start(Job::FetchMissing(waited)) => {
+            let overdue = if waited.is_overdue { ", without the silent voters" } else { "" };
+            let full = if waited.is_out_of_space { ", may give up" } else { "" };
             format!("start FetchMissing{overdue}{full}")
         }
         Effect::Start(Job::Transfer(transfer)) => match transfer {

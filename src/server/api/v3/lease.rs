@@ -10,7 +10,7 @@ use etcd_log::{LeaseId, Ttl};
 use futures_util::{FutureExt as _, StreamExt as _};
 
 use super::kv::{header, header_only};
-use super::lease_schedule::Habits;
+use super::lease_schedule::KeepAlivePattern;
 use super::range::signed;
 use super::range::{KEY_BYTES, ResponseLimits};
 use super::{DEFAULT_TIMEOUT, Reply, cap_timeout, error};
@@ -82,10 +82,10 @@ pub(super) async fn keep_alive(
     requests: Requests<LeaseKeepAliveRequest>,
     responses: ResponseSender<LeaseKeepAliveResponse>,
 ) -> Result<(), Failure> {
-    let habits = Mutex::new(Habits::default());
+    let pattern = Mutex::new(KeepAlivePattern::default());
     let extend = async |request: Result<LeaseKeepAliveRequest, Failure>| {
         let id = request?.id;
-        let is_routine = lock(&habits).note_request(|| client.is_lease_due(lease_id(id)));
+        let is_routine = lock(&pattern).note_request(|| client.is_lease_due(lease_id(id)));
         if let Some(delay) = is_routine.then(|| client.extension_delay(lease_id(id))).flatten() {
             tokio::time::sleep(delay).await;
         }
@@ -93,7 +93,7 @@ pub(super) async fn keep_alive(
             Some(kept) => (kept.revision, seconds(kept.ttl)),
             None => (client.revision(), 0),
         };
-        lock(&habits).note_response();
+        lock(&pattern).note_response();
         Ok::<_, Failure>(LeaseKeepAliveResponse { header: header(&client, revision), id, ttl })
     };
     // Clients send the extensions of all their leases at once, and one batch can have them all.

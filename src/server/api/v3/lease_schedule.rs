@@ -12,14 +12,14 @@ const PAUSE: Duration = Duration::from_millis(200);
 
 /// How a client has used its stream so far.
 #[derive(Default)]
-pub(super) struct Habits {
+pub(super) struct KeepAlivePattern {
     last_response: Option<Instant>,
     unanswered: usize,
     /// Whether it has ever sent a request before it had the response to the last one.
     sends_ahead: bool,
 }
 
-impl Habits {
+impl KeepAlivePattern {
     /// Notes a request, and returns whether it follows a schedule. A stream with many leases has no pauses, so there
     /// `is_due` decides by the age of the lease.
     pub(super) fn note_request(&mut self, is_due: impl FnOnce() -> bool) -> bool {
@@ -44,25 +44,25 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn client_that_waits_for_responses_has_a_schedule_only_after_a_pause() {
         timeout::begin();
-        let mut habits = Habits::default();
+        let mut pattern = KeepAlivePattern::default();
         advance(PAUSE).await;
-        assert!(!habits.note_request(|| true), "the first request, as of KeepAliveOnce");
-        habits.note_response();
-        assert!(!habits.note_request(|| true), "it asks again at once");
-        habits.note_response();
+        assert!(!pattern.note_request(|| true), "the first request, as of KeepAliveOnce");
+        pattern.note_response();
+        assert!(!pattern.note_request(|| true), "it asks again at once");
+        pattern.note_response();
         advance(PAUSE).await;
-        assert!(habits.note_request(|| false));
+        assert!(pattern.note_request(|| false));
     }
 
     #[tokio::test(start_paused = true)]
     async fn client_that_sends_ahead_has_a_schedule_for_the_leases_that_are_due() {
         timeout::begin();
-        let mut habits = Habits::default();
-        assert!(!habits.note_request(|| true));
-        assert!(!habits.note_request(|| true));
-        habits.note_response();
-        habits.note_response();
-        assert!(habits.note_request(|| true));
-        assert!(!habits.note_request(|| false));
+        let mut pattern = KeepAlivePattern::default();
+        assert!(!pattern.note_request(|| true));
+        assert!(!pattern.note_request(|| true));
+        pattern.note_response();
+        pattern.note_response();
+        assert!(pattern.note_request(|| true));
+        assert!(!pattern.note_request(|| false));
     }
 }

@@ -14,7 +14,7 @@ use super::{Current, TICKS_AFTER_REFUSAL, Upkeep};
 use crate::storage::backup::BackupError;
 use crate::storage::backup::listing::Listing;
 use crate::storage::backup::series::StoredSeries;
-use crate::storage::backup::shared::Course;
+use crate::storage::backup::shared::WriterAction;
 use crate::storage::backup::source::bytes_of;
 use crate::storage::backup::task::Place;
 
@@ -107,7 +107,7 @@ impl Upkeep {
 
         if own.last().is_some_and(|file| file.index >= last) && Instant::now() >= self.next_base {
             self.next_base = Instant::now() + self.tick() * TICKS_AFTER_REFUSAL;
-            self.task.shared.redirect(Course::SkipAhead);
+            self.task.shared.redirect(WriterAction::SkipAhead);
         }
         Ok(())
     }

@@ -29,7 +29,7 @@ use super::erase::Remains;
 use super::layout::Series;
 use super::listing::Listing;
 use super::series::StoredSeries;
-use super::shared::{Claim, Course};
+use super::shared::{Claim, WriterAction};
 use super::task::{BackupTask, Continuous, Place};
 use crate::base::retention_types::AgeClock;
 use crate::base::util::blocking::blocking;
@@ -217,7 +217,7 @@ impl Upkeep {
         if is_replaced || listing.last() < copied {
             let why = format!("{} has lost its newest files", series.location);
             shared.facts().checked.unusable = Some(why);
-            shared.redirect(Course::Resume);
+            shared.redirect(WriterAction::Resume);
         }
         if is_replaced || listing.last() < copied || listing.is_empty() {
             self.next_round = Instant::now();
@@ -248,7 +248,7 @@ impl Upkeep {
         let erasures = self.task.source.erasures();
         let is_settled = erasures.files == LogFiles::Uniform;
         if is_settled && self.checker.restorable(&current.listing).is_none() {
-            self.task.shared.redirect(Course::NewSeries);
+            self.task.shared.redirect(WriterAction::NewSeries);
         }
         refilled
     }

@@ -13,7 +13,7 @@ use crate::storage::backup::BackupError;
 use crate::storage::backup::listing::Part;
 use crate::storage::backup::record::Finding;
 use crate::storage::backup::series::Existing;
-use crate::storage::backup::shared::Course;
+use crate::storage::backup::shared::WriterAction;
 use crate::storage::erasure_pass::{LogFiles, Progress};
 
 /// Commands that are written again.
@@ -61,7 +61,7 @@ impl Upkeep {
             self.write_again(current, stretch, &own)?;
             if !stretch.is_part {
                 // It may have taken the place of short parts that the writer is going to join.
-                self.task.shared.redirect(Course::Resume);
+                self.task.shared.redirect(WriterAction::Resume);
             }
             if holes.contains(&stretch) {
                 let location = &current.series.location;

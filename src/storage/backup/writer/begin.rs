@@ -7,7 +7,7 @@ use super::{Boundary, Writer};
 use crate::storage::backup::BackupError;
 use crate::storage::backup::layout::Series;
 use crate::storage::backup::series::StoredSeries;
-use crate::storage::backup::shared::{Claim, Course};
+use crate::storage::backup::shared::{Claim, WriterAction};
 use crate::storage::backup::source::{BackupSource, bytes_of};
 use crate::storage::backup::task::BackupTask;
 use crate::storage::checkpoint::CheckpointFile;
@@ -22,7 +22,7 @@ impl Writer {
         task: &BackupTask,
         name: Series,
         mut series: StoredSeries,
-        course: Course,
+        action: WriterAction,
     ) -> Result<Self, BackupError> {
         let source = &task.source;
         let erasures = source.erasures();
@@ -39,7 +39,7 @@ impl Writer {
         }
 
         let mut checkpoints = source.usable_checkpoints()?;
-        if course == Course::SkipAhead || !has_room_for_history(task, &series, &checkpoints) {
+        if action == WriterAction::SkipAhead || !has_room_for_history(task, &series, &checkpoints) {
             checkpoints.reverse();
         } else if source.log.first() == RaftIndex(0) {
             checkpoints.clear();

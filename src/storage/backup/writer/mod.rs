@@ -13,7 +13,7 @@ use etcd_log::{Index, LogError, RaftIndex, Retain};
 use super::BackupError;
 use super::layout::Series;
 use super::series::{Existing, StoredSeries};
-use super::shared::{Checked, Claim, Course};
+use super::shared::{Checked, Claim, WriterAction};
 use super::source::bytes_of;
 use super::store::BackupUrl;
 use super::task::{BackupStatus, BackupTask, Place};
@@ -48,7 +48,7 @@ impl Writer {
     pub(super) fn open(
         task: &BackupTask,
         url: &BackupUrl,
-        course: Course,
+        action: WriterAction,
     ) -> Result<Self, BackupError> {
         if task.source.log.state().missing.is_some() {
             return Err(BackupError::Missing);
@@ -56,27 +56,27 @@ impl Writer {
         let place = task.place(url, &task.drafts)?;
         let newest = place.own()?.pop().unwrap_or(Series::first_of(task.source.node));
         let series = place.open(newest)?;
-        let why = match (resume::examine(task, &series)?, course) {
+        let why = match (resume::examine(task, &series)?, action) {
             (Found::Nothing, _) => {
                 forget_series(task);
-                return Self::begin(task, newest, series, course);
+                return Self::begin(task, newest, series, action);
             }
             (Found::Ended(why), _) => {
                 forget_series(task);
                 doubt_erasures(&place, newest, why == Ending::OtherHistory)?;
                 why
             }
-            (Found::Prefix(_), Course::NewSeries) => Ending::Damaged,
-            (Found::Prefix(_), Course::SkipAhead) => Ending::NoRoom,
-            (Found::Prefix(prefix), Course::Continue | Course::Resume) => {
+            (Found::Prefix(_), WriterAction::NewSeries) => Ending::Damaged,
+            (Found::Prefix(_), WriterAction::SkipAhead) => Ending::NoRoom,
+            (Found::Prefix(prefix), WriterAction::Continue | WriterAction::Resume) => {
                 return Self::resume(task, newest, series, &prefix);
             }
         };
 
         let name = newest.next(task.source.before().next());
         let next = place.open(name)?;
-        let writer = Self::begin(task, name, next.clone(), course).inspect_err(|_| {
-            if course == Course::SkipAhead {
+        let writer = Self::begin(task, name, next.clone(), action).inspect_err(|_| {
+            if action == WriterAction::SkipAhead {
                 // The previous series goes on once there is room.
                 let _removed = next.remove_all();
             }
@@ -101,7 +101,7 @@ impl Writer {
         let mut facts = task.shared.facts();
         if facts.claim.as_ref() != Some(&claim) {
             // It was meant for the previous series.
-            facts.course = Course::Continue;
+            facts.action = WriterAction::Continue;
         }
         facts.claim = Some(claim);
         facts.copied = end.last;

@@ -14,7 +14,7 @@ use crate::base::util::error_chain::ErrorChain;
 use crate::base::util::lock::lock;
 use crate::base::util::rate_limit::RateLimit;
 use crate::storage::backup::BackupError;
-use crate::storage::backup::shared::Course;
+use crate::storage::backup::shared::WriterAction;
 use crate::storage::backup::store::BackupUrl;
 use crate::storage::backup::task::{BackupStatus, BackupTask, Continuous};
 
@@ -48,7 +48,8 @@ impl BackupTask {
         let until = Instant::now().checked_add(timeout);
         let is_over = || until.is_some_and(|until| Instant::now() >= until);
         let status = loop {
-            match Writer::open(&task, url, Course::Continue).and_then(|mut it| it.catch_up(is_over))
+            match Writer::open(&task, url, WriterAction::Continue)
+                .and_then(|mut it| it.catch_up(is_over))
             {
                 // The log has dropped entries since this attempt began: try again.
                 Err(BackupError::Log(LogError::NoLongerKept { .. })) if !is_over() => {}
@@ -106,8 +107,8 @@ impl BackupTask {
 
     /// Copies all that is committed. Returns the writer for the next round.
     fn round(&self, url: &BackupUrl, previous: Option<Writer>) -> Result<Writer, BackupError> {
-        let course = std::mem::take(&mut self.shared.facts().course);
-        if let Some(mut writer) = previous.filter(|_| course == Course::Continue) {
+        let action = std::mem::take(&mut self.shared.facts().action);
+        if let Some(mut writer) = previous.filter(|_| action == WriterAction::Continue) {
             match writer.catch_up(|| false) {
                 Err(error @ BackupError::Replaced(_)) => tracing::warn!("backup {error}"),
                 // The machine has received a checkpoint, or deleted history.
@@ -115,7 +116,7 @@ impl BackupTask {
                 copied => return copied.map(|_| writer),
             }
         }
-        let mut writer = Writer::open(self, url, course)?;
+        let mut writer = Writer::open(self, url, action)?;
         writer.catch_up(|| false)?;
         Ok(writer)
     }

@@ -5,29 +5,29 @@ use etcd_log::KeyPath;
 
 use crate::base::decode::Metadata;
 use crate::machine::past::error::PastError;
+use crate::machine::past::revert::model::inputs::PlanInputs;
 use crate::machine::past::revert::model::key::Earlier;
-use crate::machine::past::revert::model::scene::Scene;
 use crate::storage::events::Interest;
 
 /// Moves the earlier state of an object back to before its deletion began, if the history has that.
 pub(in crate::machine::past::revert) fn rewind_deletion(
-    scene: Scene<'_>,
+    inputs: PlanInputs<'_>,
     key: &KeyPath,
     earlier: &mut Earlier,
 ) -> Result<(), PastError> {
     let metadata = earlier.state.as_ref().and_then(|state| Metadata::of(&state.value));
     let Some(deleted) = metadata.filter(Metadata::is_terminating) else { return Ok(()) };
-    let mut events = scene.reader.events.before(earlier.position, Interest::Below(key.clone()));
+    let mut events = inputs.reader.events.before(earlier.position, Interest::Below(key.clone()));
     loop {
-        scene.reader.deadline.check()?;
+        inputs.reader.deadline.check()?;
         let chunk = match events.next(1) {
             Ok(Some(chunk)) => chunk,
-            Err(gap) if gap.at.index >= scene.oldest => return Err(gap.into()),
+            Err(gap) if gap.at.index >= inputs.oldest => return Err(gap.into()),
             Ok(None) | Err(_) => return Ok(()),
         };
         let changes = chunk.stored.iter().filter_map(|record| record.change());
         for change in changes.filter(|change| change.event().key == *key) {
-            let before = change.before().filter(|_| change.event().index >= scene.oldest);
+            let before = change.before().filter(|_| change.event().index >= inputs.oldest);
             let metadata = before.as_ref().and_then(|state| Metadata::of(&state.value));
             let Some(same) = metadata.filter(|it| it.uid == deleted.uid) else { return Ok(()) };
             if !same.is_terminating() {

@@ -4,8 +4,8 @@ use etcd_log::{Index, KeyPath, LeaseId, LogTime, RestoreChange, Revision, Ttl, U
 use etcd_projections::{KeyRef, KeyState, Position};
 
 use super::hazard::{Hazard, Warning};
+use super::inputs::PlanInputs;
 use super::query::TtlPolicy;
-use super::scene::Scene;
 use crate::base::util::lock_holder::names_holder;
 use crate::machine::past::diff::NetChange;
 
@@ -90,12 +90,12 @@ impl KeyTarget {
     pub(in crate::machine::past) fn of(
         key: &KeyPath,
         earlier: Earlier,
-        scene: Scene<'_>,
+        inputs: PlanInputs<'_>,
     ) -> Result<Option<Self>, ConflictReason> {
-        let now = scene.present.get(key);
+        let now = inputs.present.get(key);
         let then = earlier.state.as_ref();
         if then.is_some_and(|then| is_place_in_queue(key, then.lease))
-            || (scene.query.only_deleted && now.is_some())
+            || (inputs.query.only_deleted && now.is_some())
         {
             return Ok(None);
         }
@@ -114,7 +114,7 @@ impl KeyTarget {
             is_rewritten: earlier.is_rewritten,
             depth: 0,
         };
-        match deletion.with_state(earlier, now, scene)? {
+        match deletion.with_state(earlier, now, inputs)? {
             Some(_) if now.is_some_and(is_held) => Err(ConflictReason::Held),
             target => Ok(target),
         }
@@ -125,7 +125,7 @@ impl KeyTarget {
         self,
         earlier: Earlier,
         now: Option<KeyRef<'_>>,
-        Scene { query, present, base, .. }: Scene<'_>,
+        PlanInputs { query, present, base, .. }: PlanInputs<'_>,
     ) -> Result<Option<Self>, ConflictReason> {
         let Some(then) = earlier.state else { return Ok(now.and(Some(self))) };
         let deadline = then.deadline.into_iter().chain(earlier.lease_deadline).min();

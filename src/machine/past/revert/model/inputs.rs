@@ -8,7 +8,7 @@ use super::query::RevertQuery;
 use crate::machine::past::reader::Reader;
 
 #[derive(Clone, Copy)]
-pub(in crate::machine::past) struct Scene<'a> {
+pub(in crate::machine::past) struct PlanInputs<'a> {
     pub(in crate::machine::past) reader: &'a Reader,
     pub(in crate::machine::past) query: &'a RevertQuery,
     pub(in crate::machine::past) present: Present<'a>,
