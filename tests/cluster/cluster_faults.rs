@@ -48,7 +48,7 @@ pub(crate) const SMALL: [&str; 6] =
     ["--checkpoint-bytes", "200kB", "--segment-bytes", "128KiB", "-m", "50"];
 
 /// The state that all clients share.
-pub(crate) struct Shared {
+pub(crate) struct ClientsState {
     urls: Vec<String>,
     agent: ureq::Agent,
     clock: AtomicU64,
@@ -63,7 +63,7 @@ pub(crate) struct Shared {
     last_event: AtomicU64,
 }
 
-impl Shared {
+impl ClientsState {
     fn of(cluster: &Cluster) -> Arc<Self> {
         Arc::new(Self {
             urls: cluster.running().map(|server| server.url.clone()).collect(),
@@ -237,7 +237,7 @@ fn to_response(call: &Call, status: u16, body: &str) -> Option<Response> {
 }
 
 /// Writes and reads through one machine. Every other client uses idempotency keys for its writes.
-fn client(shared: &Shared, number: usize) {
+fn client(shared: &ClientsState, number: usize) {
     let at = number % shared.urls.len();
     let mut last = BTreeMap::<&str, String>::new();
     let mut turn = number * 5;
@@ -277,7 +277,7 @@ fn client(shared: &Shared, number: usize) {
 
 /// Watches all keys up to the last event, on one machine after the other, each time from the last
 /// event seen. Returns the events by number.
-fn watch(shared: &Shared) -> BTreeMap<u64, String> {
+fn watch(shared: &ClientsState) -> BTreeMap<u64, String> {
     let (mut seen, mut turn) = (BTreeMap::new(), 0);
     loop {
         let after = seen.keys().next_back().copied().unwrap_or(0);
@@ -318,10 +318,10 @@ fn operations_during_faults_are_linearizable() {
 /// Asserts that the responses are linearizable and the watch is complete.
 pub(crate) fn assert_linearizable_while(
     cluster: &mut Cluster,
-    disturb: impl FnOnce(&mut Cluster, &Shared),
+    disturb: impl FnOnce(&mut Cluster, &ClientsState),
 ) {
-    let shared = Shared::of(cluster);
-    let start = |run: fn(&Shared, usize), number| {
+    let shared = ClientsState::of(cluster);
+    let start = |run: fn(&ClientsState, usize), number| {
         let shared = Arc::clone(&shared);
         thread::spawn(move || run(&shared, number))
     };
@@ -365,7 +365,7 @@ fn check_events(cluster: &Cluster, seen: &[String]) {
 
 /// Checks that every acknowledged write is one event, equal to its response, and that all other
 /// events belong to writes with an unknown outcome.
-fn check_writes(shared: &Shared, seen: &[String]) {
+fn check_writes(shared: &ClientsState, seen: &[String]) {
     let mut events = BTreeMap::<String, usize>::new();
     for line in seen {
         // An event line is the response plus the event number and the time.

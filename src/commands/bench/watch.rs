@@ -131,7 +131,7 @@ pub(super) async fn write(mut worker: Worker, events: Arc<Events>) {
 pub(super) async fn watch(mut worker: Worker, events: Arc<Events>) {
     let mut stop = worker.stop.clone();
     let mut stream = open(&mut worker, &events).await;
-    worker.shared.ready.wait().await;
+    worker.context.ready.wait().await;
     while !stop.is_set() {
         if let Some(lines) = stream {
             let received = receive(lines, &events, &worker);

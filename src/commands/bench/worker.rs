@@ -18,7 +18,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 
 /// What the workers of a thread share.
 #[derive(Clone)]
-pub(super) struct Shared {
+pub(super) struct WorkerContext {
     pub(super) plan: Arc<Plan>,
     /// The number of all workers.
     pub(super) count: usize,
@@ -32,7 +32,7 @@ pub(super) struct Shared {
 pub(super) struct Worker {
     /// Its number. It connects to another machine than the next worker.
     pub(super) number: usize,
-    pub(super) shared: Shared,
+    pub(super) context: WorkerContext,
     pub(super) stop: Stop,
     client: Client,
     requests: Requests,
@@ -43,32 +43,32 @@ pub(super) struct Worker {
 }
 
 impl Worker {
-    pub(super) fn new(number: usize, shared: Shared, stop: Stop) -> Self {
-        let mut client = shared.plan.client.clone();
+    pub(super) fn new(number: usize, context: WorkerContext, stop: Stop) -> Self {
+        let mut client = context.plan.client.clone();
         for _ in 0..number % client.urls().len() {
             client.switch_machine();
         }
-        let requests = Requests::new(&shared.plan, number);
-        Self { number, shared, stop, client, requests, is_connected: false, has_failed: false }
+        let requests = Requests::new(&context.plan, number);
+        Self { number, context, stop, client, requests, is_connected: false, has_failed: false }
     }
 
     pub(super) fn plan(&self) -> &Plan {
-        &self.shared.plan
+        &self.context.plan
     }
 
     pub(super) fn counters(&self) -> MutexGuard<'_, Counters> {
-        lock(&self.shared.counters)
+        lock(&self.context.counters)
     }
 
     /// Connects, and waits until all workers have tried to. Returns the schedule for its requests;
     /// `None` if there are too many open files.
     pub(super) async fn start(&mut self, rate: Option<u32>) -> Option<Schedule> {
         self.connect().await;
-        self.shared.ready.wait().await;
+        self.context.ready.wait().await;
         let failed = |error: &std::io::Error| {
             self.counters().fail(Fault { kind: FaultKind::Connect, why: error.to_string() });
         };
-        Schedule::new(rate, self.number, self.shared.count).inspect_err(failed).ok()
+        Schedule::new(rate, self.number, self.context.count).inspect_err(failed).ok()
     }
 
     /// Sends a request, and returns whether it succeeded. Failures are counted.

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep_until};
 use super::counters::Counters;
 use super::plan::Plan;
 use super::schedule::Stop;
-use super::worker::{Shared, Worker};
+use super::worker::{Worker, WorkerContext};
 use crate::base::util::lock::lock;
 use crate::commands::keys::KeyError;
 
@@ -55,12 +55,16 @@ impl Workers {
             let runtime =
                 Builder::new_current_thread().enable_all().build().map_err(KeyError::Threads)?;
             let (work, runs, stop) = (work.clone(), runs.clone(), Stop(stopped.clone()));
-            let shared =
-                Shared { plan: Arc::clone(plan), count, ready: Arc::clone(&ready), counters };
+            let context = WorkerContext {
+                plan: Arc::clone(plan),
+                count,
+                ready: Arc::clone(&ready),
+                counters,
+            };
             let run = async move {
                 let workers = (thread..count).step_by(thread_count);
                 let workers =
-                    workers.map(|number| Worker::new(number, shared.clone(), stop.clone()));
+                    workers.map(|number| Worker::new(number, context.clone(), stop.clone()));
                 let workers: JoinSet<_> = workers.map(work).collect();
                 workers.join_all().await;
                 drop(runs);

@@ -114,10 +114,10 @@ pub(crate) struct MirrorContext {
 
 /// What a machine with `--mirror` does. Clones share it.
 #[derive(Clone, Debug)]
-pub(crate) struct Recorder(Arc<Shared>);
+pub(crate) struct Recorder(Arc<RecorderState>);
 
 #[derive(Debug)]
-struct Shared {
+struct RecorderState {
     context: MirrorContext,
     tracker: Mutex<Tracker>,
     asker: tokio::sync::Mutex<Asker>,
@@ -136,7 +136,7 @@ impl Deref for Recorder {
 impl Recorder {
     pub(crate) fn new(context: MirrorContext) -> Self {
         let (tracker, asker, comparing) = Default::default();
-        Self(Arc::new(Shared { context, tracker, asker, comparing }))
+        Self(Arc::new(RecorderState { context, tracker, asker, comparing }))
     }
 
     /// Returns the command that makes the cluster a mirror of this source, or updates what it knows of it.

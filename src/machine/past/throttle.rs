@@ -33,11 +33,11 @@ const PAUSE_FACTOR: u32 = 3;
 /// The throttle that all readers share.
 #[derive(Debug)]
 pub(super) struct Throttle {
-    shared: Mutex<Shared>,
+    state: Mutex<ThrottleState>,
 }
 
 #[derive(Debug)]
-struct Shared {
+struct ThrottleState {
     /// The last measurement: when, and the newest index.
     looked: (Instant, Index),
     /// Until when reads are throttled.
@@ -49,8 +49,8 @@ impl Default for Throttle {
     fn default() -> Self {
         let now = Instant::now();
         let pacer = Pacer::new(PAUSE_FACTOR, now);
-        let shared = Shared { looked: (now, Index(u64::MAX)), much_until: now, pacer };
-        Self { shared: Mutex::new(shared) }
+        let state = ThrottleState { looked: (now, Index(u64::MAX)), much_until: now, pacer };
+        Self { state: Mutex::new(state) }
     }
 }
 
@@ -59,18 +59,18 @@ impl Throttle {
     /// `newest` is the index of the last command.
     pub(super) fn rest_after(&self, read: Duration, events: usize, newest: Index) -> Duration {
         let now = Instant::now();
-        let mut shared = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
-        shared.look(now, newest);
-        if shared.much_until <= now {
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        state.look(now, newest);
+        if state.much_until <= now {
             return Duration::ZERO;
         }
         let events = u32::try_from(events).unwrap_or(u32::MAX);
         let work = read + COST_PER_EVENT * events;
-        shared.pacer.pause_after(work, now)
+        state.pacer.pause_after(work, now)
     }
 }
 
-impl Shared {
+impl ThrottleState {
     fn look(&mut self, now: Instant, newest: Index) {
         let (then, index) = self.looked;
         let passed = now - then;

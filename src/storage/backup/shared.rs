@@ -79,7 +79,7 @@ pub(super) struct Facts {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Shared {
+pub(super) struct BackupState {
     facts: Mutex<Facts>,
     /// Makes the writer copy at once.
     pub(super) wake: Notify,
@@ -89,7 +89,7 @@ pub(super) struct Shared {
     pub(super) turn: Mutex<()>,
 }
 
-impl Shared {
+impl BackupState {
     pub(super) fn facts(&self) -> MutexGuard<'_, Facts> {
         lock(&self.facts)
     }

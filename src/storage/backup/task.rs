@@ -16,7 +16,7 @@ use super::mount::Mount;
 use super::part::PartSizes;
 use super::reach_file::ReachFile;
 use super::series::StoredSeries;
-use super::shared::{Checked, Cleanliness, Shared};
+use super::shared::{BackupState, Checked, Cleanliness};
 use super::source::BackupSource;
 use super::store::{BackupStore, BackupUrl};
 use crate::storage::directory::release::Release;
@@ -49,7 +49,7 @@ pub struct BackupTask {
     pub(crate) recipient: Option<Recipient>,
     pub(crate) continuous: Option<Continuous>,
     pub(crate) started: Instant,
-    pub(super) shared: Arc<Shared>,
+    pub(super) shared: Arc<BackupState>,
     pub(super) sizes: PartSizes,
     pub(super) open: Open,
 }

@@ -24,16 +24,16 @@ const LEVEL: i32 = 1;
 /// A handle to the file. Clones share it.
 #[derive(Clone)]
 pub struct ValueFile {
-    shared: Arc<Shared>,
+    state: Arc<ValueFileState>,
 }
 
-struct Shared {
+struct ValueFileState {
     dir: PathBuf,
     disk: DiskSpace,
     open: Mutex<Option<OpenFile>>,
 }
 
-impl Drop for Shared {
+impl Drop for ValueFileState {
     fn drop(&mut self) {
         if let Some(open) = &*lock(&self.open) {
             self.disk.remove_unnamed(open.end);
@@ -52,7 +52,7 @@ struct OpenFile {
 
 /// The place of a value. It is free once this is dropped.
 pub struct Slot {
-    shared: Arc<Shared>,
+    state: Arc<ValueFileState>,
     offset: u64,
     compressed_length: usize,
     length: usize,
@@ -61,7 +61,7 @@ pub struct Slot {
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        if let Some(open) = &mut *lock(&self.shared.open) {
+        if let Some(open) = &mut *lock(&self.state.open) {
             open.free.entry(slot_size(self.compressed_length)).or_default().push(self.offset);
         }
     }
@@ -75,20 +75,20 @@ fn slot_size(length: usize) -> usize {
 impl ValueFile {
     /// Returns a handle to a file that will be in a directory.
     pub fn new(dir: PathBuf, disk: DiskSpace) -> Self {
-        Self { shared: Arc::new(Shared { dir, disk, open: Mutex::default() }) }
+        Self { state: Arc::new(ValueFileState { dir, disk, open: Mutex::default() }) }
     }
 
     fn create(&self) -> io::Result<OpenFile> {
-        fs::create_dir_all(&self.shared.dir)?;
+        fs::create_dir_all(&self.state.dir)?;
         let (file, mut compressor) =
-            (tempfile::tempfile_in(&self.shared.dir)?, Compressor::new(LEVEL)?);
+            (tempfile::tempfile_in(&self.state.dir)?, Compressor::new(LEVEL)?);
         compressor.include_checksum(true)?;
         let decompressor = Decompressor::new()?;
         Ok(OpenFile { file, end: 0, free: BTreeMap::new(), compressor, decompressor })
     }
 
     fn write(&self, value: &Value) -> io::Result<Slot> {
-        let mut guard = lock(&self.shared.open);
+        let mut guard = lock(&self.state.open);
         let open = match &mut *guard {
             Some(open) => open,
             none @ None => none.insert(self.create()?),
@@ -97,26 +97,20 @@ impl ValueFile {
         let size = slot_size(compressed.len());
         let offset = match open.free.get_mut(&size).and_then(Vec::pop) {
             Some(offset) => offset,
-            None if self.shared.disk.has_space_besides_reserve(size as u64) => {
-                self.shared.disk.add_unnamed(size as u64);
+            None if self.state.disk.has_space_besides_reserve(size as u64) => {
+                self.state.disk.add_unnamed(size as u64);
                 open.end += size as u64;
                 open.end - size as u64
             }
             None => return Err(io::ErrorKind::StorageFull.into()),
         };
         open.file.write_all_at(&compressed, offset)?;
-        let (shared, compressed_length) = (Arc::clone(&self.shared), compressed.len());
-        Ok(Slot {
-            shared,
-            offset,
-            compressed_length,
-            length: value.len(),
-            is_text: value.is_text(),
-        })
+        let (state, compressed_length) = (Arc::clone(&self.state), compressed.len());
+        Ok(Slot { state, offset, compressed_length, length: value.len(), is_text: value.is_text() })
     }
 
     fn read(&self, slot: &Slot) -> io::Result<Value> {
-        let mut guard = lock(&self.shared.open);
+        let mut guard = lock(&self.state.open);
         let open = guard.as_mut().expect("a slot is in a file");
         let mut compressed = vec![0; slot.compressed_length];
         open.file.read_exact_at(&mut compressed, slot.offset)?;
@@ -138,11 +132,11 @@ impl ValueStore for ValueFile {
 
     fn store(&self, value: &Value) -> Result<Arc<Slot>, IoError> {
         let written = self.write(value).map(Arc::new);
-        written.map_err(IoError::at("write a temporary file in", &self.shared.dir))
+        written.map_err(IoError::at("write a temporary file in", &self.state.dir))
     }
 
     fn load(&self, slot: &Arc<Slot>) -> Result<Value, IoError> {
-        self.read(slot).map_err(IoError::at("read a temporary file in", &self.shared.dir))
+        self.read(slot).map_err(IoError::at("read a temporary file in", &self.state.dir))
     }
 }
 
@@ -170,7 +164,7 @@ mod tests {
         let (dir, disk) = (tempfile::tempdir().unwrap(), DiskSpace::default());
         let file = ValueFile::new(dir.path().to_owned(), disk.clone());
         let slot = file.store(&"a value that does not compress".into()).unwrap();
-        lock(&file.shared.open).as_ref().unwrap().file.write_all_at(b"#", 15).unwrap();
+        lock(&file.state.open).as_ref().unwrap().file.write_all_at(b"#", 15).unwrap();
         assert!(file.load(&slot).is_err());
         disk.set_free(0);
         assert_eq!(

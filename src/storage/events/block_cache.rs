@@ -39,11 +39,11 @@ type Slot = Arc<OnceLock<Option<Arc<DecodedBlock>>>>;
 /// The decoded blocks.
 #[derive(Debug, Default)]
 pub(super) struct BlockCache {
-    shared: Mutex<Shared>,
+    state: Mutex<CacheState>,
 }
 
 #[derive(Debug, Default)]
-struct Shared {
+struct CacheState {
     blocks: HashMap<EntryId, Cached>,
     whole: Kept,
     outlines: Kept,
@@ -74,16 +74,16 @@ struct Cached {
 impl BlockCache {
     /// Keeps to its pool, and counts there.
     pub(super) fn use_memory(&self, memory: &Memory) {
-        lock(&self.shared).memory = Some(memory.clone());
+        lock(&self.state).memory = Some(memory.clone());
     }
 
     /// Returns whether a block is cached, or being decoded.
     pub(super) fn contains(&self, id: BlockId, caching: Caching) -> bool {
-        lock(&self.shared).find(id, caching).is_some()
+        lock(&self.state).find(id, caching).is_some()
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        lock(&self.shared).blocks.is_empty()
+        lock(&self.state).blocks.is_empty()
     }
 
     /// Returns a block, and decodes it if it is not cached.
@@ -94,18 +94,18 @@ impl BlockCache {
         decode: impl Fn() -> Option<DecodedBlock>,
     ) -> Option<Arc<DecodedBlock>> {
         let (entry, slot) = {
-            let mut shared = lock(&self.shared);
+            let mut state = lock(&self.state);
             // In this order, since an outline is completed without the lock.
-            let pending = shared.pending_outline(id);
-            let entry = shared.find(id, caching).or(pending).unwrap_or((id, caching));
-            (entry, shared.touch(entry))
+            let pending = state.pending_outline(id);
+            let entry = state.find(id, caching).or(pending).unwrap_or((id, caching));
+            (entry, state.touch(entry))
         };
         let fill = || {
             let is_outline = entry.1 == Caching::Outline;
             let block =
                 decode().map(|it| Arc::new(if is_outline { it.into_outline() } else { it }));
             let bytes = block.as_ref().map(|block| block.size());
-            lock(&self.shared).filled(entry, bytes);
+            lock(&self.state).filled(entry, bytes);
             block
         };
         let block = slot.get_or_init(fill).clone()?;
@@ -117,23 +117,23 @@ impl BlockCache {
 
     /// Evicts the blocks that were not used since the last call.
     pub(super) fn evict_unused(&self) {
-        let mut shared = lock(&self.shared);
-        let swept = shared.swept;
-        shared.swept = shared.uses;
-        while let Some((_, id)) = shared.oldest(true).filter(|(used, _)| *used <= swept) {
-            shared.evict(id);
+        let mut state = lock(&self.state);
+        let swept = state.swept;
+        state.swept = state.uses;
+        while let Some((_, id)) = state.oldest(true).filter(|(used, _)| *used <= swept) {
+            state.evict(id);
         }
-        shared.measure();
+        state.measure();
     }
 
     /// Returns the number of blocks that were decoded for the cache.
     #[cfg(test)]
     pub(super) fn misses(&self) -> usize {
-        lock(&self.shared).misses
+        lock(&self.state).misses
     }
 }
 
-impl Shared {
+impl CacheState {
     /// Returns the entry that serves a reader. A whole block serves all, as does an outline that lacks nothing.
     fn find(&self, id: BlockId, caching: Caching) -> Option<EntryId> {
         let is_whole =
@@ -282,7 +282,7 @@ mod tests {
             read(&cache, 100 + offset, Caching::Whole, 1 << 20);
         }
         assert!((0..100).all(|offset| cache.contains((0, offset), Caching::Outline)));
-        lock(&cache.shared).outlines.bytes += MAX_BYTES / 4;
+        lock(&cache.state).outlines.bytes += MAX_BYTES / 4;
         read(&cache, 200, Caching::Whole, 1 << 20);
         assert!(!cache.contains((0, 0), Caching::Outline));
     }
@@ -303,7 +303,7 @@ mod tests {
             thread::scope(|scope| {
                 cache.get((0, 0), Caching::Outline, || {
                     scope.spawn(|| assert_eq!(read(&cache, 0, Caching::Whole, bytes), bytes));
-                    while lock(&cache.shared).uses < 2 {
+                    while lock(&cache.state).uses < 2 {
                         thread::yield_now();
                     }
                     decode(bytes)

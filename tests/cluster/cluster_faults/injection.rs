@@ -5,7 +5,7 @@
 
 use std::time::Instant;
 
-use super::{LONG_TIMEOUT, RECOVERY_TIMEOUT, SHORT_TIMEOUT, Shared, TIMEOUT};
+use super::{ClientsState, LONG_TIMEOUT, RECOVERY_TIMEOUT, SHORT_TIMEOUT, TIMEOUT};
 use crate::support::cluster::Cluster;
 use crate::support::eventually;
 use crate::support::proxy::Cut;
@@ -52,7 +52,7 @@ fn wait_until_healthy(cluster: &Cluster) {
 /// Injects one fault after the other, and waits until the cluster is healthy again.
 pub(crate) fn inject_all(
     cluster: &mut Cluster,
-    shared: &Shared,
+    shared: &ClientsState,
     faults: impl IntoIterator<Item = (Fault, Target)>,
 ) {
     let mut faults = faults.into_iter().peekable();
@@ -63,7 +63,7 @@ pub(crate) fn inject_all(
     wait_until_healthy(cluster);
 }
 
-fn inject(cluster: &mut Cluster, shared: &Shared, (fault, target): (Fault, Target)) {
+fn inject(cluster: &mut Cluster, shared: &ClientsState, (fault, target): (Fault, Target)) {
     wait_until_healthy(cluster);
     let leader = cluster.leader();
     let at = if target == Target::Follower { (leader + 1) % 3 } else { leader };
@@ -83,7 +83,7 @@ fn inject(cluster: &mut Cluster, shared: &Shared, (fault, target): (Fault, Targe
 
 /// Checks that a machine soon acknowledges a write after a fault. Requests begun before may be
 /// lost.
-fn assert_recovers(shared: &Shared, at: usize, after: (Fault, Target)) {
+fn assert_recovers(shared: &ClientsState, at: usize, after: (Fault, Target)) {
     let begun = Instant::now();
     while !shared.write(at, TIMEOUT) {
         assert!(
@@ -118,7 +118,7 @@ fn pause(cluster: &Cluster, at: usize) {
 
 /// Cuts a machine off until another one leads and it reports that it has no majority. Meanwhile it
 /// must serve no read or write, and the other machines must.
-fn isolate(cluster: &Cluster, shared: &Shared, at: usize, cut: Cut) {
+fn isolate(cluster: &Cluster, shared: &ClientsState, at: usize, cut: Cut) {
     let never_responds = || {
         assert!(
             !shared.write(at, SHORT_TIMEOUT),

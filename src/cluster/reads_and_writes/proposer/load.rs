@@ -43,11 +43,11 @@ const ALWAYS_ADMITTED: u64 = 64;
 /// Whether new requests are admitted. Clones share the state.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Load {
-    shared: Arc<Shared>,
+    state: Arc<LoadState>,
 }
 
 #[derive(Debug, Default)]
-struct Shared {
+struct LoadState {
     is_closed: AtomicBool,
     /// The current waiting time in the queue, in milliseconds.
     wait: AtomicU64,
@@ -72,7 +72,7 @@ pub(super) enum BatchSelection {
 
 /// A request in progress.
 #[derive(Debug)]
-pub(super) struct RequestInProgress<'l>(&'l Shared);
+pub(super) struct RequestInProgress<'l>(&'l LoadState);
 
 impl Drop for RequestInProgress<'_> {
     fn drop(&mut self) {
@@ -83,47 +83,47 @@ impl Drop for RequestInProgress<'_> {
 impl Load {
     /// Counts a request that has arrived, until the guard is dropped.
     pub(super) fn begin(&self) -> RequestInProgress<'_> {
-        self.shared.in_progress.fetch_add(1, Ordering::Relaxed);
-        RequestInProgress(&self.shared)
+        self.state.in_progress.fetch_add(1, Ordering::Relaxed);
+        RequestInProgress(&self.state)
     }
 
     /// Returns whether to admit a request with this timeout.
     pub(super) fn admits(&self, is_small: bool, timeout: Duration) -> bool {
-        let wait = if is_small { &self.shared.small_wait } else { &self.shared.wait };
+        let wait = if is_small { &self.state.small_wait } else { &self.state.wait };
         let wait = Duration::from_millis(wait.load(Ordering::Relaxed));
         !self.is_closed() && wait <= timeout && !self.is_crowded()
     }
 
     /// Returns whether there are more requests in progress than can be answered soon.
     fn is_crowded(&self) -> bool {
-        let count = self.shared.in_progress.load(Ordering::Relaxed);
-        let time = self.shared.time_per_request.load(Ordering::Relaxed);
+        let count = self.state.in_progress.load(Ordering::Relaxed);
+        let time = self.state.time_per_request.load(Ordering::Relaxed);
         count > ALWAYS_ADMITTED && Duration::from_nanos(count.saturating_mul(time)) > MAX_DELAY
     }
 
     /// Returns whether the queue is closed.
     pub(super) fn is_closed(&self) -> bool {
-        self.shared.is_closed.load(Ordering::Relaxed)
+        self.state.is_closed.load(Ordering::Relaxed)
     }
 
     /// Updates the time for each request, as a moving average.
     fn note_time_per_request(&self, time: Option<Duration>) {
         let time = time.map_or(0, |time| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX));
-        let before = self.shared.time_per_request.load(Ordering::Relaxed);
+        let before = self.state.time_per_request.load(Ordering::Relaxed);
         let smooth = if before == 0 || time == 0 { time } else { before / 4 * 3 + time / 4 };
-        self.shared.time_per_request.store(smooth, Ordering::Relaxed);
+        self.state.time_per_request.store(smooth, Ordering::Relaxed);
     }
 
     fn note(&self, is_closed: bool, wait: Duration, selection: BatchSelection) {
         // After a large request, the small ones are next.
         let small_wait = if selection == BatchSelection::WithLarge { Duration::ZERO } else { wait };
         self.note_small_wait(small_wait);
-        self.shared.wait.store(millis(wait), Ordering::Relaxed);
-        self.shared.is_closed.store(is_closed, Ordering::Relaxed);
+        self.state.wait.store(millis(wait), Ordering::Relaxed);
+        self.state.is_closed.store(is_closed, Ordering::Relaxed);
     }
 
     fn note_small_wait(&self, wait: Duration) {
-        self.shared.small_wait.store(millis(wait), Ordering::Relaxed);
+        self.state.small_wait.store(millis(wait), Ordering::Relaxed);
     }
 }
 
@@ -177,7 +177,7 @@ impl LoadGauge {
     /// Measures the time for each request of this machine, including the time spent on those of
     /// other machines.
     fn measure(&mut self, now: Instant, took: u32, is_more: bool) {
-        let is_busy = is_more && self.load.shared.in_progress.load(Ordering::Relaxed) > 0;
+        let is_busy = is_more && self.load.state.in_progress.load(Ordering::Relaxed) > 0;
         let before = self.before.filter(|_| is_busy);
         self.before = is_busy.then_some((now, took));
         match before {

@@ -20,19 +20,19 @@ use crate::cluster::reads_and_writes::error::WriteError;
 /// The proposer's side. If it is dropped without a response, the outcome is unknown.
 #[derive(Debug)]
 pub(super) struct QueuedCommand {
-    shared: Arc<Mutex<Shared>>,
+    state: Arc<Mutex<TicketState>>,
     sender: oneshot::Sender<Result<Receipt, WriteError>>,
 }
 
 /// The request's side. Dropping it cancels the command, for example when a client disconnects.
 #[derive(Debug)]
 pub(super) struct QueueTicket {
-    shared: Arc<Mutex<Shared>>,
+    state: Arc<Mutex<TicketState>>,
     receiver: oneshot::Receiver<Result<Receipt, WriteError>>,
 }
 
 #[derive(Debug)]
-struct Shared {
+struct TicketState {
     /// The command and its space in the queue, until it is taken or cancelled.
     pending: Option<(Command, OwnedSemaphorePermit)>,
     /// When the proposer took it.
@@ -41,17 +41,18 @@ struct Shared {
 
 /// Returns both sides of a command that has its space in the queue.
 pub(super) fn share(command: Command, space: OwnedSemaphorePermit) -> (QueuedCommand, QueueTicket) {
-    let shared = Arc::new(Mutex::new(Shared { pending: Some((command, space)), taken_at: None }));
+    let state =
+        Arc::new(Mutex::new(TicketState { pending: Some((command, space)), taken_at: None }));
     let (sender, receiver) = oneshot::channel();
-    (QueuedCommand { shared: Arc::clone(&shared), sender }, QueueTicket { shared, receiver })
+    (QueuedCommand { state: Arc::clone(&state), sender }, QueueTicket { state, receiver })
 }
 
 impl QueuedCommand {
     /// Takes the command to propose it. Returns `None` if it was cancelled.
     pub(super) fn take(&self, now: Instant) -> Option<Command> {
-        let mut shared = lock(&self.shared);
-        let (command, _space) = shared.pending.take()?;
-        shared.taken_at = Some(now);
+        let mut state = lock(&self.state);
+        let (command, _space) = state.pending.take()?;
+        state.taken_at = Some(now);
         Some(command)
     }
 
@@ -70,12 +71,12 @@ impl QueueTicket {
     /// Cancels the command. Returns whether that succeeded: then it was not proposed, and will not
     /// be.
     pub(super) fn cancel(&self) -> bool {
-        lock(&self.shared).pending.take().is_some()
+        lock(&self.state).pending.take().is_some()
     }
 
     /// Returns when the proposer took the command, if it has.
     pub(super) fn taken_at(&self) -> Option<Instant> {
-        lock(&self.shared).taken_at
+        lock(&self.state).taken_at
     }
 }
 

@@ -39,14 +39,14 @@ const RETRY: Duration = Duration::from_mins(1);
 /// The gaps, and the requests that wait for them.
 #[derive(Debug, Default)]
 pub(crate) struct RefillQueue {
-    shared: Mutex<Shared>,
+    state: Mutex<QueueState>,
     /// The number of times that events were stored, or could not be.
     progress: watch::Sender<u64>,
     asked: Notify,
 }
 
 #[derive(Debug, Default)]
-struct Shared {
+struct QueueState {
     /// What requests wait for, in the order in which they came.
     requested: BTreeMap<u64, Cursor>,
     next: u64,
@@ -126,17 +126,17 @@ impl RefillQueue {
     }
 
     fn why_unfillable(&self, requested: Cursor, sources: Sources) -> Option<Unfillable> {
-        let shared = lock(&self.shared);
+        let state = lock(&self.state);
         let mut current =
-            shared.unfillable.iter().filter(|part| part.sources == sources && part.is_current());
+            state.unfillable.iter().filter(|part| part.sources == sources && part.is_current());
         current.find(|part| requested.is_within(&part.range)).map(|part| part.why.clone())
     }
 
     fn want(&self, requested: Cursor) -> WaiterSlot<'_> {
-        let mut shared = lock(&self.shared);
-        let number = shared.next;
-        shared.next += 1;
-        shared.requested.insert(number, requested);
+        let mut state = lock(&self.state);
+        let number = state.next;
+        state.next += 1;
+        state.requested.insert(number, requested);
         self.asked.notify_one();
         WaiterSlot { gaps: self, number }
     }
@@ -148,7 +148,7 @@ impl RefillQueue {
 
     /// Returns whether any request waits for a gap.
     pub(crate) fn is_awaited(&self) -> bool {
-        !lock(&self.shared).requested.is_empty()
+        !lock(&self.state).requested.is_empty()
     }
 
     /// Returns whether requests wait only for other parts, of which one can be filled.
@@ -157,25 +157,25 @@ impl RefillQueue {
             return false;
         }
         let gaps = events.gaps();
-        let shared = lock(&self.shared);
+        let state = lock(&self.state);
         let can_be_filled = |requested: &&Cursor| {
-            let mut unfillable = shared.unfillable.iter().filter(|other| other.is_current());
+            let mut unfillable = state.unfillable.iter().filter(|other| other.is_current());
             gaps.iter().any(|gap| requested.is_within(gap))
                 && unfillable.all(|other| !requested.is_within(&other.range))
         };
-        let mut requested = shared.requested.values().filter(can_be_filled).peekable();
+        let mut requested = state.requested.values().filter(can_be_filled).peekable();
         requested.peek().is_some() && requested.all(|requested| !requested.is_within(part))
     }
 
     /// Returns the part to fill next: the one that a request has waited for longest, or else the
     /// newest.
     pub(crate) fn next(&self, parts: &[MissingPart], sources: Sources) -> Option<MissingPart> {
-        let mut shared = lock(&self.shared);
-        shared.has_retry = false;
-        shared.unfillable.retain(|part| part.sources == sources && part.is_current());
+        let mut state = lock(&self.state);
+        state.has_retry = false;
+        state.unfillable.retain(|part| part.sources == sources && part.is_current());
         let is_fillable =
-            |part: &&MissingPart| shared.unfillable.iter().all(|other| other.range != part.range);
-        let mut awaited = shared.requested.values().filter_map(|requested| {
+            |part: &&MissingPart| state.unfillable.iter().all(|other| other.range != part.range);
+        let mut awaited = state.requested.values().filter_map(|requested| {
             parts.iter().filter(is_fillable).find(|part| requested.is_within(&part.range))
         });
         awaited.next().or_else(|| parts.iter().rfind(is_fillable)).cloned()
@@ -183,9 +183,9 @@ impl RefillQueue {
 
     /// Forgets which parts could not be filled, since the cause may be gone.
     pub(crate) fn retry(&self) {
-        let mut shared = lock(&self.shared);
-        shared.unfillable.clear();
-        shared.has_retry = true;
+        let mut state = lock(&self.state);
+        state.unfillable.clear();
+        state.has_retry = true;
     }
 
     /// Notes that more events are stored.
@@ -200,11 +200,11 @@ impl RefillQueue {
         why: Unfillable,
         sources: Sources,
     ) {
-        let mut shared = lock(&self.shared);
-        if !shared.has_retry {
-            shared.unfillable.push(UnfillablePart { range, why, sources, since: Instant::now() });
+        let mut state = lock(&self.state);
+        if !state.has_retry {
+            state.unfillable.push(UnfillablePart { range, why, sources, since: Instant::now() });
         }
-        drop(shared);
+        drop(state);
         self.note_stored();
     }
 }
@@ -217,7 +217,7 @@ struct WaiterSlot<'g> {
 
 impl Drop for WaiterSlot<'_> {
     fn drop(&mut self) {
-        lock(&self.gaps.shared).requested.remove(&self.number);
+        lock(&self.gaps.state).requested.remove(&self.number);
     }
 }
 

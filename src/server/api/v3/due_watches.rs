@@ -22,8 +22,8 @@ impl DueWatches {
 
     /// Returns what makes a watch due.
     pub(super) fn waker_of(&self, id: i64) -> WatchWaker {
-        let shared = Arc::new(Shared { id, is_due: false.into(), sender: self.sender.clone() });
-        WatchWaker { waker: Arc::clone(&shared).into(), shared }
+        let state = Arc::new(WakerState { id, is_due: false.into(), sender: self.sender.clone() });
+        WatchWaker { waker: Arc::clone(&state).into(), state }
     }
 
     /// Waits until watches are due, and takes at most `max` of them. Cancelling this call loses none.
@@ -36,7 +36,7 @@ impl DueWatches {
 
 /// Makes a watch due.
 pub(super) struct WatchWaker {
-    shared: Arc<Shared>,
+    state: Arc<WakerState>,
     waker: Waker,
 }
 
@@ -48,18 +48,18 @@ impl WatchWaker {
     /// Lets a watch that was taken become due again, and returns the waker that does so.
     pub(super) fn renew(&self) -> &Waker {
         // A swap, so that the watch sees what has preceded the wakes that found it due.
-        self.shared.is_due.swap(false, Ordering::AcqRel);
+        self.state.is_due.swap(false, Ordering::AcqRel);
         &self.waker
     }
 }
 
-struct Shared {
+struct WakerState {
     id: i64,
     is_due: AtomicBool,
     sender: mpsc::UnboundedSender<i64>,
 }
 
-impl Wake for Shared {
+impl Wake for WakerState {
     fn wake(self: Arc<Self>) {
         self.wake_by_ref();
     }
