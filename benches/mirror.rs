@@ -29,11 +29,11 @@ use std::time::{Duration, Instant};
 use bytesize::ByteSize;
 use client::Client;
 use load::{Writes, random_value, runtime, with_load, with_watch};
-use setup::{Mirror, Source};
+use setup::{Mirror, SourceCluster};
 use support::{go, thousands};
 
 /// The name of a part, and what runs it on a new etcd.
-type Part = (&'static str, fn(&Source));
+type Part = (&'static str, fn(&SourceCluster));
 
 const PARTS: [Part; 4] = [("lag", lag), ("cost", cost), ("faults", faults), ("copy", copy)];
 const ROUNDS: usize = 5;
@@ -51,25 +51,25 @@ fn main() {
     let etcd = go::etcd();
     for (name, run) in PARTS {
         if names.is_empty() || names.iter().any(|it| it == name) {
-            run(&Source::start(&etcd));
+            run(&SourceCluster::start(&etcd));
             println!();
         }
     }
 }
 
-fn load_for(source: &Source, seconds: u64) -> Writes {
+fn load_for(source: &SourceCluster, seconds: u64) -> Writes {
     with_load(source.leader_url(), || sleep(Duration::from_secs(seconds)))
 }
 
 /// Starts a mirror, and waits for its first copy.
-fn current_mirror(source: &Source) -> Mirror {
+fn current_mirror(source: &SourceCluster) -> Mirror {
     let mut mirror = source.start_mirror(None);
     mirror.catch_up();
     mirror
 }
 
 /// The time from the response to a put to its event.
-fn lag(source: &Source) {
+fn lag(source: &SourceCluster) {
     println!("| lag of a watch on | median, ms | 99 %, ms | writes | failed | events missed |");
     println!("|---|--:|--:|--:|--:|--:|");
     print_lag("etcd's follower, without a mirror", source, source.watched_url());
@@ -77,7 +77,7 @@ fn lag(source: &Source) {
     print_lag("the mirror", source, &mirror.server.url);
 }
 
-fn print_lag(name: &str, source: &Source, url: &str) {
+fn print_lag(name: &str, source: &SourceCluster, url: &str) {
     let (writes, events) = with_watch(url, || load_for(source, 15));
     let lag = |(revision, acknowledged): &(u64, Instant)| {
         let arrival = events.arrivals.get(revision);
@@ -103,7 +103,7 @@ impl Reader {
         [(Self::Nothing, "nothing"), (Self::Watch, "a plain watch"), (Self::Mirror, "the mirror")];
 
     /// Runs the load, and returns the processor time for each put.
-    fn measure(self, source: &Source) -> Cost {
+    fn measure(self, source: &SourceCluster) -> Cost {
         let mut mirror = matches!(self, Self::Mirror).then(|| current_mirror(source));
         source.wait_until_idle();
         let before = source.watched_time();
@@ -132,7 +132,7 @@ struct Cost {
 }
 
 /// The processor time of the watched member with each reader. Their order changes from round to round.
-fn cost(source: &Source) {
+fn cost(source: &SourceCluster) {
     // The first puts create the keys.
     load_for(source, 5);
     let mut rounds = [[Cost::default(); 3]; ROUNDS];
@@ -153,7 +153,7 @@ fn cost(source: &Source) {
 }
 
 /// The writes of etcd while the mirror is absent, and while it returns. The default backlog lasts for 10 s.
-fn faults(source: &Source) {
+fn faults(source: &SourceCluster) {
     println!("| the mirror | {PHASE_HEADER}");
     let mirror = &mut current_mirror(source);
     phase("follows", source, || {
@@ -181,7 +181,7 @@ fn faults(source: &Source) {
 }
 
 /// Runs an action under the load, and prints its row. The action returns the last cell.
-fn phase(name: &str, source: &Source, action: impl FnOnce() -> String) {
+fn phase(name: &str, source: &SourceCluster, action: impl FnOnce() -> String) {
     let (mut seconds, mut gaps) = (0.0, String::new());
     let Writes { acknowledged, failed, slowest } = with_load(source.leader_url(), || {
         let begun = Instant::now();
@@ -201,7 +201,7 @@ fn gaps_once_current(mirror: &mut Mirror, known: usize) -> String {
 }
 
 /// A first copy and a comparison under the load, with the least memory whose plan has room for the data.
-fn copy(source: &Source) {
+fn copy(source: &SourceCluster) {
     let size = std::env::var("MIRROR_DATA").map_or(ByteSize::gb(2), |it| it.parse().unwrap());
     let keys = fill(source, size.0 / (POD_BYTES * BATCH));
     // A key counts 160 bytes besides its name. The data limit is half of the memory above 192 MiB.
@@ -230,7 +230,7 @@ fn copy(source: &Source) {
 }
 
 /// Writes so many transactions, and returns the number of their keys.
-fn fill(source: &Source, batches: u64) -> u64 {
+fn fill(source: &SourceCluster, batches: u64) -> u64 {
     let pod = |number: u64| (format!("/pods/{number:09}"), random_value(number, POD_BYTES));
     runtime().block_on(async {
         let client = Client::connect(source.leader_url()).await.unwrap();

@@ -22,7 +22,7 @@ const CURRENT: Duration = Duration::from_secs(1);
 /// How long a mirror may take to catch up before the benchmark continues without that.
 const PATIENCE: Duration = Duration::from_mins(10);
 
-pub(crate) struct Source {
+pub(crate) struct SourceCluster {
     cluster: Cluster,
     leader: usize,
     /// The follower that is watched.
@@ -30,7 +30,7 @@ pub(crate) struct Source {
     dir: TempDir,
 }
 
-impl Source {
+impl SourceCluster {
     pub(crate) fn start(etcd: &OsStr) -> Self {
         let dir = TempDir::new().unwrap();
         let cluster = Cluster::of_etcd(etcd, dir.path(), Layout { members: 3, delay: None });

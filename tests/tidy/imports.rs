@@ -32,7 +32,7 @@ struct Import {
 }
 
 /// A file and its imports.
-struct Source<'a> {
+struct SourceFile<'a> {
     path: &'a str,
     text: &'a str,
     module: Vec<String>,
@@ -126,7 +126,7 @@ fn edges(files: &BTreeMap<String, String>) -> Vec<Edge<'_>> {
     let read = files.iter().map(|(path, text)| {
         let module = module(path);
         let imports = Reader::new(&module, &modules).read(&tokens(text));
-        (path.as_str(), Source { path, text, module, imports })
+        (path.as_str(), SourceFile { path, text, module, imports })
     });
     let sources: BTreeMap<_, _> = read.collect();
     let mut edges = Vec::new();
@@ -146,7 +146,7 @@ fn edges(files: &BTreeMap<String, String>) -> Vec<Edge<'_>> {
     edges
 }
 
-impl Source<'_> {
+impl SourceFile<'_> {
     fn is_contents(&self) -> bool {
         self.path.ends_with("mod.rs") || self.path == "lib.rs"
     }
@@ -166,7 +166,7 @@ const MAX_RE_EXPORTS: u32 = 10;
 fn resolve<'a>(
     path: &[String],
     modules: &BTreeMap<Vec<String>, &'a str>,
-    sources: &BTreeMap<&str, Source<'a>>,
+    sources: &BTreeMap<&str, SourceFile<'a>>,
     followed: u32,
 ) -> Option<&'a str> {
     let is_module = |length: &usize| modules.contains_key(&path[..*length]);

@@ -19,7 +19,7 @@ use super::ToolError;
 use super::log_path::LogPath;
 use super::progress::Progress;
 use super::show::{CommitLine, commit_lines};
-use super::source::Source;
+use super::source::OpenedLog;
 use super::style::OutputStyle;
 use super::text::write_json;
 use super::walk::Walk;
@@ -69,7 +69,7 @@ pub fn bisect(
     (json, style): (bool, OutputStyle),
     out: &mut dyn Write,
 ) -> Result<(), ToolError> {
-    let source = Source::open(from)?;
+    let source = OpenedLog::open(from)?;
     let mut search = Bisection { source: &source, condition, checkpoints: 0 };
     let mut walk = search.start()?.shown(Progress::of("bisect", &source));
     let begun = walk.position();
@@ -126,7 +126,7 @@ pub(super) fn write_effort(
 
 /// A binary search over checkpoints.
 struct Bisection<'a> {
-    source: &'a Source,
+    source: &'a OpenedLog,
     condition: &'a Condition,
     checkpoints: u64,
 }

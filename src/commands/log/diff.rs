@@ -18,7 +18,7 @@ use super::ToolError;
 use super::log_path::LogPath;
 use super::mirror_gaps::MirrorGaps;
 use super::progress::Progress;
-use super::source::Source;
+use super::source::OpenedLog;
 use super::span;
 use super::style::OutputStyle;
 use super::text::write_lines;
@@ -52,7 +52,7 @@ pub struct DiffQuery {
 /// If the log cannot be read, if it does not contain both points in time in this order, or if the
 /// output cannot be written.
 pub fn diff(log: &LogPath, query: &DiffQuery, out: &mut dyn Write) -> Result<(), ToolError> {
-    let source = Source::open(log)?;
+    let source = OpenedLog::open(log)?;
     let (from, to) = (source.bound(query.from)?, span::up_to(&source, query.to)?);
     let mut walk = source.walk(1)?.shown(Progress::of("diff", &source));
     walk.check_start(Some(query.from), Some(from))?;

@@ -23,7 +23,7 @@ use super::bisect::write_effort;
 use super::log_path::LogPath;
 use super::progress::Progress;
 use super::show::commit_lines;
-use super::source::Source;
+use super::source::OpenedLog;
 use super::style::OutputStyle;
 use super::text::write_json;
 use super::walk::Walk;
@@ -62,7 +62,7 @@ pub fn first_difference(
     (json, style): (bool, OutputStyle),
     out: &mut dyn Write,
 ) -> Result<(), ToolError> {
-    let sources = [Source::open(logs[0])?, Source::open(logs[1])?];
+    let sources = [OpenedLog::open(logs[0])?, OpenedLog::open(logs[1])?];
     let mut search = DivergenceSearch::of(&sources)?;
     let first_difference = search.search()?;
     if json {
@@ -113,7 +113,7 @@ fn show_next(
 
 /// A binary search over the checkpoints of both logs.
 struct DivergenceSearch<'a> {
-    sources: &'a [Source; 2],
+    sources: &'a [OpenedLog; 2],
     files: [Vec<CheckpointFile>; 2],
     last: [Index; 2],
     /// The last command after which both are known to be equal.
@@ -123,7 +123,7 @@ struct DivergenceSearch<'a> {
 }
 
 impl<'a> DivergenceSearch<'a> {
-    fn of(sources: &'a [Source; 2]) -> Result<Self, ToolError> {
+    fn of(sources: &'a [OpenedLog; 2]) -> Result<Self, ToolError> {
         let files = [sources[0].checkpoints()?, sources[1].checkpoints()?];
         let last = [sources[0].last()?, sources[1].last()?];
         Ok(Self { sources, files, last, same: Index(0), replayed: 0, checkpoints: 0 })

@@ -5,14 +5,14 @@ use etcd_log::{Index, Payload};
 use etcd_projections::{Redaction, Survey};
 
 use super::ToolError;
-use super::source::Source;
+use super::source::OpenedLog;
 use super::walk::Walk;
 use crate::base::util::point_in_time::Bound;
 
 /// Returns the replay that `start` makes, without the values that later erasures cover. Finding those takes another replay,
 /// so `start` may be called twice.
 pub(super) fn hide_erased(
-    source: &Source,
+    source: &OpenedLog,
     start: impl Fn() -> Result<Walk, ToolError>,
 ) -> Result<Walk, ToolError> {
     let mut newest = source.walk_from_newest()?;

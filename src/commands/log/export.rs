@@ -22,7 +22,7 @@ use super::ToolError;
 use super::erased::hide_erased;
 use super::log_path::LogPath;
 use super::progress::Progress;
-use super::source::Source;
+use super::source::OpenedLog;
 use super::span::{self, Span};
 use super::walk::{Read, Walk};
 use crate::base::util::error_chain::ErrorChain;
@@ -58,7 +58,7 @@ fn without_secrets(batch: &Batch) -> Batch {
 /// then lacks the end marker.
 pub fn export(log: &LogPath, export: Export, out: &mut dyn Write) -> Result<(), ToolError> {
     let Export { from, to, with_state, with_secrets } = export;
-    let source = Source::open(log)?;
+    let source = OpenedLog::open(log)?;
     let has_beginning = source.has_beginning()?;
     let from =
         from.filter(|from| !has_beginning || !matches!(from, PointInTime::Index(Index(0 | 1))));
@@ -81,7 +81,7 @@ pub fn export(log: &LogPath, export: Export, out: &mut dyn Write) -> Result<(), 
 
 /// Exports a log from its beginning. Returns the digest at the end.
 fn whole(
-    source: &Source,
+    source: &OpenedLog,
     to: Option<PointInTime>,
     lines: &mut LineWriter<'_>,
 ) -> Result<Digest, ToolError> {
@@ -94,7 +94,7 @@ fn whole(
 
 /// Exports all that a log without its beginning has. Returns the digest at the end, if there is a state to compute it from.
 fn trimmed(
-    source: &Source,
+    source: &OpenedLog,
     to: Option<PointInTime>,
     lines: &mut LineWriter<'_>,
 ) -> Result<Option<Digest>, ToolError> {
@@ -132,7 +132,7 @@ fn trimmed(
 
 /// Exports a part of a log after the state before it. Returns the digest at the end.
 fn part_with_state(
-    source: &Source,
+    source: &OpenedLog,
     (from, to): (Option<PointInTime>, Option<PointInTime>),
     lines: &mut LineWriter<'_>,
 ) -> Result<Digest, ToolError> {
@@ -160,7 +160,7 @@ fn part_with_state(
 
 /// Exports a part of a log without replaying it.
 fn part(
-    source: &Source,
+    source: &OpenedLog,
     (from, to): (Option<PointInTime>, Option<PointInTime>),
     lines: &mut LineWriter<'_>,
 ) -> Result<(), ToolError> {

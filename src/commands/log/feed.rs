@@ -13,7 +13,7 @@ use etcd_projections::{
 use super::erased::hide_erased;
 use super::log_path::LogPath;
 use super::mirror_gaps::MirrorGaps;
-use super::source::Source;
+use super::source::OpenedLog;
 use super::walk::Walk;
 use super::{ToolError, remote};
 use crate::base::util::point_in_time::{Bound, PointInTime, StartPoint};
@@ -45,7 +45,7 @@ impl FeedQuery {
 ///
 /// If the log cannot be read or does not contain the bookmark or the start, or the output cannot be written.
 pub fn feed(from: &LogPath, query: &FeedQuery, out: &mut dyn Write) -> Result<(), ToolError> {
-    let source = Source::open(from)?;
+    let source = OpenedLog::open(from)?;
     let mut lines = FeedWriter::new(query, false, out);
     let mut delivery = Delivery::to(&lines);
     let mut walk = if query.needs_first_state() {
@@ -107,7 +107,7 @@ pub async fn feed_of_cluster(
 }
 
 /// Replays a log up to the first state of a feed.
-fn walk_to_start(source: &Source, start: StartPoint) -> Result<Walk, ToolError> {
+fn walk_to_start(source: &OpenedLog, start: StartPoint) -> Result<Walk, ToolError> {
     match start {
         StartPoint::Beginning | StartPoint::Oldest => hide_erased(source, || source.walk(1)),
         StartPoint::At(point) => hide_erased(source, || walk_to(source, point)),
@@ -120,7 +120,7 @@ fn walk_to_start(source: &Source, start: StartPoint) -> Result<Walk, ToolError> 
     }
 }
 
-fn walk_to(source: &Source, point: PointInTime) -> Result<Walk, ToolError> {
+fn walk_to(source: &OpenedLog, point: PointInTime) -> Result<Walk, ToolError> {
     let bound = source.bound(point)?;
     let mut walk = source.walk_before(bound)?;
     walk.check_start(Some(point), Some(bound))?;
@@ -131,7 +131,7 @@ fn walk_to(source: &Source, point: PointInTime) -> Result<Walk, ToolError> {
 }
 
 /// Begins a replay that is not past a bookmark.
-fn walk_before(source: &Source, after: Bookmark) -> Result<Walk, ToolError> {
+fn walk_before(source: &OpenedLog, after: Bookmark) -> Result<Walk, ToolError> {
     let walk = source.walk_before(Bound::Index(after.position.index))?;
     let oldest = walk.position();
     if oldest > after.position {

@@ -17,7 +17,7 @@ use super::ToolError;
 use super::log_path::LogPath;
 use super::mirror_gaps::MirrorGaps;
 use super::progress::Progress;
-use super::source::Source;
+use super::source::OpenedLog;
 use super::walk::{Read, Walk};
 use crate::base::util::point_in_time::{Bound, PointInTime};
 use crate::base::util::printable::Printable;
@@ -56,7 +56,7 @@ pub fn fork(fork: &Fork, out: &mut dyn Write) -> Result<(), ToolError> {
 
 /// Writes the log of a new machine, and finishes it. Also returns the end of the copied history.
 fn fork_into(mut machine: NewMachine, fork: &Fork) -> Result<(Identity, Position), ToolError> {
-    let source = &Source::open(&fork.from)?;
+    let source = &OpenedLog::open(&fork.from)?;
     if !source.has_beginning()? {
         let (before, _) = source.unfolded()?;
         return Err(ToolError::NoBeginning { oldest: before.next() });
@@ -96,7 +96,7 @@ pub(super) fn copy(
 }
 
 /// Returns the name of the first machine in a log, which may join after the point in time.
-fn first_name(source: &Source) -> Result<Arc<str>, ToolError> {
+fn first_name(source: &OpenedLog) -> Result<Arc<str>, ToolError> {
     for read in source.unfolded()?.1 {
         let Read::Entry { payload: Payload::Batch(batch), .. } = read? else { continue };
         if let Some(name) = joined_name(&batch) {

@@ -10,7 +10,7 @@ use etcd_projections::{KeyChange, TreeEvent};
 use super::ToolError;
 use super::log_path::LogPath;
 use super::progress::Progress;
-use super::source::Source;
+use super::source::OpenedLog;
 use super::span::Span;
 use super::style::OutputStyle;
 use super::text::{write_decoded_event, write_event, write_lines};
@@ -99,7 +99,7 @@ pub fn history(
     query: &HistoryQuery,
     out: &mut dyn Write,
 ) -> Result<bool, ToolError> {
-    let source = Source::open(from)?;
+    let source = OpenedLog::open(from)?;
     let span = Span::of(&source, query.from, query.to)?;
     let walk = source.walk(1)?.shown(Progress::of("history", &source));
     let mut walk = span.walk(walk)?;

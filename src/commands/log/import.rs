@@ -20,7 +20,7 @@ use super::ToolError;
 use super::fork::{Fork, copy, fork};
 use super::log_path::LogPath;
 use super::recorded;
-use super::source::Source;
+use super::source::OpenedLog;
 use super::walk::{Read, Walk};
 use crate::base::util::point_in_time::{Bound, PointInTime};
 use crate::commands::shared::new_cluster::{NewCluster, NewMachine, report_founder};
@@ -94,7 +94,7 @@ fn walk_to_import(import: &Import, dir: &Path) -> Result<(Walk, Option<Bound>), 
     }
 
     let mut reads = recorded.reads;
-    let bound = at.map(|at| Source::Exported(from.clone()).bound(at)).transpose()?;
+    let bound = at.map(|at| OpenedLog::Exported(from.clone()).bound(at)).transpose()?;
     if bound.is_some() {
         // The digest in the end marker is compared only if the whole log is asked for.
         reads = Box::new(reads.filter(|read| !matches!(read, Ok(Read::End(_)))));

@@ -8,7 +8,7 @@ use etcd_projections::KeyTree;
 use super::ToolError;
 use super::log_path::LogPath;
 use super::progress::Progress;
-use super::source::Source;
+use super::source::OpenedLog;
 use crate::commands::shared::key_name::{KeyName, warn_of_keys_outside_root};
 
 /// Returns the key that a command uses, and logs it if that is not the expected one.
@@ -47,7 +47,7 @@ pub fn never_existed(log: &LogPath, key: &KeyPath) -> Result<bool, ToolError> {
 /// Replays a log. Returns for each key whether it, or one below it, ever had a value, and the last
 /// state.
 fn survey(log: &LogPath, keys: &[&KeyPath]) -> Result<(Vec<bool>, KeyTree), ToolError> {
-    let source = Source::open(log)?;
+    let source = OpenedLog::open(log)?;
     let mut walk = source.walk(1)?.shown(Progress::of("find key", &source));
     let mut existed: Vec<_> = keys.iter().map(|key| has_value(walk.state().tree(), key)).collect();
     // The command itself reports damage, if it reads that far.

@@ -5,7 +5,7 @@
 use etcd_projections::{KeyTree, Position, State};
 
 use super::ToolError;
-use super::source::Source;
+use super::source::OpenedLog;
 use crate::base::util::error_chain::ErrorChain;
 use crate::base::util::point_in_time::PointInTime;
 use crate::commands::shared::sentence::sentence;
@@ -22,7 +22,7 @@ impl MirrorGaps {
     }
 
     /// Reads the gaps of a log that has a state. It reads nothing if that shows an ordinary cluster.
-    pub(super) fn of(source: &Source, reached: &State) -> Self {
+    pub(super) fn of(source: &OpenedLog, reached: &State) -> Self {
         let mut gaps = Self(reached.clone());
         // Damage must not keep the tools from the history before it.
         if may_be_mirror(reached.tree())
@@ -36,7 +36,7 @@ impl MirrorGaps {
     }
 
     /// As [`Self::of`], and reads any log to its end. Also returns whether that has succeeded.
-    pub(super) fn with_newest(source: &Source, reached: &State) -> (Self, bool) {
+    pub(super) fn with_newest(source: &OpenedLog, reached: &State) -> (Self, bool) {
         let mut gaps = Self(reached.clone());
         let read = gaps.read_to_end(source, |_| true).inspect_err(|error| {
             let (index, error) = (gaps.0.position().index, ErrorChain(error));
@@ -47,7 +47,7 @@ impl MirrorGaps {
 
     fn read_to_end(
         &mut self,
-        source: &Source,
+        source: &OpenedLog,
         goes_on: fn(&KeyTree) -> bool,
     ) -> Result<(), ToolError> {
         let (mut walk, mut read) = (source.walk_from_newest()?, Ok(true));

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use etcd_log::Index;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-use super::source::Source;
+use super::source::OpenedLog;
 
 /// The delay before a bar appears.
 const BEGINS_AFTER: Duration = Duration::from_millis(500);
@@ -29,7 +29,7 @@ impl Progress {
     }
 
     /// Creates a progress for work on a whole log.
-    pub(super) fn of(what: &'static str, source: &Source) -> Self {
+    pub(super) fn of(what: &'static str, source: &OpenedLog) -> Self {
         let last = source.directory().map_or(Index(0), |opened| opened.log.last_command());
         Self::new(what, last)
     }

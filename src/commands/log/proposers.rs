@@ -7,7 +7,7 @@ use etcd_log::{Command, NodeId, Payload};
 use etcd_projections::State;
 
 use super::ToolError;
-use super::source::Source;
+use super::source::OpenedLog;
 use super::walk::Read;
 
 /// The names of all machines in a log, including those that joined later or have left. A founder
@@ -18,7 +18,7 @@ pub(super) struct Proposers {
 
 impl Proposers {
     /// Collects the machines from the initial state and from the join commands in the log.
-    pub(super) fn of(source: &Source, start: &State) -> Result<Self, ToolError> {
+    pub(super) fn of(source: &OpenedLog, start: &State) -> Result<Self, ToolError> {
         let machines = start.machines().iter();
         let mut names: HashMap<_, _> =
             machines.map(|machine| (machine.node, Arc::clone(&machine.name))).collect();

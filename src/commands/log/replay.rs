@@ -7,7 +7,7 @@ use super::ToolError;
 use super::log_path::LogPath;
 use super::mirror_gaps::MirrorGaps;
 use super::progress::Progress;
-use super::source::Source;
+use super::source::OpenedLog;
 use super::span::report_last;
 use crate::base::util::point_in_time::{Bound, PointInTime};
 use crate::machine::past::LaterFacts;
@@ -19,7 +19,7 @@ use crate::machine::past::LaterFacts;
 /// If the log cannot be read or does not contain the point in time. If it ends before the requested
 /// command, it is replayed to its end, with a warning.
 pub fn replay(from: &LogPath, to: Option<PointInTime>, ring: usize) -> Result<State, ToolError> {
-    let source = Source::open(from)?;
+    let source = OpenedLog::open(from)?;
     let bound = to.map(|to| source.bound(to)).transpose()?;
     let walk = source.walk(ring)?;
     let mut walk = walk.shown(Progress::of("replay", &source));
@@ -75,7 +75,7 @@ impl StateAt {
 
 /// Replays a log up to a point in time that it must contain, or to its end.
 pub(crate) fn state_at(from: &LogPath, at: Option<PointInTime>) -> Result<StateAt, ToolError> {
-    let source = Source::open(from)?;
+    let source = OpenedLog::open(from)?;
     let bound = at.map(|at| source.bound(at)).transpose()?;
     let walk = if at.is_some() { source.walk(1)? } else { source.walk_from_newest()? };
     let mut walk = walk.shown(Progress::of("replay", &source));
@@ -90,7 +90,7 @@ pub(crate) fn state_at(from: &LogPath, at: Option<PointInTime>) -> Result<StateA
 
 /// Replays a log from its newest checkpoint to its end.
 pub(crate) fn newest_state(from: &LogPath) -> Result<State, ToolError> {
-    let source = Source::open(from)?;
+    let source = OpenedLog::open(from)?;
     let mut walk = source.walk_from_newest()?.shown(Progress::of("replay", &source));
     walk.go(None)?;
     Ok(walk.into_state())

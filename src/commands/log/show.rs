@@ -20,7 +20,7 @@ use super::action::Action;
 use super::erased::hide_erased;
 use super::log_path::LogPath;
 use super::proposers::Proposers;
-use super::source::Source;
+use super::source::OpenedLog;
 use super::span::{Span, report_last};
 use super::style::OutputStyle;
 use super::text::{CommandText, EventText, ResultText, write_json};
@@ -96,7 +96,7 @@ impl Selection {
 /// If the log cannot be read, if it does not contain the points in time in their order, if a
 /// proposer is selected but not recorded in the log, or if the output cannot be written.
 pub fn show(from: &LogPath, selection: &Selection, out: &mut dyn Write) -> Result<(), ToolError> {
-    let source = Source::open(from)?;
+    let source = OpenedLog::open(from)?;
     let is_live = source.is_live();
     let selection = &if is_live { selection.relative_to_now() } else { selection.clone() };
     let span = span(&source, selection)?;
@@ -124,7 +124,7 @@ pub fn show(from: &LogPath, selection: &Selection, out: &mut dyn Write) -> Resul
 }
 
 /// Starts the replay of a running machine's log: shortly before the span, and without the values that its API hides.
-fn live_walk(source: &Source, span: &Span) -> Result<Walk, ToolError> {
+fn live_walk(source: &OpenedLog, span: &Span) -> Result<Walk, ToolError> {
     hide_erased(source, || {
         span.from.map_or_else(|| source.walk(1), |from| source.walk_before(from))
     })
@@ -132,7 +132,7 @@ fn live_walk(source: &Source, span: &Span) -> Result<Walk, ToolError> {
 
 /// Returns the span to show. If the log ends before the requested last command, shows it to its
 /// end, with a warning.
-fn span(source: &Source, selection: &Selection) -> Result<Span, ToolError> {
+fn span(source: &OpenedLog, selection: &Selection) -> Result<Span, ToolError> {
     match Span::of(source, selection.from, selection.to) {
         Err(ToolError::NotReached { point: point @ PointInTime::Index(_), newest }) => {
             report_last(point, newest);

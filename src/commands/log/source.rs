@@ -25,12 +25,12 @@ use crate::base::util::point_in_time::{Bound, Fixed, PointInTime};
 use crate::storage::checkpoint::{Checkpoint, CheckpointFile, leads_into, read_position};
 
 /// An opened log.
-pub(super) enum Source {
+pub(super) enum OpenedLog {
     Directory(Box<Opened>),
     Exported(LogPath),
 }
 
-impl Source {
+impl OpenedLog {
     /// Opens a log, and logs warnings about its condition.
     pub(super) fn open(from: &LogPath) -> Result<Self, ToolError> {
         if from.is_exported() {

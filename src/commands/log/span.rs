@@ -15,7 +15,7 @@ use etcd_log::{GapCause, Index, LogTime, Payload, Revision, UserName};
 use etcd_projections::{Position, State};
 
 use super::ToolError;
-use super::source::Source;
+use super::source::OpenedLog;
 use super::walk::{AppliedEntry, Walk, check_end, check_start, report_end};
 use crate::base::util::clock::Clock;
 use crate::base::util::point_in_time::{Bound, Fixed, PointInTime};
@@ -48,7 +48,7 @@ impl Span {
     ///
     /// If the log cannot be read, or ends before the last command of the span.
     pub(super) fn of(
-        source: &Source,
+        source: &OpenedLog,
         from: Option<PointInTime>,
         to: Option<PointInTime>,
     ) -> Result<Self, ToolError> {
@@ -199,7 +199,7 @@ pub(super) fn report_last(point: PointInTime, last: Index) {
 ///
 /// If the log cannot be read, or ends before the requested command.
 pub(super) fn up_to(
-    source: &Source,
+    source: &OpenedLog,
     point: Option<PointInTime>,
 ) -> Result<Option<Bound>, ToolError> {
     let Some(point) = point else { return Ok(None) };

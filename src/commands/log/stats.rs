@@ -22,7 +22,7 @@ use super::action::Action;
 use super::log_path::LogPath;
 use super::progress::Progress;
 use super::show::{CommitLine, commit_lines};
-use super::source::Source;
+use super::source::OpenedLog;
 use super::style::OutputStyle;
 use super::text::write_json;
 use crate::base::util::printable::Printable;
@@ -88,7 +88,7 @@ pub fn stats(
     (json, style): (bool, OutputStyle),
     out: &mut dyn Write,
 ) -> Result<(), ToolError> {
-    let source = Source::open(from)?;
+    let source = OpenedLog::open(from)?;
     let mut walk = source.walk(1)?.shown(Progress::of("stats", &source));
     let mut stats = Stats::default();
     while let Some(step) = walk.next(None)? {

@@ -17,7 +17,7 @@ use super::ToolError;
 use super::log_path::LogPath;
 use super::opened::{Opened, id_of_entry};
 use super::progress::Progress;
-use super::source::Source;
+use super::source::OpenedLog;
 use super::text::write_json;
 use super::walk::Walk;
 use crate::storage::checkpoint::{Checkpoint, CheckpointFile};
@@ -71,9 +71,9 @@ pub fn verify(
     out: &mut dyn Write,
 ) -> Result<(), ToolError> {
     let source = if live && from.path.is_dir() {
-        Source::Directory(Box::new(Opened::open_live(&from.path)?))
+        OpenedLog::Directory(Box::new(Opened::open_live(&from.path)?))
     } else {
-        Source::open(from)?
+        OpenedLog::open(from)?
     };
     let report = verify_source(&source)?;
     if report.index == Index(0) && report.checkpoints.behind == 0 {
@@ -82,7 +82,7 @@ pub fn verify(
     if json { write_json(out, &report) } else { report.write(out) }
 }
 
-fn verify_source(source: &Source) -> Result<Verification, ToolError> {
+fn verify_source(source: &OpenedLog) -> Result<Verification, ToolError> {
     let walk = source.walk(WatchRing::DEFAULT_CAPACITY)?;
     let mut walk = walk.shown(Progress::of("verify", source));
     if let Some(opened) = source.directory() {

@@ -13,7 +13,7 @@ use etcd_projections::Position;
 
 use super::BLOCK_RECORDS;
 use super::record::{Interest, Record};
-use super::store::{EventStore, Source};
+use super::store::{EventStore, RecordLocation};
 
 /// The number of blocks without results after which a reader reports its progress.
 const MAX_BLOCKS: usize = 64;
@@ -145,16 +145,16 @@ impl EventReader {
         let at = self.reached;
         let gap = EventGap { at };
         match self.store.following(at) {
-            (Source::End, _) => return Ok(false),
-            (Source::Nowhere, _) => return Err(gap),
-            (Source::Memory(batch), _) => {
+            (RecordLocation::End, _) => return Ok(false),
+            (RecordLocation::Nowhere, _) => return Err(gap),
+            (RecordLocation::Memory(batch), _) => {
                 let records = batch.records_after(at);
                 let records = &records[..records.len().min(BLOCK_RECORDS)];
                 let stored = records.iter().filter(|stored| self.interest.wants(stored));
                 self.rest = stored.map(|stored| (stored.position, stored.clone())).collect();
                 self.end = records.last().map_or(batch.after, |last| last.position);
             }
-            (Source::File(file, block), limit) => {
+            (RecordLocation::File(file, block), limit) => {
                 let end = block.after.min(limit);
                 let read = self.store.read(&file, &block, &self.interest, at..end).ok_or(gap)?;
                 self.rest = read.into_iter().map(|(_, stored)| (stored.position, stored)).collect();
@@ -168,9 +168,9 @@ impl EventReader {
         let at = self.reached;
         let gap = EventGap { at };
         match self.store.leading_to(at) {
-            Source::End => return Ok(false),
-            Source::Nowhere => return Err(gap),
-            Source::Memory(batch) => {
+            RecordLocation::End => return Ok(false),
+            RecordLocation::Nowhere => return Err(gap),
+            RecordLocation::Memory(batch) => {
                 let records = batch.records();
                 let upto = records.partition_point(|record| record.position <= at);
                 let first = upto.saturating_sub(BLOCK_RECORDS);
@@ -180,7 +180,7 @@ impl EventReader {
                 self.rest = found.map(|at| (before(at), records[at].clone())).collect();
                 self.end = before(first);
             }
-            Source::File(file, block) => {
+            RecordLocation::File(file, block) => {
                 let read = self.store.read(&file, &block, &self.interest, block.before..at);
                 self.rest = read.ok_or(gap)?.into_iter().rev().collect();
                 self.end = block.before;

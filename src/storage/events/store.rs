@@ -68,7 +68,7 @@ pub(super) struct PushResult {
 }
 
 /// The place of the records next to a position.
-pub(super) enum Source {
+pub(super) enum RecordLocation {
     /// In memory.
     Memory(Arc<Batch>),
     /// In a file.
@@ -377,35 +377,35 @@ impl EventStore {
 
     /// Returns the source of the record after a position, and the position up to which files are
     /// used.
-    pub(super) fn following(&self, position: Position) -> (Source, Position) {
+    pub(super) fn following(&self, position: Position) -> (RecordLocation, Position) {
         let (batch, first, newest) = {
             let pending = self.pending();
             (pending.following(position), pending.first(), pending.newest())
         };
         let source = if position >= newest {
-            Source::End
+            RecordLocation::End
         } else if let Some(batch) = batch {
-            Source::Memory(batch)
+            RecordLocation::Memory(batch)
         } else {
             let block = self.files().following(position).filter(|_| position < first);
-            block.map_or(Source::Nowhere, |(file, block)| Source::File(file, block))
+            block.map_or(RecordLocation::Nowhere, |(file, block)| RecordLocation::File(file, block))
         };
         (source, first)
     }
 
     /// Returns the source of the record that ends at a position.
-    pub(super) fn leading_to(&self, position: Position) -> Source {
+    pub(super) fn leading_to(&self, position: Position) -> RecordLocation {
         let (batch, first) = {
             let pending = self.pending();
             (pending.leading_to(position), pending.first())
         };
         if position == Position::default() {
-            Source::End
+            RecordLocation::End
         } else if let Some(batch) = batch {
-            Source::Memory(batch)
+            RecordLocation::Memory(batch)
         } else {
             let block = self.files().leading_to(position).filter(|_| position <= first);
-            block.map_or(Source::Nowhere, |(file, block)| Source::File(file, block))
+            block.map_or(RecordLocation::Nowhere, |(file, block)| RecordLocation::File(file, block))
         }
     }
 

@@ -15,7 +15,7 @@ use super::block_cache::Caching;
 use super::file::EventFile;
 use super::reader::EventGap;
 use super::record::{Record, Written};
-use super::store::{EventStore, Source};
+use super::store::{EventStore, RecordLocation};
 use crate::base::memory::{Hold, Shortage};
 use crate::base::util::stride::Stride;
 
@@ -87,13 +87,13 @@ impl EventStore {
         let mut at = span.start;
         while at < span.end {
             match self.following(at) {
-                (Source::File(file, block), limit) => {
+                (RecordLocation::File(file, block), limit) => {
                     let end = block.after.min(limit).min(span.end);
                     visit(&file, &block, at..end)?;
                     at = end;
                 }
-                (Source::Memory(_) | Source::End, _) => break,
-                (Source::Nowhere, _) => return Err(EventGap { at }.into()),
+                (RecordLocation::Memory(_) | RecordLocation::End, _) => break,
+                (RecordLocation::Nowhere, _) => return Err(EventGap { at }.into()),
             }
         }
         Ok(at)
@@ -109,7 +109,7 @@ impl EventStore {
         let mut at = span.start;
         while at < span.end {
             match self.following(at) {
-                (Source::File(file, place), limit) => {
+                (RecordLocation::File(file, place), limit) => {
                     let end = place.after.min(limit).min(span.end);
                     let bytes = file.raw_length(&place).unwrap_or(0) + place.length as usize;
                     hold.add(bytes)?;
@@ -121,14 +121,14 @@ impl EventStore {
                     hold.forget(bytes);
                     at = end;
                 }
-                (Source::Memory(batch), _) => {
+                (RecordLocation::Memory(batch), _) => {
                     let records = batch.records_after(at).iter();
                     let records = records.take_while(|record| record.position <= span.end);
                     records.filter_map(written).for_each(&mut visit);
                     at = batch.after;
                 }
-                (Source::End, _) => break,
-                (Source::Nowhere, _) => return Err(EventGap { at }.into()),
+                (RecordLocation::End, _) => break,
+                (RecordLocation::Nowhere, _) => return Err(EventGap { at }.into()),
             }
         }
         Ok(())

@@ -15,7 +15,7 @@ use crate::support::require::{ETCD_3_4, require};
 use crate::support::{KillOnDrop, Server, etcd, eventually, program};
 
 /// An etcd that keeps its addresses, and so its ids, also on another data directory.
-pub(crate) struct Source {
+pub(crate) struct SourceEtcd {
     /// The folder of its programs.
     pub(crate) folder: PathBuf,
     pub(crate) dir: PathBuf,
@@ -24,7 +24,7 @@ pub(crate) struct Source {
     pub(crate) process: Option<KillOnDrop>,
 }
 
-impl Source {
+impl SourceEtcd {
     /// Starts it, and waits until it serves.
     pub(crate) fn start(&mut self) {
         let command = program(&self.folder.join("etcd"), &["--bcrypt-cost", "4"]);
@@ -65,7 +65,7 @@ impl Source {
 }
 
 pub(crate) struct Pair {
-    pub(crate) source: Source,
+    pub(crate) source: SourceEtcd,
     pub(crate) mirror: Option<Server>,
     ports: [String; 2],
     /// It has the data directories, `source` and `mirror`.
@@ -86,7 +86,7 @@ impl Pair {
         let (dir, url) = (TempDir::new().unwrap(), format!("http://{}", kept_address()));
         let (folder, peer) = (folder.to_owned(), kept_address());
         let mut source =
-            Source { folder, dir: dir.path().join("source"), url, peer, process: None };
+            SourceEtcd { folder, dir: dir.path().join("source"), url, peer, process: None };
         source.start();
         Self { source, mirror: None, ports: [(); 2].map(|()| kept_port().to_string()), dir }
     }

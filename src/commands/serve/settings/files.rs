@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use super::{Setting, SettingError, Source};
+use super::{Setting, SettingError, SettingSource};
 use crate::base::util::text_file;
 use crate::base::util::yaml_file::{self, Value};
 
@@ -20,7 +20,7 @@ pub(super) fn read_toml(path: &Path) -> Result<Vec<Setting>, SettingError> {
     })?;
     let setting = |(name, value): (String, _)| Setting {
         value: toml_text(&value).map(Into::into),
-        ..Setting::new(Source::Toml, &name, "", &format!("{path}: {name}"))
+        ..Setting::new(SettingSource::Toml, &name, "", &format!("{path}: {name}"))
     };
     Ok(table.into_iter().map(setting).collect())
 }
@@ -71,7 +71,7 @@ pub(super) fn read_yaml(path: &Path) -> Result<Vec<Setting>, SettingError> {
     }
     let setting = |(name, value): (String, Value)| Setting {
         value: value.into_text().map(Into::into),
-        ..Setting::new(Source::Yaml, &name, "", &format!("{name} in {}", path.display()))
+        ..Setting::new(SettingSource::Yaml, &name, "", &format!("{name} in {}", path.display()))
     };
     Ok(named.into_iter().map(setting).collect())
 }

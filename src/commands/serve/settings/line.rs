@@ -9,7 +9,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use clap::Command;
 
 use super::table::{Fate, Kind, Rule, rule};
-use super::{MergedSettings, Setting, SettingError, Source, flag};
+use super::{MergedSettings, Setting, SettingError, SettingSource, flag};
 use crate::commands::flags::scanner::{Flag, Scanner, split_flag};
 
 /// Returns the settings. All words but the flags of etcd are added to the merged line.
@@ -36,7 +36,7 @@ pub(super) fn read(
                 merged.line.push(word.clone());
             } else {
                 let value = value.unwrap_or_default();
-                settings.push(Setting::new(Source::Line, rule.name, value, written));
+                settings.push(Setting::new(SettingSource::Line, rule.name, value, written));
             }
         } else if lacks_a_dash(command, written, attached.is_some()) {
             scanner.take_word();
@@ -85,5 +85,5 @@ fn own_setting(flag: &Flag<'_>) -> Option<Setting> {
     // A short flag wins over the YAML file, so it has no value that could differ from the one there.
     let is_long = flag.written.starts_with("--");
     let value = if is_long { flag.value.unwrap_or_default() } else { OsStr::new("") };
-    Some(Setting::new(Source::Own, name, value, &flag.written))
+    Some(Setting::new(SettingSource::Own, name, value, &flag.written))
 }

@@ -47,7 +47,7 @@ pub(crate) struct MergedSettings {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Source {
+enum SettingSource {
     /// One of this program's own flags, which is on the merged line already.
     Own,
     Line,
@@ -57,7 +57,7 @@ enum Source {
 }
 
 struct Setting {
-    source: Source,
+    source: SettingSource,
     name: String,
     rule: Option<Rule>,
     /// `None` if it has a type that no flag accepts.
@@ -67,7 +67,7 @@ struct Setting {
 }
 
 impl Setting {
-    fn new(source: Source, name: &str, value: impl Into<OsString>, place: &str) -> Self {
+    fn new(source: SettingSource, name: &str, value: impl Into<OsString>, place: &str) -> Self {
         let rule = rule(name);
         let name = rule.map_or(name, |it| it.name).to_owned();
         Self { source, name, rule, value: Some(value.into()), place: place.to_owned() }
@@ -75,8 +75,8 @@ impl Setting {
 
     /// Returns whether it is empty, which etcd takes for its default.
     fn is_unset(&self) -> bool {
-        let may_be_empty =
-            self.source == Source::Yaml || self.rule.is_some_and(|it| it.kind != Kind::Place);
+        let may_be_empty = self.source == SettingSource::Yaml
+            || self.rule.is_some_and(|it| it.kind != Kind::Place);
         may_be_empty && self.value.as_ref().is_some_and(|it| it.is_empty())
     }
 
@@ -117,7 +117,7 @@ pub(crate) fn merge(
     let (variables, of_others): (Vec<_>, Vec<_>) = variables.partition(is_setting);
     let variables = variables
         .into_iter()
-        .map(|it| Setting::new(Source::Variable, &it.flag, it.value, &it.name));
+        .map(|it| Setting::new(SettingSource::Variable, &it.flag, it.value, &it.name));
     let mut variables: Vec<_> = variables.collect();
     let toml = read_file("config", files::read_toml, [&of_line, &variables], &mut merged);
     let mut own = of_line.iter().chain(&variables).chain(toml.iter().flatten());
@@ -176,7 +176,7 @@ struct Merger<'c> {
     command: &'c Command,
     merged: MergedSettings,
     /// The flags that are set, each with its source and value.
-    applied: Vec<(&'c Arg, Source, OsString)>,
+    applied: Vec<(&'c Arg, SettingSource, OsString)>,
     /// The places of ignored settings. Their values may be secret.
     ignored: Vec<String>,
 }
@@ -185,14 +185,14 @@ impl<'c> Merger<'c> {
     fn add_all(&mut self, settings: &[Setting]) {
         for (at, setting) in settings.iter().enumerate() {
             let is_file = matches!(&*setting.name, "config" | "config-file")
-                && matches!(setting.source, Source::Yaml | Source::Toml);
+                && matches!(setting.source, SettingSource::Yaml | SettingSource::Toml);
             let flag = flag(self.command, &setting.name).filter(|_| !is_file);
-            let is_added_up = setting.source == Source::Line
+            let is_added_up = setting.source == SettingSource::Line
                 && flag.is_some_and(|it| matches!(it.get_action(), ArgAction::Append));
             let is_replaced = settings[at + 1..]
                 .iter()
                 .any(|it| (it.source, &it.name) == (setting.source, &setting.name));
-            if is_replaced && !is_added_up && setting.source != Source::Own {
+            if is_replaced && !is_added_up && setting.source != SettingSource::Own {
                 self.merged
                     .warnings
                     .push(format!("{} is given again; the last one applies", setting.place));
@@ -216,12 +216,14 @@ impl<'c> Merger<'c> {
             (Some(flag), ..) => return self.follow(setting, flag),
             (_, Some(Fate::Refused(_)), _) if is_off => {}
             (_, Some(Fate::Refused(remedy)), _) => return Err(format!("not supported ({remedy})")),
-            (_, Some(Fate::Ignored), _) | (_, _, Source::Yaml) => {
+            (_, Some(Fate::Ignored), _) | (_, _, SettingSource::Yaml) => {
                 self.ignored.push(setting.place.clone());
             }
-            (_, _, Source::Toml) => return Err("unknown flag; see etcd --help-all".to_owned()),
+            (_, _, SettingSource::Toml) => {
+                return Err("unknown flag; see etcd --help-all".to_owned());
+            }
             // clap adds the flags for the help and the version itself.
-            (_, _, Source::Line) if !is_off => {
+            (_, _, SettingSource::Line) if !is_off => {
                 self.merged.line.push(format!("--{}", setting.name).into());
             }
             _ => {}
@@ -238,14 +240,14 @@ impl<'c> Merger<'c> {
         let Some(value) = setting.converted(value) else { return Ok(()) };
         let earlier = self.applied.iter().find(|(it, ..)| it.get_id() == flag.get_id());
         match (setting.source, earlier) {
-            (Source::Own, _) => {}
-            (Source::Line, _) | (_, None) => match written(self.command, flag, &value)? {
+            (SettingSource::Own, _) => {}
+            (SettingSource::Line, _) | (_, None) => match written(self.command, flag, &value)? {
                 Some(word) => self.merged.line.push(word),
-                None if setting.source == Source::Line => return Ok(()),
+                None if setting.source == SettingSource::Line => return Ok(()),
                 None => {}
             },
             // etcd would ignore the flag. A short one wins, as do a switch and one with another name.
-            (Source::Yaml, Some((_, Source::Own | Source::Line, given)))
+            (SettingSource::Yaml, Some((_, SettingSource::Own | SettingSource::Line, given)))
                 if !given.is_empty()
                     && *given != value
                     && flag.get_action().takes_values()

@@ -95,7 +95,7 @@ pub struct ChangeCursor<'c> {
 }
 
 /// Where consecutive events are looked up.
-enum Source {
+enum LookupSource {
     Run(RunPart),
     Unindexed(StoredPart, EventSpan),
 }
@@ -128,8 +128,8 @@ impl EventStore {
         let shortage = self.walk(span, &directory, is_cancelled, |source| {
             let mut added = Ok(());
             match source {
-                Source::Run(part) => changed.runs.push(part),
-                Source::Unindexed(part, span) => {
+                LookupSource::Run(part) => changed.runs.push(part),
+                LookupSource::Unindexed(part, span) => {
                     part.visit_changes(span, &range, |key, number, impact| {
                         let Some(impact) = subject.select(key, impact) else { return };
                         added = added.and_then(|()| {
@@ -161,11 +161,12 @@ impl EventStore {
         let found = self.walk(span, &key.directory(), is_cancelled, |source| {
             let mut first = None;
             match source {
-                Source::Run(part) => match MergedCursor::new(&[part], &Bounds::of(FILE, key)) {
+                LookupSource::Run(part) => match MergedCursor::new(&[part], &Bounds::of(FILE, key))
+                {
                     Ok(cursor) => first = cursor.entry().map(|(_, event, effect)| (event, effect)),
                     Err(damaged) => return ControlFlow::Break(Err(self.lookup_failed(&damaged))),
                 },
-                Source::Unindexed(part, span) => {
+                LookupSource::Unindexed(part, span) => {
                     part.visit_changes(span, key, |_, event, impact| {
                         if let Impact::File(effect, _) = impact {
                             first.get_or_insert((event, effect));
@@ -185,7 +186,7 @@ impl EventStore {
         mut span: EventSpan,
         directory: &KeyPath,
         is_cancelled: impl Fn() -> bool,
-        mut visit: impl FnMut(Source) -> ControlFlow<T>,
+        mut visit: impl FnMut(LookupSource) -> ControlFlow<T>,
     ) -> Result<Option<T>, LookupError> {
         // Like the files, the runs are used only up to the first pending record.
         let compared = self.pending().first().event.min(span.upto);
@@ -200,7 +201,7 @@ impl EventStore {
             let (source, upto) = match runs.peek() {
                 Some(run) if run.span.after <= after => {
                     let upto = run.span.upto.min(compared);
-                    (Source::Run((Arc::clone(run), EventSpan { after, upto })), upto)
+                    (LookupSource::Run((Arc::clone(run), EventSpan { after, upto })), upto)
                 }
                 next => {
                     let end = next.map_or(span.upto, |run| run.span.after.min(span.upto));
@@ -211,7 +212,7 @@ impl EventStore {
                     let part = self.part_with(after.next(), Caching::Outline);
                     let part = part.ok_or(LookupError::NotStored)?;
                     let upto = part.last_event().min(end);
-                    (Source::Unindexed(part, EventSpan { after, upto }), upto)
+                    (LookupSource::Unindexed(part, EventSpan { after, upto }), upto)
                 }
             };
             if let ControlFlow::Break(found) = visit(source) {
