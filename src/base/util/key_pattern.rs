@@ -19,13 +19,13 @@ use memchr::memmem;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyPattern {
     text: String,
-    parts: Vec<Part>,
+    parts: Vec<PatternPart>,
     root: KeyPath,
 }
 
 /// What a pattern has between two slashes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Part {
+enum PatternPart {
     /// Any number of parts.
     Any,
     /// One part: the texts around its stars.
@@ -67,13 +67,13 @@ impl KeyPattern {
         let mut retry = None;
         loop {
             let part = parts.next();
-            if part == Some(&Part::Any) {
+            if part == Some(&PatternPart::Any) {
                 retry = Some((parts.clone(), names.clone()));
                 continue;
             }
             match (part, names.next(), &mut retry) {
                 (part, None, _) => return part.is_none(),
-                (Some(Part::One(texts)), Some(name), _) if matches_name(texts, name) => {}
+                (Some(PatternPart::One(texts)), Some(name), _) if matches_name(texts, name) => {}
                 (_, _, None) => return false,
                 (_, _, Some(retry)) => {
                     retry.1.next();
@@ -102,16 +102,16 @@ impl FromStr for KeyPattern {
         KeyPath::exact(text).map_err(|_| InvalidPattern)?;
         let bytes = unescape_key(text);
         let mut parts = bytes.split(|it| *it == b'/').map(part).collect::<Result<Vec<_>, _>>()?;
-        if parts.last() == Some(&Part::Any) {
+        if parts.last() == Some(&PatternPart::Any) {
             parts.push(part(b"*")?);
         }
         Ok(Self { text: text.to_owned(), root: root(&parts), parts })
     }
 }
 
-fn part(written: &[u8]) -> Result<Part, InvalidPattern> {
+fn part(written: &[u8]) -> Result<PatternPart, InvalidPattern> {
     if written == b"**" {
-        return Ok(Part::Any);
+        return Ok(PatternPart::Any);
     }
     let (mut texts, mut text, mut bytes) = (Vec::new(), Vec::new(), written.iter());
     while let Some(byte) = bytes.next() {
@@ -125,14 +125,14 @@ fn part(written: &[u8]) -> Result<Part, InvalidPattern> {
         }
     }
     texts.push(text);
-    Ok(Part::One(texts))
+    Ok(PatternPart::One(texts))
 }
 
 /// Returns the directory before the first star; the key itself if there is none.
-fn root(parts: &[Part]) -> KeyPath {
+fn root(parts: &[PatternPart]) -> KeyPath {
     let plain = parts.iter().map_while(|part| match part {
-        Part::One(texts) if texts.len() == 1 => Some(&*texts[0]),
-        Part::One(_) | Part::Any => None,
+        PatternPart::One(texts) if texts.len() == 1 => Some(&*texts[0]),
+        PatternPart::One(_) | PatternPart::Any => None,
     });
     let mut names: Vec<_> = plain.collect();
     let root = if names.len() == parts.len() {

@@ -357,7 +357,9 @@ mod tests {
     use super::*;
     use crate::base::util::timeout;
     use crate::cluster::peers::testing::{Respond, peers_with};
-    use crate::cluster::peers::{CallError, Conversation, Part, PeerRefusal, Request, Response};
+    use crate::cluster::peers::{
+        CallError, Conversation, PeerRefusal, Request, Response, ResponsePart,
+    };
 
     /// A machine that receives every checkpoint that it is offered.
     #[derive(Clone, Debug)]
@@ -419,7 +421,7 @@ mod tests {
         let dir = TempDir::new().unwrap();
         let receiver = Receiver::new(&dir);
         let mut conversation = offer(&receiver, 10).await;
-        assert!(matches!(conversation.next().await, Ok(Part::Piece(_))));
+        assert!(matches!(conversation.next().await, Ok(ResponsePart::Piece(_))));
         conversation.send_piece(b"ten bytes.").await.unwrap();
         conversation.send_piece(b"!").await.unwrap();
         let longer = "it is longer than the announced 10 bytes";
@@ -437,7 +439,7 @@ mod tests {
         let checkpoints = IncomingCheckpoints::new(store, disk);
         let receiver = Receiver { checkpoints, done: Arc::default() };
         let mut conversation = offer(&receiver, 0).await;
-        assert!(matches!(conversation.next().await, Ok(Part::Piece(_))));
+        assert!(matches!(conversation.next().await, Ok(ResponsePart::Piece(_))));
         conversation.send_piece(b"").await.unwrap();
         let no_room = PeerRefusal::Impossible("not enough disk space".to_owned());
         assert_eq!(refusal(&mut conversation).await, no_room);
@@ -452,7 +454,7 @@ mod tests {
             let dir = TempDir::new().unwrap();
             let receiver = Receiver::new(&dir);
             let mut conversation = offer(&receiver, bytes).await;
-            assert!(matches!(conversation.next().await, Ok(Part::Piece(_))));
+            assert!(matches!(conversation.next().await, Ok(ResponsePart::Piece(_))));
             let begun = Instant::now();
             while conversation.send_piece(piece).await.is_ok()
                 && begun.elapsed() < 3 * PIECE_TIMEOUT
@@ -472,13 +474,13 @@ mod tests {
         let dir = TempDir::new().unwrap();
         let receiver = Receiver::new(&dir);
         let mut before = offer_in(Term(3), &receiver, 10).await;
-        assert!(matches!(before.next().await, Ok(Part::Piece(_))));
+        assert!(matches!(before.next().await, Ok(ResponsePart::Piece(_))));
         let mut same = offer_in(Term(3), &receiver, 10).await;
         assert_eq!(refusal(&mut same).await, PeerRefusal::NotReady);
         let mut earlier = offer_in(Term(2), &receiver, 10).await;
         assert_eq!(refusal(&mut earlier).await, PeerRefusal::NotReady);
         let mut later = offer_in(Term(4), &receiver, 10).await;
-        assert!(matches!(later.next().await, Ok(Part::Piece(_))));
+        assert!(matches!(later.next().await, Ok(ResponsePart::Piece(_))));
         assert_eq!(refusal(&mut before).await, PeerRefusal::NotReady);
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1, "its file is gone");
     }
@@ -490,11 +492,11 @@ mod tests {
         let dir = TempDir::new().unwrap();
         let receiver = Receiver::new(&dir);
         let mut stalled = offer(&receiver, 10).await;
-        assert!(matches!(stalled.next().await, Ok(Part::Piece(_))));
+        assert!(matches!(stalled.next().await, Ok(ResponsePart::Piece(_))));
         tokio::time::sleep(2 * STALL).await;
         assert_eq!(refusal(&mut offer(&receiver, 10).await).await, PeerRefusal::NotReady);
         assert_eq!(refusal(&mut stalled).await, PeerRefusal::NotReady);
-        assert!(matches!(offer(&receiver, 10).await.next().await, Ok(Part::Piece(_))));
+        assert!(matches!(offer(&receiver, 10).await.next().await, Ok(ResponsePart::Piece(_))));
     }
 
     #[tokio::test(start_paused = true)]
@@ -503,7 +505,7 @@ mod tests {
         let dir = TempDir::new().unwrap();
         let receiver = Receiver::new(&dir);
         let mut first = offer(&receiver, 10).await;
-        assert!(matches!(first.next().await, Ok(Part::Piece(_))));
+        assert!(matches!(first.next().await, Ok(ResponsePart::Piece(_))));
         let mut second = offer(&receiver, 10).await;
         assert_eq!(refusal(&mut second).await, PeerRefusal::NotReady);
         receiver.done.notified().await;
@@ -511,6 +513,6 @@ mod tests {
         drop(first);
         receiver.done.notified().await;
         let mut third = offer(&receiver, 10).await;
-        assert!(matches!(third.next().await, Ok(Part::Piece(_))));
+        assert!(matches!(third.next().await, Ok(ResponsePart::Piece(_))));
     }
 }

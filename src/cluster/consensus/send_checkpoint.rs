@@ -12,7 +12,7 @@ use super::message_validation::{Implausible, check_response_vote};
 use super::types::SnapshotData;
 use crate::base::util::blocking::blocking;
 use crate::cluster::peers::{
-    CallError, Conversation, Part, ProgressTimeout, Request, Response, transfer_time,
+    CallError, Conversation, ProgressTimeout, Request, Response, ResponsePart, transfer_time,
 };
 
 /// The size of one piece of a checkpoint.
@@ -58,7 +58,9 @@ impl Connection {
         let response_timeout = self.network.timing.for_links(RESPONSE_TIMEOUT);
         let peers = &self.network.peers;
         let mut conversation = peers.open_stream(self.target, &request, PIECE_TIMEOUT).await?;
-        if let Part::Response(response) = next_within(response_timeout, &mut conversation).await? {
+        if let ResponsePart::Response(response) =
+            next_within(response_timeout, &mut conversation).await?
+        {
             return installed(vote, &conversation, &response);
         }
         loop {
@@ -79,8 +81,10 @@ impl Connection {
             let next = installing.wait(next).await;
             match next.map_err(|_| conversation.timed_out())?.map_err(SendError::NotInstalled)? {
                 // A progress signal: the other machine is still verifying or installing it.
-                Part::Piece(_) => {}
-                Part::Response(response) => return installed(vote, &conversation, &response),
+                ResponsePart::Piece(_) => {}
+                ResponsePart::Response(response) => {
+                    return installed(vote, &conversation, &response);
+                }
             }
         }
     }
@@ -89,7 +93,7 @@ impl Connection {
 async fn next_within(
     timeout: Duration,
     conversation: &mut Conversation,
-) -> Result<Part, CallError> {
+) -> Result<ResponsePart, CallError> {
     let next = tokio::time::timeout(timeout, conversation.next()).await;
     next.map_err(|_| conversation.timed_out())?
 }

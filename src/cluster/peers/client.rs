@@ -17,7 +17,7 @@ use futures_util::FutureExt as _;
 use tokio::io::AsyncReadExt as _;
 use tokio::time::Instant;
 
-use super::conversation::{Conversation, Part};
+use super::conversation::{Conversation, ResponsePart};
 use super::encoding;
 use super::error::CallError;
 use super::frame::{Envelope, FrameKind};
@@ -250,7 +250,7 @@ impl Peers {
         let busy = ProgressTimeout::begin(BUSY_TIMEOUT);
         conversation.timeout = KEEP_ALIVE_TIMEOUT.max(self.min_timeout);
         loop {
-            if let Part::Response(response) = part {
+            if let ResponsePart::Response(response) = part {
                 return Ok(response);
             }
             if !matches!(request, Request::Append { .. }) {

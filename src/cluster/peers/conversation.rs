@@ -48,7 +48,7 @@ impl Conversation {
     /// # Errors
     ///
     /// If the connection breaks, or the request is refused.
-    pub async fn next(&mut self) -> Result<Part, CallError> {
+    pub async fn next(&mut self) -> Result<ResponsePart, CallError> {
         let Frame { kind, envelope, body } = self.receive().await?;
         let is_from_another = self.envelope.to != NodeId::NONE && envelope.from != self.envelope.to;
         let instead = || self.invalid(&format!("machine {} responded instead", envelope.from));
@@ -65,11 +65,11 @@ impl Conversation {
                 Err(CallError::Refused { to: Arc::clone(&self.to), refusal })
             }
             _ if is_from_another => Err(instead()),
-            FrameKind::Piece => Ok(Part::Piece(body)),
+            FrameKind::Piece => Ok(ResponsePart::Piece(body)),
             FrameKind::Response => {
                 self.envelope.to = envelope.from;
                 encoding::decode_response(&body)
-                    .map(Part::Response)
+                    .map(ResponsePart::Response)
                     .map_err(|what| self.invalid(&what))
             }
             FrameKind::Request | FrameKind::End => {
@@ -85,8 +85,8 @@ impl Conversation {
     /// As [`Self::next`], and if the response is streamed.
     pub async fn response(&mut self) -> Result<Response, CallError> {
         match self.next().await? {
-            Part::Response(response) => Ok(response),
-            Part::Piece(_) => Err(self.unexpected_stream()),
+            ResponsePart::Response(response) => Ok(response),
+            ResponsePart::Piece(_) => Err(self.unexpected_stream()),
         }
     }
 
@@ -131,7 +131,7 @@ impl fmt::Debug for Conversation {
 
 /// A received part of a response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Part {
+pub enum ResponsePart {
     /// A piece; more follow.
     Piece(Bytes),
     /// The response, or the end of a streamed one.

@@ -37,7 +37,7 @@ mod transfer;
 pub use client::Peers;
 pub(crate) use client::is_from_expected;
 pub use connection_slots::{ConnectionSlot, ConnectionSlots};
-pub use conversation::{Conversation, Part};
+pub use conversation::{Conversation, ResponsePart};
 pub use details::{Details, ErasureStatus, history_lost_with};
 pub use encoding::{decode_entries, encode_entries, split_entries};
 pub(crate) use encoding::{decode_vote, encode_vote};

@@ -58,8 +58,8 @@ const FOREIGN_FLAGS: &[ForeignFlag] = &[
 pub(crate) fn without_global_flags(line: &[OsString]) -> Vec<&OsStr> {
     let foreign = FOREIGN_FLAGS.iter().map(|flag| definition(flag.name, flag.has_value));
     let etcdctl = global_flags().args(foreign);
-    let others = Scanner::new(&etcdctl, line).filter(|part| part.flags().is_empty());
-    others.map(|part| line[part.place].as_os_str()).collect()
+    let others = Scanner::new(&etcdctl, line).filter(|argument| argument.flags().is_empty());
+    others.map(|argument| line[argument.place].as_os_str()).collect()
 }
 
 /// Returns the flag that a word names, with or without `=VALUE`.

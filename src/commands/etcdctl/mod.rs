@@ -78,11 +78,11 @@ pub(super) fn move_global_flags(mut command: &Command, line: Vec<OsString>) -> V
     let mut names: Vec<_> = line.first().cloned().into_iter().collect();
     let mut flags = Vec::new();
     while command.has_subcommands() {
-        let Some(part) = scanner.next() else { return line };
-        let word = &part.words[0];
+        let Some(argument) = scanner.next() else { return line };
+        let word = &argument.words[0];
         if let Some(flag) = global_flag(word) {
             flags.push(flag);
-            flags.extend_from_slice(&part.words[1..]);
+            flags.extend_from_slice(&argument.words[1..]);
         } else if let Some(below) = command.find_subcommand(word) {
             names.push(word.clone());
             command = below;

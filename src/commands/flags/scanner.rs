@@ -1,4 +1,4 @@
-//! Splits a command line into its parts before clap parses it, by the definitions of clap.
+//! Splits a command line into its arguments before clap parses it, by the definitions of clap.
 //!
 //! ```text
 //! etcd watch -u a:1 /app --exec report --json
@@ -14,7 +14,7 @@ use std::os::unix::ffi::OsStrExt as _;
 
 use clap::{Arg, Command};
 
-/// The parts of a command line, after the name of the program.
+/// The arguments of a command line, after the name of the program.
 pub(crate) struct Scanner<'a> {
     /// The last subcommand so far, or the program.
     command: &'a Command,
@@ -25,7 +25,7 @@ pub(crate) struct Scanner<'a> {
 }
 
 /// A word, with those after it that are its values.
-pub(crate) struct Part<'a> {
+pub(crate) struct Argument<'a> {
     pub(crate) kind: Kind<'a>,
     /// The position of its first word on the line.
     pub(crate) place: usize,
@@ -33,7 +33,7 @@ pub(crate) struct Part<'a> {
     pub(crate) words: &'a [OsString],
 }
 
-/// What a part is.
+/// What an argument is.
 pub(crate) enum Kind<'a> {
     Subcommand(&'a Command),
     /// A long flag, or the short ones of one word.
@@ -144,17 +144,17 @@ impl<'a> Scanner<'a> {
 }
 
 impl<'a> Iterator for Scanner<'a> {
-    type Item = Part<'a>;
+    type Item = Argument<'a>;
 
-    fn next(&mut self) -> Option<Part<'a>> {
+    fn next(&mut self) -> Option<Argument<'a>> {
         let place = self.place;
         let word = self.take_word()?;
         let kind = self.read(word);
-        Some(Part { kind, place, words: &self.line[place..self.place] })
+        Some(Argument { kind, place, words: &self.line[place..self.place] })
     }
 }
 
-impl<'a> Part<'a> {
+impl<'a> Argument<'a> {
     /// Returns its flags; none if it is of another kind.
     pub(crate) fn flags(&self) -> &[Flag<'a>] {
         match &self.kind {

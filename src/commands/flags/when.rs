@@ -186,8 +186,10 @@ fn either([earlier, later]: &[DateTime<FixedOffset>; 2]) -> String {
 /// Joins a day and a time that follow a flag without quotes: `--at 2026-12-26 02:00`. Otherwise the time
 /// would be taken for a key.
 pub(crate) fn join_day_and_time(command: &Command, mut line: Vec<OsString>) -> Vec<OsString> {
-    let days = Scanner::new(command, &line).filter(|part| part.flags().iter().any(has_only_day));
-    let places_after_days: Vec<_> = days.map(|part| part.place + part.words.len()).collect();
+    let days =
+        Scanner::new(command, &line).filter(|argument| argument.flags().iter().any(has_only_day));
+    let places_after_days: Vec<_> =
+        days.map(|argument| argument.place + argument.words.len()).collect();
     // From the end, so that the other places stay valid.
     for place in places_after_days.into_iter().rev() {
         let word = line.get(place).and_then(|word| word.to_str());

@@ -103,7 +103,7 @@ impl ReadLimits {
 
 /// Consecutive events below a prefix: as the v1 API has them, or as complete changes.
 #[derive(Debug)]
-pub(super) struct Part {
+pub(super) struct EventPart {
     pub(super) events: Vec<Arc<TreeEvent>>,
     pub(super) changes: Vec<KeyChange>,
     /// The position up to which there are no others. Index and time are 0 if they are not known.
@@ -112,7 +112,7 @@ pub(super) struct Part {
     room: Room,
 }
 
-impl Part {
+impl EventPart {
     pub(super) fn new(events: Vec<Arc<TreeEvent>>, reached: Position, limits: &ReadLimits) -> Self {
         let bytes = events.iter().map(|event| event.size()).sum();
         let (size, room) = (limits.count(bytes), Room::default());
@@ -179,7 +179,7 @@ impl EventSource {
 
     /// As [`Self::next`], with room for a large event, which comes alone. Several events get none: a client that
     /// does not take the first would keep it for ever. A watch of changes holds several parts, so it has its own.
-    async fn next_with_room(&mut self, cursor: Cursor) -> Result<Part, WatchError> {
+    async fn next_with_room(&mut self, cursor: Cursor) -> Result<EventPart, WatchError> {
         let (reached, mut room) = (self.reached, Room::default());
         loop {
             let mut part = self.next(cursor).await?;
@@ -198,7 +198,7 @@ impl EventSource {
     }
 
     /// Removes the events that precede the first index.
-    async fn skip_to_first_index(&mut self, part: &mut Part) {
+    async fn skip_to_first_index(&mut self, part: &mut EventPart) {
         let first_index = self.first_index;
         let FirstIndex::Awaited(awaited) = first_index else {
             part.events.retain(|event| first_index.admits(event));
@@ -222,7 +222,7 @@ impl EventSource {
     }
 
     /// Returns the next part from the cursor on, waiting for it if necessary.
-    async fn next(&mut self, cursor: Cursor) -> Result<Part, WatchError> {
+    async fn next(&mut self, cursor: Cursor) -> Result<EventPart, WatchError> {
         loop {
             if let Some(part) = self.next_stored(cursor).await {
                 return Ok(part);
@@ -273,7 +273,7 @@ impl EventSource {
     }
 
     /// Returns the next part from this machine's store; `None` if it is not there.
-    pub(super) async fn next_stored(&mut self, cursor: Cursor) -> Option<Part> {
+    pub(super) async fn next_stored(&mut self, cursor: Cursor) -> Option<EventPart> {
         let (past, events) = (&self.past, self.past.events.clone()?);
         if let Some(free_at) = self.free_at.take() {
             tokio::time::sleep_until(free_at).await;
@@ -332,7 +332,7 @@ impl EventSource {
                 RecordKind::Refresh(_) | RecordKind::Command | RecordKind::Tick => {}
             }
         }
-        Some(Part { changes, ..Part::new(events, chunk.reached, &past.limits) })
+        Some(EventPart { changes, ..EventPart::new(events, chunk.reached, &past.limits) })
     }
 }
 
@@ -352,7 +352,7 @@ fn position_before(events: &EventStore, cursor: Cursor) -> Option<Position> {
 pub(super) struct OldEvents {
     /// `None` during a read, which owns it.
     source: Option<EventSource>,
-    reading: JoinSet<(EventSource, Result<Part, WatchError>)>,
+    reading: JoinSet<(EventSource, Result<EventPart, WatchError>)>,
 }
 
 impl OldEvents {
@@ -366,7 +366,7 @@ impl OldEvents {
     }
 
     /// Returns the next part from the cursor on. The cursor must not change during a read.
-    pub(super) async fn next(&mut self, cursor: Cursor) -> Result<Part, WatchError> {
+    pub(super) async fn next(&mut self, cursor: Cursor) -> Result<EventPart, WatchError> {
         if let Some(mut source) = self.source.take() {
             task::spawn_in(&mut self.reading, async move {
                 let part = source.next_with_room(cursor).await;

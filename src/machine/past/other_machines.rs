@@ -8,15 +8,15 @@ use etcd_projections::{Position, TreeEvent};
 use tokio::sync::Semaphore;
 
 use super::handle::Past;
-use super::old_events::Part;
+use super::old_events::EventPart;
 use super::watch_error::WatchError;
 use crate::base::util::blocking::{LONG_BYTES, busy};
 use crate::base::util::error_chain::ErrorChain;
 use crate::base::util::lock::lock;
 use crate::base::util::rate_limit::RateLimit;
 use crate::cluster::peers::{
-    CallError, Conversation, HistoryRequest, Part as ResponsePart, PeerRefusal, Peers,
-    ProgressTimeout, Request, Response,
+    CallError, Conversation, HistoryRequest, PeerRefusal, Peers, ProgressTimeout, Request,
+    Response, ResponsePart,
 };
 use crate::cluster::publishing::cursor::Cursor;
 use crate::cluster::publishing::published::StateReader;
@@ -96,7 +96,7 @@ impl Past {
         cursor: Cursor,
         prefix: &KeyPath,
         index: Index,
-    ) -> Result<Part, WatchError> {
+    ) -> Result<EventPart, WatchError> {
         let number = match cursor {
             Cursor::Index(_) => None,
             Cursor::Number(number) => Some(number),
@@ -107,7 +107,7 @@ impl Past {
                 match self.others.read(&request).await {
                     Ok(Some((events, event))) => {
                         let reached = Position { event, ..Position::default() };
-                        return Ok(Part::new(events, reached, &self.limits));
+                        return Ok(EventPart::new(events, reached, &self.limits));
                     }
                     // This machine's own log may go back further than theirs.
                     Err(oldest) if self.events.is_none() || self.log.missing().is_some() => {

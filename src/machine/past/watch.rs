@@ -27,7 +27,7 @@ use tokio::sync::futures::Notified;
 use super::first_index::FirstIndex;
 use super::handle::Past;
 use super::mirror_gaps::gap_from_cursor;
-use super::old_events::{EventSource, OldEvents, Part, Wanted};
+use super::old_events::{EventPart, EventSource, OldEvents, Wanted};
 use super::unconfirmed_start::UnconfirmedStart;
 use super::watch_error::{WatchError, check_after_skipped};
 use crate::cluster::publishing::cursor::Cursor;
@@ -83,7 +83,7 @@ struct Behind {
     /// Matching events that were read, and not returned yet.
     waiting: VecDeque<Arc<TreeEvent>>,
     /// What was read last, which counts towards the memory of all watches while events wait.
-    part: Option<Part>,
+    part: Option<EventPart>,
     /// The position up to which a watch that asks for refreshes has read; `None` for all others.
     read_upto: Option<Position>,
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};
 use tokio::time::sleep;
 
-use super::{Conversation, Part};
+use super::{Conversation, ResponsePart};
 use crate::base::util::timeout;
 use crate::cluster::peers::error::CallError;
 use crate::cluster::peers::frame::{self, Envelope, FrameKind, MAX_BYTES};
@@ -52,7 +52,10 @@ async fn request_takes_as_long_as_its_link_needs() {
         });
         let mut conversation = conversation(sender);
         conversation.send(FrameKind::Request, &vec![7; length]).await.unwrap();
-        assert_eq!(conversation.next().await.unwrap(), Part::Piece(length.to_string().into()));
+        assert_eq!(
+            conversation.next().await.unwrap(),
+            ResponsePart::Piece(length.to_string().into())
+        );
     }
 }
 

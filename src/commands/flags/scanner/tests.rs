@@ -8,13 +8,14 @@ use crate::commands::command_line::Cli;
 fn scanned(line: &str) -> String {
     let program = Cli::command();
     let line: Vec<_> = line.split(' ').map(OsString::from).collect();
-    let parts: Vec<_> = Scanner::new(&program, &line).map(|part| described(&part)).collect();
-    parts.join(" ")
+    let arguments: Vec<_> =
+        Scanner::new(&program, &line).map(|argument| described(&argument)).collect();
+    arguments.join(" ")
 }
 
-fn described(part: &Part<'_>) -> String {
-    let word = part.words[0].display();
-    match &part.kind {
+fn described(argument: &Argument<'_>) -> String {
+    let word = argument.words[0].display();
+    match &argument.kind {
         Kind::Subcommand(command) => format!("<{}>", command.get_name()),
         Kind::Flags(flags) => itertools::join(flags.iter().map(with_value), "+"),
         Kind::UnknownFlag => format!("{word}?"),

@@ -132,8 +132,8 @@ fn skip(keys: &mut KeySelection, written: KeyPattern) -> Result<(), clap::Error>
 fn words_of(headings: &[&str], line: &[OsString]) -> Vec<String> {
     let command = with_key_alias(UndoArgs::augment_args(Command::new("undo")));
     let mut words = Vec::new();
-    for part in Scanner::new(&command, line) {
-        for flag in part.flags() {
+    for argument in Scanner::new(&command, line) {
+        for flag in argument.flags() {
             if !flag.definition.get_help_heading().is_some_and(|it| headings.contains(&it)) {
                 continue;
             }

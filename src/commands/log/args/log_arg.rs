@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use clap::{Arg, Args, Command};
 
 use crate::commands::flags::environment::{DATA_DIR, Variable};
-use crate::commands::flags::scanner::{Flag, Kind, Part, Scanner};
+use crate::commands::flags::scanner::{Argument, Flag, Kind, Scanner};
 use crate::commands::flags::when::reads_as_point;
 use crate::commands::log::LogPath;
 
@@ -77,7 +77,7 @@ pub(crate) fn as_flag(
     variables: &[Variable],
 ) -> Vec<OsString> {
     let Some(place) = place_of_log(root, &line, variables) else { return line };
-    let is_name = |part: &Part<'_>| matches!(part.kind, Kind::Subcommand(_));
+    let is_name = |argument: &Argument<'_>| matches!(argument.kind, Kind::Subcommand(_));
     let start = 1 + Scanner::new(root, &line).take_while(is_name).count();
     let mut flag = OsString::from(format!("--{DATA_DIR}="));
     flag.push(line.remove(place));
@@ -90,8 +90,8 @@ fn place_of_log(root: &Command, line: &[OsString], variables: &[Variable]) -> Op
     let mut command = root;
     let mut names = Vec::new();
     let mut places = Vec::new();
-    for part in Scanner::new(root, line) {
-        match part.kind {
+    for argument in Scanner::new(root, line) {
+        match argument.kind {
             // After `help`, the names run no command.
             Kind::Subcommand(below) if places.is_empty() => {
                 command = below;
@@ -100,7 +100,7 @@ fn place_of_log(root: &Command, line: &[OsString], variables: &[Variable]) -> Op
             Kind::Flags(flags) if flags.iter().any(is_source) => return None,
             // For such a flag, clap prints the help or an error.
             Kind::UnknownFlag => break,
-            Kind::Positional => places.push(part.place),
+            Kind::Positional => places.push(argument.place),
             _ => {}
         }
     }

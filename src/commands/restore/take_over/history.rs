@@ -116,7 +116,8 @@ pub(super) fn convert(
         log.grant(LeaseId(*id), Ttl::new(*ttl).unwrap_or(Ttl::MIN))?;
     }
     let Survey { compaction: compact_at, deleted, last, is_bumped } = survey;
-    let mut revisions = Revisions { log, leases, compact_at, deleted, part: Part::default() };
+    let mut revisions =
+        Revisions { log, leases, compact_at, deleted, pending: PendingCommand::default() };
     snapshot.versions(&mut |revision, record, is_deletion| {
         revisions.add(Revision(revision), &record, is_deletion)
     })?;
@@ -175,7 +176,7 @@ impl Log<'_> {
 
 /// The changes of the next command.
 #[derive(Default)]
-struct Part {
+struct PendingCommand {
     revision: Revision,
     changes: Vec<TakenChange>,
     /// Their keys, each with its revisions afterwards; `None` if it is deleted.
@@ -192,7 +193,7 @@ struct Revisions<'s> {
     compact_at: Option<Revision>,
     /// The keys that its revision deletes, until that begins.
     deleted: Vec<KeyPath>,
-    part: Part,
+    pending: PendingCommand,
 }
 
 impl<'s> Revisions<'s> {
@@ -201,9 +202,9 @@ impl<'s> Revisions<'s> {
         if self.compact_at == Some(revision) {
             self.put_deleted(Revision(revision.0 - 1))?;
         }
-        let (part, bytes) = (&self.part, record.key.len() + record.value.len());
-        let is_full = part.changes.len() >= MAX_COUNT || part.bytes + bytes > MAX_BYTES;
-        if revision != part.revision || is_full || part.expected.contains_key(&key) {
+        let (pending, bytes) = (&self.pending, record.key.len() + record.value.len());
+        let is_full = pending.changes.len() >= MAX_COUNT || pending.bytes + bytes > MAX_BYTES;
+        if revision != pending.revision || is_full || pending.expected.contains_key(&key) {
             self.flush()?;
         }
         if let Some(compaction) = self.compact_at.take_if(|it| *it < revision) {
@@ -219,9 +220,9 @@ impl<'s> Revisions<'s> {
             let after = KeyRevisions::from((record.created, revision.0, record.version));
             (self.put(key.clone(), record)?, Some(after))
         };
-        (self.part.revision, self.part.bytes) = (revision, self.part.bytes + bytes);
-        self.part.changes.push(change);
-        self.part.expected.insert(key, after);
+        (self.pending.revision, self.pending.bytes) = (revision, self.pending.bytes + bytes);
+        self.pending.changes.push(change);
+        self.pending.expected.insert(key, after);
         Ok(())
     }
 
@@ -261,7 +262,7 @@ impl<'s> Revisions<'s> {
 
     /// Appends the collected changes, and revokes the ended leases that they have left without keys.
     fn flush(&mut self) -> io::Result<()> {
-        let Part { revision, changes, expected, .. } = take(&mut self.part);
+        let PendingCommand { revision, changes, expected, .. } = take(&mut self.pending);
         if changes.is_empty() {
             return Ok(());
         }

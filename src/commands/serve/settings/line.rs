@@ -43,9 +43,9 @@ pub(super) fn read(
             merged.errors.push(SettingError(format!(
                 "{written} has one dash, but long flags need two; see etcd --help-all"
             )));
-        } else if let Some(part) = scanner.next() {
-            settings.extend(part.flags().iter().filter_map(own_setting));
-            merged.line.extend_from_slice(part.words);
+        } else if let Some(argument) = scanner.next() {
+            settings.extend(argument.flags().iter().filter_map(own_setting));
+            merged.line.extend_from_slice(argument.words);
         }
     }
     settings

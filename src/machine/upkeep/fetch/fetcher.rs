@@ -16,7 +16,7 @@ use crate::base::util::error_chain::ErrorChain;
 use crate::cluster::peers::{HistoryPart, PeerRefusal, Request};
 use crate::machine::upkeep::context::Context;
 use crate::machine::upkeep::phase::{
-    MissingAttempt, Part, PassExtent, Setback, Transfer, WaitStatus,
+    MissingAttempt, PassExtent, PlannedFetch, Setback, Transfer, WaitStatus,
 };
 use crate::machine::upkeep::plan::{Fetch, Offers};
 use crate::machine::upkeep::trim::TrimJobs;
@@ -72,7 +72,7 @@ impl<L: LogStorage> Fetcher<L> {
     }
 
     /// Returns the next part to fetch.
-    pub(crate) async fn plan(self, offers: Offers) -> Option<Part> {
+    pub(crate) async fn plan(self, offers: Offers) -> Option<PlannedFetch> {
         let fetch = match self.trim.plan_fetch(offers).await {
             Ok(fetch) => fetch?,
             Err(error) => {
@@ -89,7 +89,7 @@ impl<L: LogStorage> Fetcher<L> {
             }
             Fetch::Repair(..) | Fetch::Missing { .. } | Fetch::GiveUp(_) => false,
         };
-        Some(Part { fetch, is_older })
+        Some(PlannedFetch { fetch, is_older })
     }
 
     /// Downloads a part, and adds it to the files. Once `stopped` ends, an incomplete download is abandoned.

@@ -13,8 +13,8 @@ use super::serve::Oldest;
 use crate::base::retention_types::Offer;
 use crate::base::util::blocking::blocking;
 use crate::cluster::peers::{
-    CallError, Conversation, MAX_BYTES, Part, PeerRefusal, Peers, ProgressTimeout, Request,
-    Response, split_entries,
+    CallError, Conversation, MAX_BYTES, PeerRefusal, Peers, ProgressTimeout, Request, Response,
+    ResponsePart, split_entries,
 };
 use crate::machine::upkeep::trim::TrimError;
 use crate::storage::checkpoint::{CheckpointError, CheckpointStore};
@@ -98,10 +98,10 @@ pub(super) async fn download(
     loop {
         let next = timeout.wait(conversation.next()).await;
         let piece = match next.map_err(|_| conversation.timed_out())?? {
-            Part::Piece(piece) if piece.is_empty() => continue,
-            Part::Piece(piece) => piece,
-            Part::Response(Response::Done) => return Ok(draft),
-            Part::Response(other) => return Err(conversation.unexpected(&other).into()),
+            ResponsePart::Piece(piece) if piece.is_empty() => continue,
+            ResponsePart::Piece(piece) => piece,
+            ResponsePart::Response(Response::Done) => return Ok(draft),
+            ResponsePart::Response(other) => return Err(conversation.unexpected(&other).into()),
         };
         let file = Arc::clone(&draft);
         let has_space = disk.has_space_for_cache(0);
@@ -144,7 +144,8 @@ pub(super) fn entries_in(
 async fn probe(peers: &Peers, node: NodeId, upto: RaftIndex) -> Result<Oldest, FetchError> {
     let request = Request::Entries { from: upto, upto };
     let (mut conversation, oldest) = ask_entries(peers, node, &request).await?;
-    let has_last = matches!(conversation.next().await?, Part::Piece(entry) if !entry.is_empty());
+    let has_last =
+        matches!(conversation.next().await?, ResponsePart::Piece(entry) if !entry.is_empty());
     if has_last || oldest.entry > upto { Ok(oldest) } else { Err(FetchError::Behind) }
 }
 
@@ -157,8 +158,8 @@ pub(super) async fn ask_entries(
 ) -> Result<(Conversation, Oldest), FetchError> {
     let mut conversation = peers.open_stream(node, request, SILENCE).await?;
     let oldest = match conversation.next().await? {
-        Part::Piece(oldest) => oldest,
-        Part::Response(response) => return Err(conversation.unexpected(&response).into()),
+        ResponsePart::Piece(oldest) => oldest,
+        ResponsePart::Response(response) => return Err(conversation.unexpected(&response).into()),
     };
     let oldest = serde_json::from_slice(&oldest);
     let oldest = oldest.map_err(|error| FetchError::Unreadable(error.to_string()))?;
@@ -181,7 +182,7 @@ pub(super) async fn fill(
         }
         let next = timeout.wait(conversation.next()).await;
         match next.map_err(|_| conversation.timed_out())?? {
-            Part::Piece(piece) => {
+            ResponsePart::Piece(piece) => {
                 let entries = split_entries(&piece).map_err(FetchError::Unreadable)?;
                 let has_entries = !entries.is_empty();
                 let entries: Vec<_> = entries.into_iter().map(<[u8]>::to_vec).collect();
@@ -197,14 +198,14 @@ pub(super) async fn fill(
                     timeout.renew();
                 }
             }
-            Part::Response(Response::Done) if is_whole => {
+            ResponsePart::Response(Response::Done) if is_whole => {
                 tracing::info!("fetched the history before the checkpoint");
                 return Ok(());
             }
             // The other machine has not applied all of it. The next attempt continues after the
             // sealed entries.
-            Part::Response(Response::Done) => return Ok(()),
-            Part::Response(other) => return Err(conversation.unexpected(&other).into()),
+            ResponsePart::Response(Response::Done) => return Ok(()),
+            ResponsePart::Response(other) => return Err(conversation.unexpected(&other).into()),
         }
     }
 }

@@ -15,7 +15,7 @@ use etcd_log::{Index, NodeId, RaftIndex};
 use tokio::time::Instant;
 
 use super::messages::{
-    Effect, Facts, Job, MissingAttempt, Notice, Part, Setback, Transfer, WaitStatus,
+    Effect, Facts, Job, MissingAttempt, Notice, PlannedFetch, Setback, Transfer, WaitStatus,
 };
 use crate::machine::upkeep::plan::{Fetch, Offers};
 
@@ -163,9 +163,14 @@ impl Fetching {
         self.continue_round(facts, effects);
     }
 
-    pub(super) fn planned(&mut self, part: Option<Part>, facts: &Facts, effects: &mut Vec<Effect>) {
+    pub(super) fn planned(
+        &mut self,
+        planned: Option<PlannedFetch>,
+        facts: &Facts,
+        effects: &mut Vec<Effect>,
+    ) {
         assert_eq!(self.stage, Stage::Planning);
-        let Some(Part { fetch, is_older }) = part else {
+        let Some(PlannedFetch { fetch, is_older }) = planned else {
             return self.become_idle(self.round.is_delayed);
         };
 

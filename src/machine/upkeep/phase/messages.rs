@@ -65,7 +65,7 @@ pub(crate) enum Event {
     /// [`Job::AskForOffers`] has ended.
     Offered(Offers),
     /// [`Job::PlanFetch`] has ended. `None` if nothing is left to fetch.
-    FetchPlanned(Option<Part>),
+    FetchPlanned(Option<PlannedFetch>),
     /// [`Job::Transfer`] has ended.
     Transferred(Result<(), Setback>),
     /// [`Job::Refill`] has ended, and has found a part to work on, or none.
@@ -165,7 +165,7 @@ pub(crate) struct MissingAttempt {
 
 /// The next part to fetch for a log without a gap.
 #[derive(Clone, Debug)]
-pub(crate) struct Part {
+pub(crate) struct PlannedFetch {
     pub(crate) fetch: Fetch,
     /// Whether it makes the history longer.
     pub(crate) is_older: bool,

@@ -91,7 +91,7 @@ impl Phase {
                 self.fetching.missing_attempted(attempt, facts, effects);
             }
             Event::Offered(offers) => self.fetching.offered(offers, facts, effects),
-            Event::FetchPlanned(part) => self.fetching.planned(part, facts, effects),
+            Event::FetchPlanned(next) => self.fetching.planned(next, facts, effects),
             Event::Transferred(result) => {
                 if result.is_ok() {
                     effects.push(Effect::RetryRefill);

@@ -201,7 +201,7 @@ impl Runner {
                 let known = [(SOURCE, Offer::default())].into();
                 Event::Offered(Offers { known, ..Offers::default() })
             }
-            Action::Plan(name) => Event::FetchPlanned(part(name)?),
+            Action::Plan(name) => Event::FetchPlanned(planned_fetch(name)?),
             Action::Transferred { fails: false } => Event::Transferred(Ok(())),
             Action::Transferred { fails: true } => Event::Transferred(Err(Setback::Delayed)),
             Action::Attempted { silent } => {
@@ -230,12 +230,12 @@ impl goldenscript::Runner for Runner {
     }
 }
 
-fn part(name: &str) -> Result<Option<Part>, Box<dyn Error>> {
+fn planned_fetch(name: &str) -> Result<Option<PlannedFetch>, Box<dyn Error>> {
     match name {
-        "earlier" => Ok(Some(Part { fetch: Fetch::Earlier(SOURCE), is_older: true })),
+        "earlier" => Ok(Some(PlannedFetch { fetch: Fetch::Earlier(SOURCE), is_older: true })),
         "repair" => {
             let fetch = Fetch::Repair(SOURCE, RaftIndex(1)..RaftIndex(5));
-            Ok(Some(Part { fetch, is_older: false }))
+            Ok(Some(PlannedFetch { fetch, is_older: false }))
         }
         "nothing" => Ok(None),
         _ => Err(format!("unknown part {name}").into()),

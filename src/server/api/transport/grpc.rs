@@ -24,7 +24,7 @@ use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use prost::Message;
 
 use super::connection_state::ConnectionState;
-use super::message_stream::{MessageStream, PIECE_BYTES, Pace, Part, Status};
+use super::message_stream::{MessageStream, PIECE_BYTES, Pace, Status, StreamPart};
 use super::response::TruncatedBody;
 use super::slow_readers::PIECE_TIMEOUT;
 use crate::base::memory::Pool;
@@ -269,8 +269,8 @@ impl Body for GrpcBody {
     ) -> Poll<Option<Result<Frame<Bytes>, TruncatedBody>>> {
         let frame = if let Some(messages) = &mut self.messages {
             match ready!(messages.poll_part(cx))? {
-                Part::Piece { bytes, .. } => Some(Frame::data(bytes)),
-                Part::End(end) => {
+                StreamPart::Piece { bytes, .. } => Some(Frame::data(bytes)),
+                StreamPart::End(end) => {
                     self.messages = None;
                     Some(Frame::trailers(status(end)))
                 }

@@ -55,7 +55,7 @@ pub(super) enum Pace {
 
 /// A part of a response.
 #[derive(Debug)]
-pub(in crate::server::api) enum Part {
+pub(in crate::server::api) enum StreamPart {
     Piece { bytes: Bytes, ends_message: bool },
     End(Status),
 }
@@ -79,11 +79,11 @@ struct LargeMessage {
 }
 
 impl LargeMessage {
-    fn take(&self) -> Option<Part> {
+    fn take(&self) -> Option<StreamPart> {
         let bytes = lock(&self.pieces).next()?;
         let ends_message = self.left.fetch_sub(bytes.len(), Ordering::Relaxed) == bytes.len();
         self.taken.notify_one();
-        Some(Part::Piece { bytes, ends_message })
+        Some(StreamPart::Piece { bytes, ends_message })
     }
 }
 
@@ -131,7 +131,7 @@ impl MessageStream {
     pub(in crate::server::api) fn poll_part(
         &mut self,
         cx: &mut Context<'_>,
-    ) -> Poll<Result<Part, TruncatedBody>> {
+    ) -> Poll<Result<StreamPart, TruncatedBody>> {
         if std::mem::take(&mut self.yields) {
             cx.waker().wake_by_ref();
             return Poll::Pending;
@@ -145,15 +145,17 @@ impl MessageStream {
             }
             match ready!(self.sent.poll_recv(cx)).ok_or(TruncatedBody)? {
                 _ if self.is_within_message => return Poll::Ready(Err(TruncatedBody)),
-                Sent::Small(bytes) => break Part::Piece { bytes, ends_message: true },
+                Sent::Small(bytes) => break StreamPart::Piece { bytes, ends_message: true },
                 Sent::Large(large) => self.large = large,
-                Sent::End(status) => break Part::End(status),
+                Sent::End(status) => break StreamPart::End(status),
             }
         };
-        self.is_within_message = matches!(part, Part::Piece { ends_message: false, .. });
+        self.is_within_message = matches!(part, StreamPart::Piece { ends_message: false, .. });
         match &part {
-            Part::Piece { bytes, .. } => self.counted.sent(bytes.len()),
-            Part::End(status) => self.counted.end(status.err().map(|failure| failure.0.name())),
+            StreamPart::Piece { bytes, .. } => self.counted.sent(bytes.len()),
+            StreamPart::End(status) => {
+                self.counted.end(status.err().map(|failure| failure.0.name()));
+            }
         }
         Poll::Ready(Ok(part))
     }
@@ -338,7 +340,7 @@ mod tests {
         })
     }
 
-    async fn next(stream: &mut MessageStream) -> Result<Part, TruncatedBody> {
+    async fn next(stream: &mut MessageStream) -> Result<StreamPart, TruncatedBody> {
         poll_fn(|cx| stream.poll_part(cx)).await
     }
 
@@ -356,7 +358,7 @@ mod tests {
             Ok(())
         });
         let mut lengths = Vec::new();
-        while let Ok(Part::Piece { bytes, .. }) = next(&mut stream).await {
+        while let Ok(StreamPart::Piece { bytes, .. }) = next(&mut stream).await {
             lengths.push(bytes.len());
         }
         assert_eq!(lengths, [3 + 4 * SMALL_BYTES, SMALL_BYTES]);
@@ -367,12 +369,15 @@ mod tests {
         timeout::begin();
         let connection = ConnectionState::new(Memory::of(0));
         let mut unread = [1, 1, 1, PIECE_BYTES + 1].map(|length| stream_of(&connection, length));
-        assert!(matches!(next(&mut unread[3]).await, Ok(Part::Piece { ends_message: false, .. })));
+        assert!(matches!(
+            next(&mut unread[3]).await,
+            Ok(StreamPart::Piece { ends_message: false, .. })
+        ));
         let (begun, mut read) = (Instant::now(), stream_of(&connection, 1));
-        assert!(matches!(next(&mut read).await, Ok(Part::Piece { .. })));
+        assert!(matches!(next(&mut read).await, Ok(StreamPart::Piece { .. })));
         assert_eq!(begun.elapsed(), MESSAGE_TIMEOUT, "the others have had all memory until now");
         tokio::task::yield_now().await;
-        assert!(matches!(next(&mut unread[0]).await, Ok(Part::End(Err(UNREAD)))));
+        assert!(matches!(next(&mut unread[0]).await, Ok(StreamPart::End(Err(UNREAD)))));
         assert!(matches!(next(&mut unread[3]).await, Err(TruncatedBody)), "within a message");
     }
 
@@ -391,8 +396,8 @@ mod tests {
         tokio::time::sleep(10 * MESSAGE_TIMEOUT).await;
         assert_eq!(memory.used(Pool::LargeEvents), 256 << 20);
         memory.reserve(Pool::LargeEvents, 1).await;
-        assert!(matches!(next(&mut stream).await, Ok(Part::Piece { .. })));
-        assert!(matches!(next(&mut stream).await, Ok(Part::End(Err(UNREAD)))));
+        assert!(matches!(next(&mut stream).await, Ok(StreamPart::Piece { .. })));
+        assert!(matches!(next(&mut stream).await, Ok(StreamPart::End(Err(UNREAD)))));
     }
 
     #[tokio::test(start_paused = true)]

@@ -290,9 +290,9 @@ impl Listing {
     fn writer<'a>(&'a self, view: &'a TreeView) -> ListingWriter<'a> {
         let limit = self.selection.limit;
         let unnamed = limit.map(|_| view.key().child(""));
-        let part = Part { left: limit.unwrap_or(usize::MAX), last: None, unnamed };
+        let counter = EntryCounter { left: limit.unwrap_or(usize::MAX), last: None, unnamed };
         let steps = busy(view.is_past(), || self.steps(view));
-        let progress = Progress { part, steps: 0, has_begun: false };
+        let progress = Progress { counter, steps: 0, has_begun: false };
         ListingWriter { listing: self, view, steps, progress, repeated: 0, next: None }
     }
 
@@ -340,7 +340,7 @@ pub(super) fn unread(error: PastError) -> Problem {
 }
 
 /// Counts the entries of one part of a listing.
-struct Part {
+struct EntryCounter {
     /// The number of entries up to the limit.
     left: usize,
     /// The entry that reached the limit.
@@ -349,7 +349,7 @@ struct Part {
     unnamed: Option<KeyPath>,
 }
 
-impl Part {
+impl EntryCounter {
     /// Returns whether the next entry belongs to the part. One more than the limit does if no
     /// `start=` can tell it from the entry before: the value after the directory of the same key,
     /// and `a/` after `a`.
@@ -367,7 +367,7 @@ impl Part {
 
 /// How much of a listing is done.
 struct Progress {
-    part: Part,
+    counter: EntryCounter,
     steps: usize,
     has_begun: bool,
 }
@@ -406,7 +406,7 @@ impl ListingWriter<'_> {
                 }
                 self.progress.steps += 1;
                 match step {
-                    Some((key, _)) if !self.progress.part.takes(&key) => {
+                    Some((key, _)) if !self.progress.counter.takes(&key) => {
                         self.next = self.listing.start_at(self.view.key(), &key);
                         return Ok(true);
                     }

@@ -27,7 +27,7 @@ use crate::machine::operations::Client;
 use crate::server::api::transport::connection_state::ConnectionState;
 use crate::server::api::transport::grpc::{self, Failure, GrpcBody};
 use crate::server::api::transport::grpc_request::{GrpcRequest, Requests};
-use crate::server::api::transport::message_stream::{MessageStream, Part, ResponseSender};
+use crate::server::api::transport::message_stream::{MessageStream, ResponseSender, StreamPart};
 use crate::server::api::transport::response::Response;
 
 /// The interval at which a stream that requires a leader looks for one. It ends if there is none twice.
@@ -176,8 +176,8 @@ impl StreamBody for Vec<u8> {
         let lines = stream::poll_fn(move |cx| {
             let Some(open) = &mut responses else { return Poll::Ready(None) };
             let bytes = match ready!(open.poll_part(cx))? {
-                Part::Piece { bytes, .. } => Some(bytes),
-                Part::End(status) => {
+                StreamPart::Piece { bytes, .. } => Some(bytes),
+                StreamPart::End(status) => {
                     responses = None;
                     status.err().map(|failure| with_newline(last_line(failure)))
                 }

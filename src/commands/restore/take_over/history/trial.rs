@@ -6,7 +6,7 @@ use std::io::{self, Read, Seek};
 use etcd_log::{ClusterId, Command, LeaseId, LogFormat, Revision};
 use etcd_projections::{Access, State};
 
-use super::{Log, Part, Revisions, Sink, UNENDING, check_key_length};
+use super::{Log, PendingCommand, Revisions, Sink, UNENDING, check_key_length};
 use crate::base::util::clock::Clock;
 use crate::storage::etcd_files::snapshot::{KeyRecord, RestoredSettings, SnapshotReader};
 
@@ -22,8 +22,13 @@ pub(crate) fn try_keys(records: Vec<KeyRecord>, refused: &mut dyn FnMut(&[u8], i
     let mut log = new_log(sink);
     log.grant(LEASE, UNENDING).expect(INFALLIBLE);
     let (empty, leases) = (log.state.footprint(), BTreeMap::from([(LEASE.0, 0)]));
-    let mut revisions =
-        Revisions { log, leases, compact_at: None, deleted: Vec::new(), part: Part::default() };
+    let mut revisions = Revisions {
+        log,
+        leases,
+        compact_at: None,
+        deleted: Vec::new(),
+        pending: PendingCommand::default(),
+    };
     for (created, record) in (2..).zip(records) {
         let checked = check_key_length(record.modified, &record);
         let lease = record.lease.min(LEASE.0);
