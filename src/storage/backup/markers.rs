@@ -58,7 +58,7 @@ impl StoredSeries {
         }
     }
 
-    /// The same, but fails for an unreadable file. Without its line, a series would pass for unclaimed or clean.
+    /// The same, but fails for an unreadable file. Without its line, a series would pass for unowned or clean.
     fn read_text_strictly(&self, path: &str) -> Result<String, BackupError> {
         let mut bytes = Vec::new();
         let read = self.destination.read(&self.below(path), &mut |piece| {
@@ -96,14 +96,14 @@ impl StoredSeries {
     }
 
     /// Makes this process the writer. Returns its token.
-    pub(super) fn claim(&self) -> Result<String, BackupError> {
+    pub(super) fn take_ownership(&self) -> Result<String, BackupError> {
         let token = NodeId::random().to_string();
         self.write_text(WRITER, &token)?;
         Ok(token)
     }
 
     /// Fails if the series no longer has a token: it was emptied or swapped, or has another writer.
-    pub(super) fn check_claim(&self, token: &str) -> Result<(), BackupError> {
+    pub(super) fn check_owner(&self, token: &str) -> Result<(), BackupError> {
         if self.read_text_strictly(WRITER)? == token {
             Ok(())
         } else {

@@ -6,8 +6,17 @@
 //!                                    └─────┘     the newest chain: all that a restore needs
 //! ```
 //!
-//! A *series* is one history of one machine. Its files are the only truth about it: there is no index that
-//! could be lost, and any file may be missing or damaged. Nothing holds more than a few of them at a time.
+//! | term | meaning |
+//! |---|---|
+//! | series | one history of one machine, in one folder. Its writer *owns* it by a token in the file `writer` |
+//! | part | a sealed file of a series |
+//! | base | a checkpoint of a series |
+//! | run | parts without a gap, and the bases among them. An intact series has one run |
+//! | chain | one base and the parts after it, up to some state: the files that restore that state |
+//! | reach | the index of the oldest state that can be restored. The file `reach` records what it should be |
+//!
+//! The files of a series are the only truth about it: there is no index that could be lost, and any file may be
+//! missing or damaged. Nothing holds more than a few of them at a time.
 //!
 //! | module | job |
 //! |---|---|

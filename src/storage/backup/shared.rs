@@ -43,7 +43,7 @@ pub struct Checked {
 
 /// The series that the writer continues.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Claim {
+pub(super) struct Ownership {
     pub(super) series: Series,
     pub(super) token: String,
 }
@@ -64,7 +64,7 @@ pub(super) enum WriterAction {
 #[derive(Debug, Default)]
 pub(super) struct Facts {
     /// `None` while no series is known to have the history of this machine.
-    pub(super) claim: Option<Claim>,
+    pub(super) ownership: Option<Ownership>,
     /// The last command in that series.
     pub(super) copied: Index,
     /// The last command of its newest base.

@@ -59,7 +59,9 @@ impl Upkeep {
         progress: &Progress,
         pauses: &mut Pace,
     ) -> Result<(), BackupError> {
-        let Some(current) = self.claim.as_ref().map(|claim| claim.series) else { return Ok(()) };
+        let Some(current) = self.ownership.as_ref().map(|ownership| ownership.series) else {
+            return Ok(());
+        };
         let members = self.cluster.members();
         let mut names = place.all()?;
         names.retain(|name| name.node == current.node || !members.contains(&name.node));
@@ -141,11 +143,11 @@ impl Upkeep {
             return Err(BackupError::OfRemovedWithoutValues(location, url));
         }
 
-        let current = self.claim.as_ref().map_or(name, |claim| claim.series);
+        let current = self.ownership.as_ref().map_or(name, |ownership| ownership.series);
         let is_current = name == current;
         {
             let facts = self.task.shared.facts();
-            if facts.copied < progress.done || facts.claim != self.claim {
+            if facts.copied < progress.done || facts.ownership != self.ownership {
                 return Err(EraseError::Waiting("the next backup").into());
             }
         }

@@ -34,7 +34,7 @@ impl Upkeep {
 
     /// Returns whether it has deleted something.
     fn take_step(&mut self, place: &Place) -> Result<bool, BackupError> {
-        // These steps need no claim, which the writer may not get on a full destination.
+        // These steps need no ownership, which the writer may not get on a full destination.
         for name in place.own()? {
             if self.shrink(&place.open(name)?)? {
                 return Ok(true);

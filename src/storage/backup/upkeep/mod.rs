@@ -29,7 +29,7 @@ use super::erase::Remains;
 use super::layout::Series;
 use super::listing::Listing;
 use super::series::StoredSeries;
-use super::shared::{Claim, WriterAction};
+use super::shared::{Ownership, WriterAction};
 use super::task::{BackupTask, Continuous, Place};
 use crate::base::retention_types::AgeClock;
 use crate::base::util::blocking::blocking;
@@ -67,9 +67,9 @@ struct Upkeep {
     cluster: Box<dyn Cluster>,
     checker: Checker,
     ages: AgeClock,
-    /// The claim that the last round has worked under.
-    claim: Option<Claim>,
-    /// The last command of the machine when that claim was new.
+    /// The ownership that the last round has worked under.
+    ownership: Option<Ownership>,
+    /// The last command of the machine when that ownership was new.
     first_goal: Index,
     /// Whether a full destination has cost history since the backup last had its whole reach.
     has_given_up_history: bool,
@@ -109,7 +109,7 @@ impl BackupTask {
             settings,
             cluster,
             ages: AgeClock::new(age, reached),
-            claim: None,
+            ownership: None,
             first_goal: Index(0),
             has_given_up_history: false,
             remains: BTreeMap::new(),
@@ -162,7 +162,7 @@ impl Upkeep {
         let now = Instant::now();
         now >= self.next_round
             || facts.is_full
-            || facts.claim != self.claim
+            || facts.ownership != self.ownership
             || facts.new_bytes > max_new_bytes
             || (erased > facts.cleanliness.done && facts.cleanliness.obstacle.is_none())
     }
@@ -200,17 +200,17 @@ impl Upkeep {
         let copied = {
             let mut facts = shared.facts();
             facts.new_bytes = 0;
-            if self.claim != facts.claim {
-                self.claim.clone_from(&facts.claim);
+            if self.ownership != facts.ownership {
+                self.ownership.clone_from(&facts.ownership);
                 self.first_goal = last_command;
                 self.ends.clear();
             }
             facts.copied
         };
-        let Some(claim) = &self.claim else { return Ok(None) };
-        let mut series = place.open(claim.series)?;
+        let Some(ownership) = &self.ownership else { return Ok(None) };
+        let mut series = place.open(ownership.series)?;
         let listing = series.list()?;
-        let is_replaced = match series.check_claim(&claim.token) {
+        let is_replaced = match series.check_owner(&ownership.token) {
             Err(BackupError::Replaced(_)) => true,
             checked => checked.map(|()| false)?,
         };

@@ -27,7 +27,7 @@ impl Upkeep {
 
         let mut facts = self.task.shared.facts();
         // The writer may have turned to another series meanwhile.
-        if facts.claim == self.claim {
+        if facts.ownership == self.ownership {
             checked.loss = facts.checked.loss.take();
             checked.failure = facts.checked.failure.take();
             facts.checked = checked;

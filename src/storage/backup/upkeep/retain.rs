@@ -136,7 +136,7 @@ impl Upkeep {
     ) -> Result<Vec<(StoredSeries, Listing)>, BackupError> {
         let mut earlier = Vec::new();
         for name in place.own()? {
-            if self.claim.as_ref().is_some_and(|claim| name < claim.series) {
+            if self.ownership.as_ref().is_some_and(|ownership| name < ownership.series) {
                 let series = place.open(name)?;
                 let listing = series.list()?;
                 earlier.push((series, listing));

@@ -7,7 +7,7 @@ use super::{Boundary, Writer};
 use crate::storage::backup::BackupError;
 use crate::storage::backup::layout::Series;
 use crate::storage::backup::series::StoredSeries;
-use crate::storage::backup::shared::{Claim, WriterAction};
+use crate::storage::backup::shared::{Ownership, WriterAction};
 use crate::storage::backup::source::{BackupSource, bytes_of};
 use crate::storage::backup::task::BackupTask;
 use crate::storage::checkpoint::CheckpointFile;
@@ -30,7 +30,7 @@ impl Writer {
             return Err(BackupError::Erasing);
         }
         series.clear_up()?;
-        let token = series.claim()?;
+        let token = series.take_ownership()?;
         series.set_recipient(task.recipient.as_ref())?;
         series.limit_erased(Index(0))?;
         series.set_erased(&erasures.erasures)?;
@@ -45,7 +45,7 @@ impl Writer {
             checkpoints.clear();
         }
         let end = store_first_base(source, &series, &checkpoints)?;
-        Ok(Self::new(task, Claim { series: name, token }, series, end, Tail::new(task)))
+        Ok(Self::new(task, Ownership { series: name, token }, series, end, Tail::new(task)))
     }
 }
 

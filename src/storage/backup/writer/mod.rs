@@ -1,6 +1,6 @@
 //! The writer of a series: adds the new commands of a machine as parts.
 //!
-//! It holds a claim, which it checks before and after each part. So it notices a destination that was emptied or
+//! It has a token, which it checks before and after each part. So it notices a destination that was emptied or
 //! swapped, and two processes on copies of one directory cannot mix their histories.
 
 mod begin;
@@ -13,7 +13,7 @@ use etcd_log::{Index, LogError, RaftIndex, Retain};
 use super::BackupError;
 use super::layout::Series;
 use super::series::{Existing, StoredSeries};
-use super::shared::{Checked, Claim, WriterAction};
+use super::shared::{Checked, Ownership, WriterAction};
 use super::source::bytes_of;
 use super::store::BackupUrl;
 use super::task::{BackupStatus, BackupTask, Place};
@@ -92,18 +92,18 @@ impl Writer {
     /// Returns the writer of a series that has the machine's history up to its `end`, and lets the upkeep know.
     fn new(
         task: &BackupTask,
-        claim: Claim,
+        ownership: Ownership,
         series: StoredSeries,
         end: Boundary,
         tail: Tail,
     ) -> Self {
-        let token = claim.token.clone();
+        let token = ownership.token.clone();
         let mut facts = task.shared.facts();
-        if facts.claim.as_ref() != Some(&claim) {
+        if facts.ownership.as_ref() != Some(&ownership) {
             // It was meant for the previous series.
             facts.action = WriterAction::Continue;
         }
-        facts.claim = Some(claim);
+        facts.ownership = Some(ownership);
         facts.copied = end.last;
         Self { task: task.clone(), series, token, end, tail }
     }
@@ -119,7 +119,7 @@ impl Writer {
         if source.erasures().files == LogFiles::Mixed {
             return Err(BackupError::Erasing);
         }
-        self.series.check_claim(&self.token)?;
+        self.series.check_owner(&self.token)?;
         let has_more = source.log.last_command() > self.end.last;
         let end = if has_more { source.end_of_commands(self.end.next)? } else { self.end.next };
         while self.end.next < end {
@@ -156,7 +156,7 @@ impl Writer {
         let bytes = new.part.file.bytes();
         self.leave_room_for_base(bytes)?;
         self.series.store_part(&new.part, Existing::Refuse)?;
-        if let Err(error) = self.series.check_claim(&self.token) {
+        if let Err(error) = self.series.check_owner(&self.token) {
             if matches!(error, BackupError::Replaced(_)) {
                 // The new writer may not have seen this part.
                 self.series.remove(&new.part.name)?;
@@ -217,7 +217,7 @@ fn doubt_erasures(place: &Place, own: Series, is_rollback: bool) -> Result<(), B
 /// Notes that no series is known to have the history of the machine.
 fn forget_series(task: &BackupTask) {
     let mut facts = task.shared.facts();
-    let had_one = facts.claim.take().is_some() && facts.copied > Index(0);
+    let had_one = facts.ownership.take().is_some() && facts.copied > Index(0);
     if had_one {
         let unusable = Some("it has to be written again".to_owned());
         facts.checked = Checked { unusable, ..Checked::default() };

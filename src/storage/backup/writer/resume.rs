@@ -15,7 +15,7 @@ use crate::storage::backup::layout::Series;
 use crate::storage::backup::listing::{Base, Listing, Part};
 use crate::storage::backup::record::{Finding, Mark};
 use crate::storage::backup::series::StoredSeries;
-use crate::storage::backup::shared::Claim;
+use crate::storage::backup::shared::Ownership;
 use crate::storage::backup::source::{BackupSource, name_of};
 use crate::storage::backup::task::BackupTask;
 use crate::storage::checkpoint::{CheckpointFile, read_last_entry, read_position};
@@ -196,7 +196,7 @@ fn end_of_base(
 }
 
 impl Writer {
-    /// Claims a series, and deletes what an interrupted writer has left.
+    /// Takes ownership of a series, and deletes what an interrupted writer has left.
     pub(super) fn resume(
         task: &BackupTask,
         name: Series,
@@ -208,19 +208,21 @@ impl Writer {
             return Err(BackupError::Erasing);
         }
 
-        let earlier = task.shared.facts().claim.clone();
-        let claim = match earlier {
-            Some(claim) if claim.series == name && series.check_claim(&claim.token).is_ok() => {
-                claim
+        let earlier = task.shared.facts().ownership.clone();
+        let ownership = match earlier {
+            Some(ownership)
+                if ownership.series == name && series.check_owner(&ownership.token).is_ok() =>
+            {
+                ownership
             }
             _ => {
                 series.clear_up()?;
-                let token = series.claim()?;
+                let token = series.take_ownership()?;
                 // The previous writer may have added a part since the comparison.
                 if series.list()?.parts.last() != listing.parts.last() {
                     return Err(BackupError::Replaced(series.location));
                 }
-                Claim { series: name, token }
+                Ownership { series: name, token }
             }
         };
 
@@ -236,7 +238,7 @@ impl Writer {
         }
 
         let tail = Tail::resume(task, &series, intact, *end)?;
-        let writer = Self::new(task, claim, series, *end, tail);
+        let writer = Self::new(task, ownership, series, *end, tail);
         writer.discard(listing.leftovers.iter().map(|file| file.name.as_str()));
         Ok(writer)
     }
