@@ -10,7 +10,7 @@
 //! alerts work. `tests/clients/etcd_metrics.rs` lists those of etcd without one. Metrics may be open to
 //! anyone, so labels contain no keys, values, users or other text of clients.
 //!
-//! The readings are taken in `node`, and `api` decides who may see them.
+//! The readings are taken in `machine::operations`, and `api` decides who may see them.
 
 mod calls;
 pub(crate) mod catalog;

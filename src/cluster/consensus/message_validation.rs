@@ -16,7 +16,7 @@
 //! * A committed entry is the same everywhere, in every term (*leader completeness*), and entries
 //!   with the same id have the same content (*log matching*).
 //!
-//! Not here: whether the sender is a member (`node`), and whether a received checkpoint is complete
+//! Not here: whether the sender is a member (`machine::operations`), and whether a received checkpoint is complete
 //! (`incoming_checkpoints`).
 
 use std::ops::Range;

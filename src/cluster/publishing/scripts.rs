@@ -23,8 +23,8 @@
 //! Each script is a test, and its first lines state what its output shows.
 //!
 //! ```text
-//! cargo test --lib state::scripts::published_state::wait
-//! UPDATE_GOLDENFILES=1 cargo test --lib state::scripts
+//! cargo test --lib cluster::publishing::scripts::published_state::wait
+//! UPDATE_GOLDENFILES=1 cargo test --lib cluster::publishing::scripts
 //! ```
 //!
 //! The second command records all outputs again. Compare the changes with the claims.
@@ -63,7 +63,11 @@ fn run(script: &Path) {
 #[test]
 fn all_scripts_are_tests() {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR"));
-    scripts_are_tests::check(dir, "tests/scripts/published", "state::scripts::published_state");
+    scripts_are_tests::check(
+        dir,
+        "tests/scripts/published",
+        "cluster::publishing::scripts::published_state",
+    );
 }
 
 struct Runner {

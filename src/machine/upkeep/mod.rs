@@ -15,7 +15,7 @@
 //! the event store follows the log, and the retention of `etcd-log` is turned off. The only exception is
 //! `trim/without_log.rs`.
 //!
-//! Not here: reading the history (`past`), and how a file is redacted (`redaction`).
+//! Not here: reading the history (`past`), and how a file is redacted (`storage::erasure_pass`).
 
 mod context;
 mod damage;

@@ -52,7 +52,7 @@ fn all_scripts_are_tests() {
     scripts_are_tests::check(
         Path::new(env!("CARGO_MANIFEST_DIR")),
         "tests/scripts/reconcile",
-        "members::reconcile::scripts::reconcile",
+        "cluster::members::reconcile::scripts::reconcile",
     );
 }
 

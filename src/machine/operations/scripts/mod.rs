@@ -18,7 +18,7 @@
 //!
 //! ```text
 //! cargo test --lib scripts::election::dead_leader_is_replaced
-//! UPDATE_GOLDENFILES=1 cargo test --lib node::scripts
+//! UPDATE_GOLDENFILES=1 cargo test --lib machine::operations::scripts
 //! ```
 //!
 //! The second command records all outputs again. Compare the changes with the claims.
@@ -84,7 +84,7 @@ fn all_scripts_are_tests() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     for of in ["election", "handover", "members", "overlap", "proposer", "read_barrier", "watch"] {
         let folder = format!("tests/scripts/{of}");
-        scripts_are_tests::check(root, &folder, &format!("node::scripts::{of}"));
+        scripts_are_tests::check(root, &folder, &format!("machine::operations::scripts::{of}"));
     }
 }
 

@@ -1,6 +1,6 @@
 //! Erasing: removes erased values from the files of this machine.
 //!
-//! Not here: when a step runs (`phase`), and how a file is redacted (`redaction`).
+//! Not here: when a step runs (`phase`), and how a file is redacted (`storage::erasure_pass`).
 
 mod eraser;
 

@@ -47,7 +47,7 @@ fn all_scripts_are_tests() {
     scripts_are_tests::check(
         Path::new(env!("CARGO_MANIFEST_DIR")),
         "tests/scripts/upkeep",
-        "upkeep::phase::scripts::upkeep",
+        "machine::upkeep::phase::scripts::upkeep",
     );
 }
 

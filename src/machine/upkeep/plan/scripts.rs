@@ -40,7 +40,7 @@ fn all_scripts_are_tests() {
     scripts_are_tests::check(
         Path::new(env!("CARGO_MANIFEST_DIR")),
         "tests/scripts/retention",
-        "upkeep::plan::scripts::retention",
+        "machine::upkeep::plan::scripts::retention",
     );
 }
 
