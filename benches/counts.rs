@@ -6,7 +6,6 @@
 //! ```
 //!
 //! The figures are sums over the members, with their heartbeats. `perf` adds to the processor time of both stores.
-//! A follower with clients of its own gets a notice of each commit, which adds two messages to a put.
 //!
 //! Needs Go, `ss`, and `perf` with access to tracepoints. The variables are those of `kubernetes.rs`.
 #![expect(clippy::unwrap_used, reason = "a benchmark that cannot run stops")]

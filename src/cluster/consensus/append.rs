@@ -57,7 +57,7 @@ impl Connection {
         let Encoded { vote, previous, last, committed, entries } = append;
         let Self { network, target } = self;
         network.check_leads(vote)?;
-        network.commit_notices.declare(committed);
+        network.note_declared(committed);
         let message = Request::Append { vote, previous, committed, time: network.clock.now() };
         let timeout = match in_flight + entries.len() {
             // A later response would not renew the lease of this leader.
@@ -70,10 +70,7 @@ impl Connection {
             self.note_delivery(&response, asked);
         }
         let result = match (response.map_err(rpc_error)?, previous) {
-            (Response::Appended(all @ (Appended::All | Appended::AllUnawaited)), _) => {
-                if !entries.is_empty() {
-                    network.commit_notices.set_patient(*target, all == Appended::AllUnawaited);
-                }
+            (Response::Appended(Appended::All), _) => {
                 last.inspect(|last| network.acknowledged.note(*target, vote, *last));
                 Ok(last.map(from_log_id))
             }

@@ -20,7 +20,6 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::acknowledged::Acknowledged;
-use super::commit_notices::CommitNotices;
 use super::delivery::Deliveries;
 use super::liveness::Liveness;
 use super::message_validation::check_response_vote;
@@ -31,6 +30,7 @@ use super::timing::Timing;
 use super::types::{SnapshotData, TypeConfig, from_log_id, from_vote, to_log_id, to_vote};
 use crate::base::util::clock::Clock;
 use crate::base::util::error_chain::ErrorChain;
+use crate::base::util::lock::lock;
 use crate::base::util::rate_limit::RateLimit;
 use crate::cluster::peers::{CallError, Peers, Request, Response};
 
@@ -57,7 +57,8 @@ pub(super) struct Network {
     /// The first entry that is not to be purged.
     pub(super) first_kept: AtomicU64,
     pub(super) acknowledged: Acknowledged,
-    pub(super) commit_notices: CommitNotices,
+    /// The highest commit point that an append has declared to a follower (`read_index`).
+    pub(super) last_declared: Mutex<Option<LogId>>,
     pub(super) deliveries: Deliveries,
     pub(super) sent_checkpoints: SentCheckpoints,
     /// Notified after a transfer that may have failed because of its file.
@@ -86,12 +87,18 @@ impl Network {
             encoded: Mutex::default(),
             first_kept: AtomicU64::default(),
             acknowledged: Acknowledged::default(),
-            commit_notices: CommitNotices::default(),
+            last_declared: Mutex::default(),
             deliveries: Deliveries::default(),
             sent_checkpoints: SentCheckpoints::default(),
             suspect_checkpoint: Notify::new(),
             log_limit: RateLimit::default(),
         }
+    }
+
+    /// Notes the commit point of an append, before that is sent.
+    pub(super) fn note_declared(&self, committed: Option<LogId>) {
+        let mut last = lock(&self.last_declared);
+        *last = committed.max(*last);
     }
 
     /// Fails if this machine has stepped down in the term of a vote.

@@ -23,7 +23,6 @@ use super::leader_validation::LeaderValidation;
 use super::liveness::Liveness;
 use super::longest_log::LongestLog;
 use super::message_validation::MessageValidator;
-use super::patience::Patience;
 use super::permanent_failure::PermanentFailure;
 use super::read_index::ReadQuorum;
 use super::state_machine::StateMachine;
@@ -82,7 +81,6 @@ pub struct ConsensusParts {
     /// Shared by all that adds entries to the log of a leader, and exclusive during a handover.
     pub(super) proposing: RwLock<()>,
     pub(super) read_quorum: ReadQuorum,
-    pub(super) patience: Patience,
     pub(super) disk: DiskSpace,
     pub(super) unsynced: Unsynced,
     /// The pauses of this process, which `heartbeat` notices.

@@ -40,8 +40,6 @@
 //! * It streams appends without a limit, and purges nothing that a stream needs. `pipeline` limits them, omits
 //!   needless empty ones, and ends a stream that is far behind.
 //! * It bounds messages by their number of entries. `log_store` bounds them to 1 MiB; the cache of entries has 4 MiB.
-//! * It declares each commit to each follower at once. `commit_notices` lets that wait for the next entries, if the
-//!   follower has no clients (`patience`).
 //! * It applies committed entries that the local disk lacks. `unsynced` waits for the disk.
 //! * It reads all committed entries that are not applied into memory. `backlog` delays appends, and applies the log
 //!   at a start.
@@ -75,7 +73,6 @@ mod acknowledged;
 mod append;
 mod backlog;
 mod checkpoint_repair;
-mod commit_notices;
 mod connection;
 mod delivery;
 mod election;
@@ -92,7 +89,6 @@ pub mod log_store;
 mod longest_log;
 mod membership;
 mod message_validation;
-mod patience;
 mod permanent_failure;
 mod pipeline;
 mod probe;

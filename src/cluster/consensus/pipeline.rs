@@ -20,10 +20,8 @@ use openraft::LogIdOptionExt as _;
 use openraft::errors::NetworkError;
 use openraft::network::{NetStreamAppend, RPCOption};
 use openraft::raft::AppendEntriesRequest;
-use tokio::time::Instant;
 
 use super::append::AppendResponse;
-use super::commit_notices::MAX_DELAY;
 use super::connection::{Connection, Network, RpcResult};
 use super::engine::MAX_APPENDS;
 use super::types::TypeConfig;
@@ -35,7 +33,7 @@ const LONG_LINK: Duration = Duration::from_millis(5);
 /// Nothing follows so many bytes in flight: it would overtake them.
 const MAX_BYTES: usize = 512 << 10;
 
-/// How many times an urgent commit notice yields to the scheduler. Entries that follow
+/// How many times an append that only declares a commit yields to the scheduler. Entries that follow
 /// meanwhile make it unnecessary. On an idle machine this takes microseconds.
 const MAX_YIELDS: usize = 8;
 
@@ -48,10 +46,6 @@ struct Pipeline<'c, S> {
     /// Whether the next append has to wait for all responses.
     is_held: bool,
     has_sent: bool,
-    /// When entries were last sent.
-    last_entries: Option<Instant>,
-    /// Whether those had followed others so closely that further ones are likely.
-    is_flowing: bool,
 }
 
 impl Network {
@@ -78,8 +72,6 @@ impl NetStreamAppend<TypeConfig> for Connection {
             sizes,
             is_held: false,
             has_sent: false,
-            last_entries: None,
-            is_flowing: false,
         };
         let responses = stream::unfold(pipeline, |mut it| async { Some((it.next().await?, it)) });
         future::ok(responses.boxed()).boxed()
@@ -111,42 +103,15 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'_, S>
             && self.sizes.iter().sum::<usize>() < MAX_BYTES
     }
 
-    /// Returns the entries that follow a commit notice in time, or else the newest notice.
-    async fn replace_notice(
-        &mut self,
-        mut request: AppendEntriesRequest<TypeConfig>,
-    ) -> AppendEntriesRequest<TypeConfig> {
-        let Connection { network, target } = self.connection;
-        // The wait does not poll the responses, so none may be outstanding.
-        if self.is_flowing
-            && self.responses.is_empty()
-            && network.commit_notices.is_patient(*target)
-        {
-            request = tokio::select! {
-                biased;
-                next = self.requests.next() => next.unwrap_or(request),
-                () = network.commit_notices.until_due(*target) => return request,
-            };
-        }
+    async fn send(&mut self, mut request: AppendEntriesRequest<TypeConfig>) {
+        // The first append is sent at once and in any case: it may be a heartbeat, or a probe.
+        let is_first = !std::mem::replace(&mut self.has_sent, true);
         for _ in 0..MAX_YIELDS {
-            if !request.entries.is_empty() {
+            if is_first || !request.entries.is_empty() {
                 break;
             }
             tokio::task::yield_now().await;
             request = self.requests.next().now_or_never().flatten().unwrap_or(request);
-        }
-        request
-    }
-
-    async fn send(&mut self, mut request: AppendEntriesRequest<TypeConfig>) {
-        // The first append is sent at once and in any case: it may be a heartbeat, or a probe.
-        let is_first = !std::mem::replace(&mut self.has_sent, true);
-        if !is_first && request.entries.is_empty() {
-            request = self.replace_notice(request).await;
-        }
-        if !request.entries.is_empty() {
-            let before = self.last_entries.replace(Instant::now());
-            self.is_flowing = before.is_some_and(|at| at.elapsed() < MAX_DELAY);
         }
         let first_kept = self.connection.network.first_kept.load(Ordering::Relaxed);
         let is_behind = !is_first && request.prev_log_id.next_index() < first_kept;

@@ -108,7 +108,7 @@ impl Consensus {
 
     /// Returns the last entry that any machine may have applied. openraft declares a commit before it tells the log.
     fn visible_commit(&self) -> Option<LogId> {
-        self.committed().max(self.network.commit_notices.last_declared())
+        self.committed().max(*lock(&self.network.last_declared))
     }
 
     fn begin_tally(&self) -> Option<Tally> {

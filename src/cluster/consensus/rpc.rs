@@ -62,10 +62,7 @@ impl Consensus {
         if let Some(entry) = self.leader_validation.needs_applied(committed, &entries) {
             self.apply_committed_first(&append, entry).await?;
         }
-        Ok(Response::Appended(match self.append_validated(&append, permit).await? {
-            Appended::All => self.acknowledge(&entries),
-            appended => appended,
-        }))
+        self.append_validated(&append, permit).await.map(Response::Appended)
     }
 
     async fn until_backlog_is_small(&self) {

@@ -24,7 +24,6 @@ use super::leader_validation::LeaderValidation;
 use super::log_store::{LogStart, LogStore};
 use super::longest_log::LongestLog;
 use super::message_validation::{MessageValidator, check_stored_vote};
-use super::patience::Patience;
 use super::purge::Unreadable;
 use super::read_index::ReadQuorum;
 use super::snapshot::Checkpoints;
@@ -108,7 +107,6 @@ impl Consensus {
             conflict_check: Arc::new(Semaphore::new(1)),
             proposing: RwLock::default(),
             read_quorum: ReadQuorum::default(),
-            patience: Patience::default(),
             disk,
             pauses: unsynced.pauses.clone(),
             unsynced,

@@ -15,10 +15,7 @@ use etcd_log::{Entry, LaterWord, Vote, WRITE_ENTRIES, is_packed, pack, unpack};
 use serde::{Deserialize, Serialize};
 
 use super::request::Request;
-use super::response::{Appended, Response};
-
-/// The mark of [`Appended::AllUnawaited`].
-const UNAWAITED: &[u8] = b"u";
+use super::response::Response;
 
 /// The initial capacity of the buffer for a message, sufficient for most.
 const FIRST_BYTES: usize = 512;
@@ -37,18 +34,10 @@ pub(super) fn encode_request(request: &Request, payload: &[u8]) -> Vec<u8> {
     }
 }
 
-pub(super) fn encode_response(response: &Response) -> Vec<u8> {
-    let is_marked = matches!(response, Response::Appended(Appended::AllUnawaited));
-    encode(response, if is_marked { UNAWAITED } else { &[] })
-}
-
+/// Decodes a response, and ignores what follows it. A follower of release 0.8.0 may add a `u`, which permits its
+/// leader to declare the commit later.
 pub(super) fn decode_response(body: &[u8]) -> Result<Response, String> {
-    Ok(match decode(body)? {
-        (Response::Appended(Appended::All), UNAWAITED) => {
-            Response::Appended(Appended::AllUnawaited)
-        }
-        (response, _) => response,
-    })
+    decode(body).map(|(response, _)| response)
 }
 
 /// Encodes the vote that follows [`Request::Barrier`].
@@ -148,7 +137,7 @@ mod tests {
 
     use super::*;
     use crate::base::util::fuzz::fuzz;
-    use crate::cluster::peers::PeerRefusal;
+    use crate::cluster::peers::{Appended, PeerRefusal};
 
     fn entry(index: u64) -> Arc<Entry> {
         let id = LogId { term: Term(1), node: NodeId(1), index: RaftIndex(index) };
@@ -172,10 +161,9 @@ mod tests {
     }
 
     #[test]
-    fn mark_of_an_append_is_invisible_to_earlier_releases() {
-        let body = encode_response(&Response::Appended(Appended::AllUnawaited));
-        assert_eq!(decode_response(&body), Ok(Response::Appended(Appended::AllUnawaited)));
-        assert_eq!(decode(&body), Ok((serde_json::json!({"appended": "all"}), UNAWAITED)));
+    fn acknowledgement_is_understood_with_the_mark_of_an_earlier_release() {
+        let body = encode(&serde_json::json!({"appended": "all"}), b"u");
+        assert_eq!(decode_response(&body), Ok(Response::Appended(Appended::All)));
     }
 
     #[test]

@@ -158,9 +158,6 @@ pub enum Response {
 pub enum Appended {
     /// All entries are durable.
     All,
-    /// The same, and no client of the receiver waits for their commit. It is sent as `All`, with a mark after it.
-    #[serde(rename(serialize = "all"), skip_deserializing)]
-    AllUnawaited,
     /// The entry before the first one is missing or differs.
     Conflict,
     /// The receiver has a newer vote.

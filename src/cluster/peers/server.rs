@@ -201,7 +201,7 @@ async fn respond(
 /// replaced by a short one.
 fn encode(response: &Result<Response, PeerRefusal>) -> (FrameKind, Vec<u8>) {
     let (kind, body) = match response {
-        Ok(response) => (FrameKind::Response, encoding::encode_response(response)),
+        Ok(response) => (FrameKind::Response, encoding::encode(response, &[])),
         Err(refusal) => (FrameKind::PeerRefusal, encoding::encode(refusal, &[])),
     };
     if body.len() <= RESPONSE_BYTES {

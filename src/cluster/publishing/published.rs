@@ -375,11 +375,6 @@ impl StateReader {
         Some(StateGuard::new(&published))
     }
 
-    /// Returns whether a write, a watch or a stream of commits waits for entries.
-    pub(crate) fn has_waiters(&self) -> bool {
-        self.commits.has_tickets() || self.hub.has_listeners()
-    }
-
     /// Returns the number of watches that wait for events.
     pub fn watches(&self) -> usize {
         self.hub.listeners()

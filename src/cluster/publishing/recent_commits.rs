@@ -98,10 +98,6 @@ impl RecentCommits {
         Ticket { commits: self.clone(), since, is_for_proposal: false }
     }
 
-    pub(super) fn has_tickets(&self) -> bool {
-        !lock(&self.buffer).waiting.is_empty()
-    }
-
     /// Notes the commits of an entry, which follow a bookmark.
     pub(super) fn note(&self, entry: RaftIndex, before: Bookmark, receipts: &[Receipt]) {
         let mut buffer = lock(&self.buffer);

@@ -140,10 +140,6 @@ impl WatchHub {
         prefixes.all().map(|(_, entry)| entry.listeners).sum()
     }
 
-    pub(crate) fn has_listeners(&self) -> bool {
-        lock(&self.inner.prefixes).all().next().is_some()
-    }
-
     /// Wakes the watches of these commits, which must be published already.
     pub(crate) fn wake<'c>(&self, commits: impl Iterator<Item = &'c Commit>) {
         self.wake_for(commits.flat_map(Commit::events).map(|event| &**event));

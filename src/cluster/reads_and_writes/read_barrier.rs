@@ -144,7 +144,6 @@ impl Barrier {
 
 async fn round(consensus: Consensus, peers: Peers) -> Passed {
     let (metrics, begun) = (&peers.metrics().raft, Instant::now());
-    consensus.note_read();
     let passed = match consensus.role() {
         Role::Leader => {
             let timeout = consensus.timing.for_links(ROUND_TIMEOUT);

@@ -221,7 +221,7 @@ impl Client {
         start: Start,
         timeout: Duration,
     ) -> Result<Watch, ReadError> {
-        self.node.inner.reads.until_servable(timeout).await?;
+        self.node.inner.reads.startup_gate.wait_until_open(timeout).await?;
         let filter = Filter { prefix: scope.directory(), ..filter };
         let permit = self.permit_scope(scope)?;
         let inner = &self.node.inner;

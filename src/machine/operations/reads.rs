@@ -63,17 +63,10 @@ impl Reads {
                 return Err(Unavailable::NoSpace);
             }
             Freshness::Linearizable => self.barrier.pass(timeout).await?,
-            Freshness::Stale => self.until_servable(timeout).await?,
+            Freshness::Stale => self.startup_gate.wait_until_open(timeout).await?,
             Freshness::AtLeast(index) => return self.state_at_least(index, timeout).await,
         }
         Ok(self.published.now())
-    }
-
-    /// Waits until the local state may be read or watched without asking the leader.
-    pub(super) async fn until_servable(&self, timeout: Duration) -> Result<(), Unavailable> {
-        self.startup_gate.wait_until_open(timeout).await?;
-        self.consensus.await_delayed_notice(timeout).await;
-        Ok(())
     }
 
     /// Returns a state that contains a command, waiting for it up to `timeout`.
@@ -83,7 +76,7 @@ impl Reads {
         timeout: Duration,
     ) -> Result<StateGuard, Unavailable> {
         let deadline = Instant::now() + timeout;
-        self.until_servable(timeout).await?;
+        self.startup_gate.wait_until_open(timeout).await?;
         let reached = |published: &Published| published.state.position().index >= index;
         let waiting = self.published.wait_for(reached);
         let reached = tokio::time::timeout_at(deadline, waiting).await;

@@ -192,7 +192,6 @@ impl Node {
         if !matches!(consensus.role(), Role::Leader) {
             return Err(PeerRefusal::NotLeader(None));
         }
-        consensus.hurry_commit_notice(from);
         if let Some(index) = vote.and_then(|vote| consensus.read_index_with(from, vote)) {
             return Ok(Response::Barrier { upto: Some(index) });
         }

@@ -208,7 +208,7 @@ impl Client {
         first: Option<Revision>,
         timeout: Duration,
     ) -> Result<(RangeWatch, Revision), ReadError> {
-        self.node.inner.reads.until_servable(timeout).await?;
+        self.node.inner.reads.startup_gate.wait_until_open(timeout).await?;
         let permit = self.permit(Permission::ReadRange(range.clone()))?;
         Ok(self.node.inner.past.watch_range(range, directory, first, permit))
     }

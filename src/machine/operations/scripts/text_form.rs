@@ -84,7 +84,7 @@ pub(super) fn response(response: &Result<Response, PeerRefusal>) -> String {
         Ok(Response::Voted { vote, last, .. }) => {
             format!("not voted, {}, last {}", by(*vote), id(*last))
         }
-        Ok(Response::Appended(Appended::All | Appended::AllUnawaited)) => "appended".to_owned(),
+        Ok(Response::Appended(Appended::All)) => "appended".to_owned(),
         Ok(Response::Appended(Appended::Conflict)) => "conflict".to_owned(),
         Ok(Response::Appended(Appended::NewerVote(vote))) => format!("newer vote: {}", by(*vote)),
         Ok(Response::Pulse { vote }) => format!("heartbeat: {}", by(*vote)),
