@@ -10,12 +10,10 @@
 
 mod support;
 
-use std::path::Path;
 use std::time::Duration;
 
-use support::delay::start_proxy;
-use support::kit::port::kept_address;
-use support::{Server, command, program};
+use support::delay::{leader_of, start_three};
+use support::{command, program};
 use tempfile::TempDir;
 
 fn main() {
@@ -23,9 +21,9 @@ fn main() {
     println!("|--:|--:|--:|--:|--:|");
     for round_trip in [40_u32, 80] {
         let dir = TempDir::new().unwrap();
-        let machines = start_three(dir.path(), Duration::from_millis(round_trip.into()) / 2);
-        let leader =
-            machines.iter().find(|it| it.get("/leader").body.trim_end() == it.peer_url).unwrap();
+        let machines =
+            start_three(&program(), dir.path(), Duration::from_millis(round_trip.into()) / 2);
+        let leader = leader_of(&machines);
         for rate in ["100", "2000"] {
             let mut bench = command(program());
             bench.args(["bench", "put", "--json", "--connections", "512", "--rate", rate]);
@@ -37,20 +35,4 @@ fn main() {
             println!("| {round_trip} ms | {rate} | {median:.1} ms | {trips:.2} | {p99:.1} ms |");
         }
     }
-}
-
-/// Starts a cluster whose links have this delay in each direction.
-fn start_three(dir: &Path, delay: Duration) -> Vec<Server> {
-    let mut machines: Vec<Server> = Vec::new();
-    for name in ["node1", "node2", "node3"] {
-        let address = kept_address();
-        let port = address.rsplit(':').next().unwrap().to_owned();
-        let mut command = command(program());
-        command.args(["-c", "0", "-s", &port, "--advertise-peer", &start_proxy(address, delay)]);
-        if let Some(first) = machines.first() {
-            command.args(["-C", &first.peer_url]);
-        }
-        machines.push(support::start_command(&mut command, &dir.join(name)));
-    }
-    machines
 }

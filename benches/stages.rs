@@ -20,14 +20,12 @@ mod loaded;
 mod profile;
 mod support;
 
-use std::fs;
 use std::path::Path;
-use std::process::Command;
 
 use cluster::Layout;
 use loaded::{Loaded, Sample, run_both, store_names};
 use profile::STAGES;
-use support::kit::KillOnDrop;
+use support::delay::delay_syncs;
 use support::table::{Better, Figure, Table};
 use support::{go, runs_and_seconds};
 use tempfile::TempDir;
@@ -81,21 +79,4 @@ fn with_slowed_stages(load: &Path) {
         let rounds: Vec<_> = (0..rounds).map(|round| run_both(&mut stores, round).into()).collect();
         println!("{}", table.row(title, &rounds));
     }
-}
-
-/// Delays each sync of the log in a process of this store.
-fn delay_syncs(pid: u32, millis: u32) -> KillOnDrop {
-    let mut threads = fs::read_dir(format!("/proc/{pid}/task")).unwrap().flatten();
-    let writer = threads
-        .find(|it| fs::read(it.path().join("comm")).is_ok_and(|name| name == b"log-writer\n"));
-    let mut strace = Command::new("strace");
-    strace.args([
-        "-q",
-        "-o",
-        "/dev/null",
-        "-e",
-        &format!("inject=fdatasync:delay_exit={millis}ms"),
-    ]);
-    strace.arg("-p").arg(writer.expect("ETCD_OTHER names a build of this store").file_name());
-    KillOnDrop(strace.spawn().expect("strace is in PATH"))
 }
