@@ -79,7 +79,9 @@ pub(super) fn write_redacted(
     disk: &DiskSpace,
 ) -> io::Result<()> {
     let (mut meta, reader) = CheckpointReader::open(old, path).map_err(io::Error::other)?;
-    meta.summary = redaction.header(&meta.summary);
+    let header = redaction.header(&meta.summary);
+    assert_eq!(header.position, meta.summary.position, "a redacted checkpoint keeps its position");
+    meta.summary = header;
     write_items(file, &meta, disk, Pace::default(), |sink| {
         let copied =
             reader.items(|items| items.filter_map(|item| redaction.item(item)).try_for_each(sink));

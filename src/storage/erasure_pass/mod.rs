@@ -30,6 +30,7 @@
 //! Not here: which values go (`etcd_projections::Redaction`), how a sealed file is replaced (`etcd-log`), and
 //! the steps around that on a running machine (`upkeep::erase`).
 
+mod entry;
 mod pace;
 mod pass;
 mod progress;
@@ -39,6 +40,7 @@ use etcd_projections::ReplayError;
 
 use crate::storage::checkpoint::CheckpointError;
 
+pub(crate) use entry::redact_entry;
 pub use pace::Pace;
 pub use pass::{Pass, Unerasable};
 pub use progress::{LogFiles, Progress};

@@ -7,12 +7,11 @@
 //! log before the oldest checkpoint, which only the log tools could read.
 
 use std::ops::{ControlFlow, Range};
-use std::sync::Arc;
 
-use etcd_log::{Digest, Entry, Index, LogError, LogStorage, Payload, RaftIndex};
+use etcd_log::{Digest, Entry, Index, LogError, LogStorage, RaftIndex};
 use etcd_projections::{Bookmark, Commit, Erasure, Erasures, PartialState, Redaction, Survey};
 
-use super::{EraseError, Pace};
+use super::{EraseError, Pace, redact_entry};
 use crate::storage::checkpoint::{CheckpointFile, CheckpointStore, Contents, leads_into};
 use crate::storage::directory::value_file::ValueFile;
 
@@ -98,8 +97,9 @@ impl<L: LogStorage> Pass<'_, L> {
         let (mut redaction, last) = (Redaction::new(erasures.clone(), floor), erasures.last());
         while let Some(span) = self.span_before(&redaction, (end, expected), last)? {
             let first = first_after(span.checkpoint.as_ref());
+            assert!(first < end, "each span precedes the one that was redacted before it");
             redaction.enter(span.survey);
-            self.rewrite(&redaction, first..end)?;
+            self.rewrite(&redaction, erasures, first..end)?;
             // The replay has failed from each checkpoint within the span, so these cannot be redacted.
             unerasable.checkpoints.extend(self.checkpoints_that(|it| {
                 it.index < last && first <= it.raft_index && it.raft_index.next() < end
@@ -108,6 +108,7 @@ impl<L: LogStorage> Pass<'_, L> {
                 Some(file)
                     if !redaction.is_complete(span.start.position.index, span.has_staged) =>
                 {
+                    assert!(file.index < last, "a checkpoint after the erasures stays unchanged");
                     self.checkpoints.redact(&file, &redaction)?;
                 }
                 _ => return Ok((first, unerasable)),
@@ -225,17 +226,19 @@ impl<L: LogStorage> Pass<'_, L> {
     fn rewrite(
         &mut self,
         redaction: &Redaction,
+        erasures: &Erasures,
         mut entries: Range<RaftIndex>,
     ) -> Result<(), EraseError> {
-        let redact = |entry: &Entry, before| {
-            let batch = redaction.batch(entry.batch()?, before)?;
-            Some(Entry { id: entry.id, payload: Payload::Batch(Arc::new(batch)) })
-        };
+        let redact = |entry: &Entry, before| redact_entry(redaction, erasures, entry, before);
         while !entries.is_empty() {
-            entries.end = match self.log.rewrite_last(entries.clone(), &redact) {
+            let first = match self.log.rewrite_last(entries.clone(), &redact) {
                 Err(LogError::NoLongerKept { .. }) if self.log.state().missing.is_none() => break,
                 first => first?,
             };
+            if first >= entries.end {
+                return Err(LogError::NotRewritable("its files are out of order").into());
+            }
+            entries.end = first;
             self.pace.pause()?;
         }
         Ok(())

@@ -4,10 +4,9 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
-use std::sync::Arc;
 
-use etcd_log::{Digest, Entry, Index, Payload, RaftIndex};
-use etcd_projections::{Bookmark, Redaction, Survey};
+use etcd_log::{Digest, Index, RaftIndex};
+use etcd_projections::{Bookmark, Erasures, Redaction, Survey};
 
 use super::goal::Goal;
 use super::{local_store, state_at};
@@ -18,7 +17,7 @@ use crate::storage::backup::record::hash_of_file;
 use crate::storage::backup::series::{Existing, StoredSeries};
 use crate::storage::backup::stream::Parts;
 use crate::storage::checkpoint::CheckpointFile;
-use crate::storage::erasure_pass::{EraseError, Pace};
+use crate::storage::erasure_pass::{EraseError, Pace, redact_entry};
 
 /// What a pass works on.
 pub(super) struct Pass<'p> {
@@ -59,8 +58,10 @@ impl Pass<'_> {
     /// Redacts the run. Nothing before the command `floor` has a covered value that is replaced before it.
     pub(super) fn redact(mut self, goal: Goal, floor: Index) -> Result<(), BackupError> {
         let run = self.run;
-        let newest = goal.erasures.last();
-        let mut redaction = Redaction::new(goal.erasures, floor).with_replaced(goal.replaced);
+        assert!(run.parts.is_sorted_by_key(|part| part.last), "parts are replaced newest first");
+        let erasures = goal.erasures;
+        let newest = erasures.last();
+        let mut redaction = Redaction::new(erasures.clone(), floor).with_replaced(goal.replaced);
         let mut end = SpanEnd::Erasure(newest);
         // Bases from which the log cannot be replayed, so that nothing tells which of their values stay.
         let mut unusable: Vec<&Base> = Vec::new();
@@ -83,12 +84,13 @@ impl Pass<'_> {
             let parts =
                 run.parts.iter().filter(|part| part.last >= first && part.before <= span.last);
             for part in parts.rev().filter(|part| part.before < newest) {
-                self.redact_part(part, &redaction, &span.entries, floor)?;
+                self.redact_part(part, &redaction, &erasures, &span.entries, floor)?;
             }
-            unusable.drain(..).try_for_each(|base| self.series.remove(&base.file.name))?;
+            unusable.drain(..).try_for_each(|base| self.remove_base(base, newest))?;
 
             let is_complete = redaction.is_complete(first, span.has_staged);
             let Some(base) = start.filter(|_| !is_complete) else { return Ok(()) };
+            assert!(base.index < newest, "a checkpoint after the erasures stays unchanged");
             self.redact_base(base, &redaction, span.start)?;
             end = SpanEnd::Base(base, Bookmark { digest: Digest::ERASED, ..span.start });
         }
@@ -98,12 +100,17 @@ impl Pass<'_> {
             SpanEnd::Base(base, _) => Some(base),
             SpanEnd::Erasure(_) => run.bases.iter().find(|base| base.index >= newest),
         };
-        unusable.iter().try_for_each(|base| self.series.remove(&base.file.name))?;
+        unusable.iter().try_for_each(|base| self.remove_base(base, newest))?;
         // No restore can use the rest, and nothing tells which of its values have to stay.
         match oldest {
             Some(base) => self.cut_before(base),
             None => run.parts.iter().try_for_each(|part| self.series.remove(&part.file.name)),
         }
+    }
+
+    fn remove_base(&self, base: &Base, newest: Index) -> Result<(), BackupError> {
+        assert!(base.index < newest, "a checkpoint after the erasures is not deleted");
+        self.series.remove(&base.file.name)
     }
 
     /// Replays a span.
@@ -161,6 +168,7 @@ impl Pass<'_> {
         &mut self,
         part: &Part,
         redaction: &Redaction,
+        erasures: &Erasures,
         span: &Range<RaftIndex>,
         floor: Index,
     ) -> Result<(), BackupError> {
@@ -168,23 +176,36 @@ impl Pass<'_> {
         // The hash chain of a release before 0.8.0 would confirm a guess.
         let mut has_changed = old.file.is_chained() && part.last >= floor;
         let mut new = PartWriter::create(&self.series.drafts, old.file.before())?;
-        let first = old.file.entries().start;
-        for entry in old.into_entries(first) {
+        let entries = old.file.entries();
+        for entry in old.into_entries(entries.start) {
             self.pace.pause()?;
             let entry = entry?;
-            let batch = entry.batch().filter(|_| span.contains(&entry.id.index));
-            if let Some(batch) = batch.and_then(|batch| redaction.batch(batch, new.last())) {
+            if span.contains(&entry.id.index)
+                && let Some(redacted) = redact_entry(redaction, erasures, &entry, new.last())
+            {
                 has_changed = true;
-                new.push(&Entry { id: entry.id, payload: Payload::Batch(Arc::new(batch)) })?;
+                new.push(&redacted)?;
             } else {
                 new.push(&entry)?;
             }
         }
-        if has_changed { self.replace_part(part, new) } else { Ok(()) }
+        if has_changed { self.replace_part(part, new, &entries) } else { Ok(()) }
     }
 
-    fn replace_part(&mut self, old: &Part, new: PartWriter) -> Result<(), BackupError> {
+    /// Replaces a part, unless the new one lacks some of `entries` or ends with another command.
+    fn replace_part(
+        &mut self,
+        old: &Part,
+        new: PartWriter,
+        entries: &Range<RaftIndex>,
+    ) -> Result<(), BackupError> {
         let mut new = new.finish()?;
+        if new.file.entries() != *entries || new.file.last() != old.last {
+            let location = self.series.location_of(&old.file.name);
+            return Err(BackupError::Damaged(format!(
+                "cannot rewrite {location}: its entries do not match its command indexes"
+            )));
+        }
         new.name.clone_from(&old.file.name);
         self.series.store_part(&new, Existing::Replace)?;
         self.replaced.insert(new.name);
@@ -222,7 +243,7 @@ impl Pass<'_> {
             } else if entries.start < base.next {
                 let mut new = PartWriter::create(&self.series.drafts, base.index)?;
                 old.into_entries(base.next).try_for_each(|entry| new.push(&*entry?))?;
-                self.replace_part(part, new)?;
+                self.replace_part(part, new, &(base.next..entries.end))?;
             }
         }
         Ok(())
