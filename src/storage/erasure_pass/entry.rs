@@ -11,7 +11,7 @@ use etcd_projections::{Erasures, Redaction};
 /// # Panics
 ///
 /// If `redaction` changes the time, the number of commands, or a value that `erasures` do not cover.
-pub(crate) fn redact_entry(
+pub(super) fn redact_entry(
     redaction: &Redaction,
     erasures: &Erasures,
     entry: &Entry,

@@ -1,4 +1,4 @@
-//! Removing erased values from the log and the checkpoints of a machine.
+//! Removing erased values from the log and the checkpoints of a machine, or of a backup.
 //!
 //! | where a value is, or can be guessed from | what becomes of it |
 //! |---|---|
@@ -31,19 +31,23 @@
 //! the steps around that on a running machine (`upkeep::erase`).
 
 mod entry;
+mod local;
 mod pace;
 mod pass;
 mod progress;
+mod span;
 
 use etcd_log::{IoError, LogError, RaftIndex};
 use etcd_projections::ReplayError;
 
 use crate::storage::checkpoint::CheckpointError;
 
-pub(crate) use entry::redact_entry;
+pub(crate) use local::LocalFiles;
+pub use local::Unerasable;
 pub use pace::Pace;
-pub use pass::{Pass, Unerasable};
+pub(crate) use pass::{Files, Replayed, SpanEnd, erased_upto, run_pass};
 pub use progress::{LogFiles, Progress};
+pub(crate) use span::{Span, SpanReplay};
 
 /// Why erased values are still in some files.
 #[derive(Debug, thiserror::Error)]

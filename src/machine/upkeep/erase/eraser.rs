@@ -16,7 +16,7 @@ use crate::machine::upkeep::plan::Loss;
 use crate::machine::upkeep::starts::next_entry;
 use crate::machine::upkeep::trim::{TrimError, TrimJobs};
 use crate::storage::directory::machine_storage::MachineStorage;
-use crate::storage::erasure_pass::{EraseError, LogFiles, Pace, Pass, Progress, Unerasable};
+use crate::storage::erasure_pass::{EraseError, LocalFiles, LogFiles, Pace, Progress, Unerasable};
 
 /// The interval at which a step looks whether Raft, the log or the event store has done its part.
 const INTERVAL: Duration = Duration::from_millis(50);
@@ -179,11 +179,17 @@ impl<L: LogStorage> Eraser<L> {
         let redacting = self.paced(move |stored, pace| {
             let MachineStorage { log, checkpoints, .. } = stored;
             checkpoints.refuse_before(pending.last())?;
-            let last = bookmark.position.index;
-            let mut pass = Pass { log, last, checkpoints, pace };
-            let floor = pass.floor(&pending, &done)?;
-            let (first, unerasable) =
-                pass.redact(&pending, floor, (applied.next(), Some(bookmark)))?;
+            let mut files = LocalFiles {
+                log,
+                checkpoints,
+                pace,
+                pending: &pending,
+                applied,
+                state: bookmark,
+                unerasable: Unerasable::default(),
+            };
+            let floor = files.floor(&done)?;
+            let (first, unerasable) = files.redact(floor)?;
             log.allow_sealing(applied);
             Ok((floor, first, unerasable))
         });

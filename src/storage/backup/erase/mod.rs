@@ -7,8 +7,8 @@
 //! The series can be restored after each step, and an interrupted cleaning starts again. Its machine may add parts
 //! meanwhile: none that has an erasure is joined again.
 
+mod files;
 mod goal;
-mod pass;
 mod remains;
 mod search;
 
@@ -23,10 +23,10 @@ use super::listing::{Base, Listing, Run};
 use super::series::StoredSeries;
 use crate::storage::checkpoint::{CheckpointStore, Contents, parse_name};
 use crate::storage::directory::value_file::ValueFile;
-use crate::storage::erasure_pass::{EraseError, Pace};
+use crate::storage::erasure_pass::{EraseError, Pace, run_pass};
 
+use files::BackupFiles;
 use goal::Goal;
-use pass::Pass;
 pub(crate) use remains::Remains;
 
 /// How a series relates to the history that has the erasures.
@@ -102,8 +102,15 @@ impl Cleaning<'_> {
                 {
                     return Err(EraseError::Waiting("a checkpoint in the backup").into());
                 }
-                let pass = Pass { series: &series, run, pace: self.pace, replaced: &mut replaced };
-                pass.redact(goal, floor)?;
+                let mut files = BackupFiles {
+                    series: &series,
+                    run,
+                    pace: self.pace,
+                    floor,
+                    newest: goal.erasures.last(),
+                    replaced: &mut replaced,
+                };
+                run_pass(&mut files, &goal.erasures, floor, goal.replaced)?;
             }
         }
         self.finish(&listing, &replaced, erased)

@@ -11,6 +11,7 @@ use crate::storage::backup::BackupError;
 use crate::storage::backup::error::if_intact;
 use crate::storage::backup::listing::{Base, Listing, Part};
 use crate::storage::backup::series::StoredSeries;
+use crate::storage::erasure_pass::erased_upto;
 
 impl Cleaning<'_> {
     /// Returns the first command that some erasures have to look at; `None` if no file has a trace of their keys.
@@ -20,10 +21,7 @@ impl Cleaning<'_> {
         erasures: &Erasures,
     ) -> Result<Option<Index>, BackupError> {
         let done = self.series.done_erasures()?;
-        let reached = |erasure: &Erasure| {
-            let of_same_keys = done.iter().filter(|earlier| earlier.range == erasure.range);
-            of_same_keys.map(|earlier| earlier.upto.index).max()
-        };
+        let reached = |erasure: &Erasure| erased_upto(&done, erasure);
         let new: Erasures = erasures.iter().filter(|it| reached(it).is_none()).cloned().collect();
         let trace = if new.is_empty() { None } else { self.search(listing, &new)? };
         let Some(first) = erasures.iter().filter_map(reached).chain(trace).min() else {
