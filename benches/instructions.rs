@@ -19,6 +19,7 @@ use std::collections::BTreeMap;
 use std::env::consts::ARCH;
 use std::path::{Path, PathBuf};
 
+use etcd_base::util::IS_DEV_BUILD;
 use support::callgrind::{CountedMachine, Request};
 use support::thousands;
 use tempfile::TempDir;
@@ -69,7 +70,7 @@ const LONG: usize = 10;
 const KEYS: u64 = 256;
 
 /// The build that is measured.
-const BUILD: &str = if cfg!(dev_build) { "test" } else { "release" };
+const BUILD: &str = if IS_DEV_BUILD { "test" } else { "release" };
 
 fn main() {
     let has = |flag: &str| std::env::args().any(|argument| argument == flag);

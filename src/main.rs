@@ -3,9 +3,9 @@
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::process::ExitCode;
 
-use etcd::base::util::stderr;
-use etcd::commands::command_line::Cli;
-use etcd::commands::keys::{is_guard, run_guard};
+use etcd_base::util::stderr;
+use etcd_commands::command_line::Cli;
+use etcd_commands::keys::{is_guard, run_guard};
 
 fn main() -> ExitCode {
     let status = run();
@@ -17,14 +17,13 @@ fn run() -> ExitCode {
     if is_guard(std::env::args_os()) {
         return if run_guard().is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
     }
-    if etcd::commands::command_line::runs_machine(std::env::args_os()) {
+    if etcd_commands::command_line::runs_machine(std::env::args_os()) {
         #[cfg(all(target_os = "linux", target_env = "gnu"))]
-        etcd::server::process::configure_allocator();
+        etcd_server::process::configure_allocator();
         // Handle SIGHUP early: a service manager may request a reload right after the start.
-        let handled = etcd::server::process::survive_hangup();
-        if let Err(error) = handled.and_then(|()| etcd::server::process::survive_file_size_limit())
-        {
-            etcd::commands::command_line::print_error(&error);
+        let handled = etcd_server::process::survive_hangup();
+        if let Err(error) = handled.and_then(|()| etcd_server::process::survive_file_size_limit()) {
+            etcd_commands::command_line::print_error(&error);
             return ExitCode::FAILURE;
         }
     }
@@ -37,8 +36,8 @@ fn run() -> ExitCode {
                 let _written = usage.print();
                 return ExitCode::from(2);
             }
-            etcd::commands::command_line::print_error(&*error);
-            ExitCode::from(etcd::commands::command_line::status(&*error))
+            etcd_commands::command_line::print_error(&*error);
+            ExitCode::from(etcd_commands::command_line::status(&*error))
         }
     }
 }

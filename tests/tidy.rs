@@ -33,41 +33,59 @@ use std::path::{Path, PathBuf};
 
 use imports::Order;
 
-/// The folders of `src/`, from the lowest layer to the highest.
-const FOLDERS: Order<'_> = &[
-    &["base/util"],
-    &["base/v3_messages"],
-    &["base/decode"],
-    &["base/memory"],
-    &["base/metrics"],
-    &["base/tls"],
-    &["base/health"],
-    &["base/retention_types"],
-    &["base/mod"],
-    &["storage/directory", "storage/checkpoint", "storage/events"],
-    &["storage/etcd_files"],
-    &["storage/erasure_pass"],
-    &["storage/backup"],
-    &["storage/mod"],
-    &["cluster/peers"],
-    &["cluster/authentication"],
-    &["cluster/publishing"],
-    &["cluster/consensus"],
-    &["cluster/reads_and_writes"],
-    &["cluster/members"],
-    &["cluster/mod"],
-    &["machine/etcd_client"],
-    &["machine/upkeep"],
-    &["machine/past"],
-    &["machine/mirror"],
-    &["machine/join"],
-    &["machine/operations"],
-    &["machine/mod"],
-    &["server/api"],
-    &["server/process"],
-    &["server/mod"],
-    &["commands"],
-    &["main", "lib"],
+/// The parts of the program, each with its folders from the lowest layer to the highest.
+const PARTS: [(&str, Order<'_>); 6] = [
+    (
+        "src/base",
+        &[
+            &["util"],
+            &["v3_messages"],
+            &["decode"],
+            &["memory"],
+            &["metrics"],
+            &["tls"],
+            &["health"],
+            &["retention_types"],
+            &["lib", "build"],
+        ],
+    ),
+    (
+        "src/storage",
+        &[
+            &["directory", "checkpoint", "events"],
+            &["etcd_files"],
+            &["erasure_pass"],
+            &["backup"],
+            &["lib"],
+        ],
+    ),
+    (
+        "src/cluster",
+        &[
+            &["peers"],
+            &["authentication"],
+            &["publishing"],
+            &["consensus"],
+            &["reads_and_writes"],
+            &["members"],
+            &["lib"],
+        ],
+    ),
+    (
+        "src/machine",
+        &[
+            &["etcd_client"],
+            &["upkeep"],
+            &["past"],
+            &["mirror"],
+            &["join"],
+            &["operations"],
+            &["lib"],
+        ],
+    ),
+    ("src/server", &[&["api"], &["process"], &["lib"]]),
+    // The commands are one layer, so only a cycle is an error.
+    ("src/commands", &[&[""]]),
 ];
 
 /// The folders and files of `log/src/`.
@@ -236,7 +254,9 @@ fn imports_point_downwards_without_cycles() {
         let errors: Vec<_> = errors.iter().map(|error| format!("{below}/{error}")).collect();
         assert!(errors.is_empty(), "{}", errors.join("\n"));
     };
-    check("src", FOLDERS, &[]);
+    for (part, folders) in PARTS {
+        check(part, folders, &[]);
+    }
     check("log/src", FOLDERS_OF_THE_LOG, UPWARDS_IN_THE_LOG);
     check("projections/src", FOLDERS_OF_PROJECTIONS, UPWARDS_IN_PROJECTIONS);
     check("follow/src", FILES_OF_FOLLOW, &[]);

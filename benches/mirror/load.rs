@@ -5,7 +5,7 @@ use std::iter::once;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use etcd::base::v3_messages::WatchResponse;
+use etcd_base::v3_messages::WatchResponse;
 use futures_util::stream::{self, StreamExt as _};
 use rustix::time::{ClockId, clock_gettime};
 use tokio::runtime::{Builder, Runtime};

@@ -6,11 +6,11 @@ use std::path::Path;
 use std::process::Stdio;
 use std::sync::{Arc, mpsc};
 
-use etcd::storage::directory::data_dir::DataDir;
 use etcd_log::{
     Batch, Command as LogCommand, Entry, Index, KeyPath, LogId, LogStorage as _, LogTime, Payload,
     RaftIndex, RecordedBatch, Term, Wal, WalOptions, Write,
 };
+use etcd_storage::directory::data_dir::DataDir;
 
 use crate::support::{command, program};
 

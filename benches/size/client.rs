@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes, BytesMut};
-use etcd::base::v3_messages::{
+use etcd_base::v3_messages::{
     DeleteRangeRequest, HeaderResponse, LeaseGrantRequest, LeaseLeasesResponse, PutRequest,
     RangeRequest, RangeResponse, Request, ResponseHeader, TxnRequest, WatchCreateRequest,
     WatchRequest, WatchResponse,

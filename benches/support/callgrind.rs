@@ -10,6 +10,8 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use etcd_base::util::IS_DEV_BUILD;
+
 use super::sockets::Connections;
 use super::{Server, command, program};
 
@@ -21,7 +23,7 @@ const VALUE_BYTES: usize = 256;
 
 /// The timeout of a request. The default one is too short for a build of the tests on a busy
 /// computer. A release build keeps it, because this parameter takes instructions, too.
-const TIMEOUT_QUERY: &str = if cfg!(dev_build) { "?timeout=60" } else { "" };
+const TIMEOUT_QUERY: &str = if IS_DEV_BUILD { "?timeout=60" } else { "" };
 
 /// A kind of request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -9,7 +9,7 @@ use clap::{Command, Subcommand};
 use clap_complete::Shell;
 use etcd_log::IoError;
 
-use crate::commands::shared::output::is_closed_pipe;
+use crate::shared::output::is_closed_pipe;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum PagesCommand {

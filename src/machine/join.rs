@@ -13,18 +13,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_base::util::rate_limit::RateLimit;
+use etcd_cluster::members::JoinError;
+use etcd_cluster::peers::{
+    CallError, Connect, FrameError, PeerRefusal, Peers, Request, Response, SAME_PROTOCOL,
+};
 use etcd_log::{ClusterId, LogFormat, Machine, MemberRole, NodeId};
 use etcd_projections::State;
 
-use crate::base::util::error_chain::ErrorChain;
-use crate::base::util::rate_limit::RateLimit;
-use crate::cluster::members::JoinError;
-use crate::cluster::peers::{
-    CallError, Connect, FrameError, PeerRefusal, Peers, Request, Response, SAME_PROTOCOL,
-};
-
 /// The first and the maximum pause after all addresses have failed.
-pub(crate) const PAUSES: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
+pub const PAUSES: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
 
 /// How long a response may take, including the election of a leader.
 const TIMEOUT: Duration = Duration::from_secs(15);
@@ -43,7 +42,6 @@ const TRY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why a machine cannot join.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum JoinRefused {
     /// The cluster has refused the machine.
     #[error("cannot join the cluster through {through}: {why}")]
@@ -105,7 +103,7 @@ pub async fn join(
 /// # Errors
 ///
 /// If the refusal is permanent.
-pub(crate) async fn ask_until_response<T, F>(
+pub async fn ask_until_response<T, F>(
     through: &[String],
     ask: impl Fn(String) -> F,
 ) -> Result<T, JoinRefused>
@@ -158,14 +156,14 @@ fn report_failure(error: &CallError) {
 }
 
 /// The request of a machine to join a cluster.
-pub(crate) struct JoinRequest {
+pub struct JoinRequest {
     peers: Peers,
     request: Request,
     log_limit: RateLimit,
 }
 
 impl JoinRequest {
-    pub(crate) fn new(applicant: &Applicant, network: Arc<dyn Connect>) -> Self {
+    pub fn new(applicant: &Applicant, network: Arc<dyn Connect>) -> Self {
         let Applicant { machine, reads: log_format, is_replica } = applicant.clone();
         Self {
             peers: Peers::new(machine.node, ClusterId(0), network),
@@ -184,10 +182,7 @@ impl JoinRequest {
     /// # Errors
     ///
     /// If the refusal is permanent.
-    pub(crate) async fn send_to_each(
-        &self,
-        through: &[String],
-    ) -> Result<Option<Accepted>, JoinRefused> {
+    pub async fn send_to_each(&self, through: &[String]) -> Result<Option<Accepted>, JoinRefused> {
         ask_each(through, |address| self.send(address), &self.log_limit).await
     }
 
@@ -219,7 +214,7 @@ impl JoinRequest {
 
 /// Warns if the `-C` addresses belong to another cluster than the data directory. The directory
 /// takes precedence, which must not go unnoticed. The machines need not be reachable at first.
-pub(crate) async fn warn_of_other_cluster(
+pub async fn warn_of_other_cluster(
     (me, cluster): (NodeId, ClusterId),
     mut through: Vec<String>,
     network: Arc<dyn Connect>,
@@ -267,7 +262,7 @@ pub(crate) async fn warn_of_other_cluster(
 
 /// Warns a member that was started without `-C`: with the same settings and an empty directory, it
 /// would create a second cluster.
-pub(crate) fn warn_of_missing_list(state: &State) {
+pub fn warn_of_missing_list(state: &State) {
     let machines = state.machines();
     let addresses = machines
         .iter()
@@ -283,6 +278,6 @@ pub(crate) fn warn_of_missing_list(state: &State) {
 }
 
 /// Returns whether an HTTP server has responded instead of a machine.
-pub(crate) fn speaks_http(error: &CallError) -> bool {
+pub fn speaks_http(error: &CallError) -> bool {
     matches!(error, CallError::Lost { source: FrameError::Magic(magic), .. } if magic == b"HTTP")
 }

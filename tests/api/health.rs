@@ -10,25 +10,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
-use etcd::base::memory::Memory;
-use etcd::base::metrics::Metrics;
-use etcd::base::retention_types;
-use etcd::base::util::clock::Clock;
-use etcd::cluster::consensus::{Environment, NodeIdentity, Timing};
-use etcd::cluster::peers::Sockets;
-use etcd::machine::operations::Limits;
-use etcd::machine::operations::Node;
-use etcd::machine::operations::assemble::{self, NodeParts, StartPoint};
-use etcd::machine::upkeep::BackfillSource;
-use etcd::server::api::{self, ClientPort};
-use etcd::storage::checkpoint::{Checkpoint, CheckpointDistance, CheckpointStore};
-use etcd::storage::directory::disk_space::DiskSpace;
-use etcd::storage::directory::machine_storage::MachineStorage;
+use etcd_base::memory::Memory;
+use etcd_base::metrics::Metrics;
+use etcd_base::retention_types;
+use etcd_base::util::clock::Clock;
+use etcd_cluster::consensus::{Environment, NodeIdentity, Timing};
+use etcd_cluster::peers::Sockets;
 use etcd_log::{
     ClusterId, Entry, LogFormat, LogId, LogStorage as _, Machine, Membership, MemoryLog, NodeId,
     Payload, Write,
 };
+use etcd_machine::operations::Limits;
+use etcd_machine::operations::Node;
+use etcd_machine::operations::assemble::{self, NodeParts, StartPoint};
+use etcd_machine::upkeep::BackfillSource;
 use etcd_projections::State;
+use etcd_server::api::{self, ClientPort};
+use etcd_storage::checkpoint::{Checkpoint, CheckpointDistance, CheckpointStore};
+use etcd_storage::directory::disk_space::DiskSpace;
+use etcd_storage::directory::machine_storage::MachineStorage;
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;

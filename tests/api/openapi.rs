@@ -35,7 +35,7 @@ fn description_is_served_without_credentials_or_page() {
 #[test]
 fn every_route_is_described() {
     let paths = Description::load().paths();
-    let counted = etcd::server::api::routes().filter(|route| route.starts_with('/'));
+    let counted = etcd_server::api::routes().filter(|route| route.starts_with('/'));
     let counted = counted.filter(|route| *route != "/v3" && !route.contains("pb."));
     let routers = [
         include_str!("../../src/server/api/v1/mod.rs"),

@@ -210,9 +210,9 @@ fn use_small_keys(server: &Server) {
 
 /// Sends each read twice, in a seeded order: once by a client that then stops reading, until all have been sent.
 fn read_all(server: &Server, then: Then, choices: &mut Choices) {
-    let of_routes = etcd::server::api::routes().flat_map(|route| reads_of_route(route, then));
+    let of_routes = etcd_server::api::routes().flat_map(|route| reads_of_route(route, then));
     let reads =
-        of_routes.chain(etcd::server::api::methods().flat_map(|it| reads_of_method(it, then)));
+        of_routes.chain(etcd_server::api::methods().flat_map(|it| reads_of_method(it, then)));
     let mut reads: Vec<_> = reads.flat_map(|read| [(read.clone(), true), (read, false)]).collect();
     reads.sort_by_cached_key(|_| choices.below(u64::MAX));
     let (reads, gate) = (Mutex::new(reads), RwLock::new(()));

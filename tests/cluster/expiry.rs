@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
-use etcd::commands::log::{self, Import, LogPath};
+use etcd_commands::log::{self, Import, LogPath};
 use etcd_log::{Batch, Command, Index, KeyPath, LogTime, RecordedBatch, Ttl};
 use tempfile::TempDir;
 

@@ -9,7 +9,7 @@ use std::process::Command as Process;
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd::cluster::peers::{
+use etcd_cluster::peers::{
     CallError, PeerRefusal, Peers, Request, Response, Sockets, encode_entries,
 };
 use etcd_log::{

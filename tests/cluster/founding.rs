@@ -4,7 +4,7 @@
 
 use std::fs;
 
-use etcd::cluster::peers::{Handler, Incoming, PeerRefusal, Request, Response, serve};
+use etcd_cluster::peers::{Handler, Incoming, PeerRefusal, Request, Response, serve};
 use etcd_log::{ClusterId, NodeId};
 use tempfile::TempDir;
 use tokio::net::TcpListener;

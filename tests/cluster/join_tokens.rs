@@ -9,7 +9,7 @@ use crate::support::cluster::Cluster;
 use crate::support::{
     Server, StopOnDrop, certs, error_line_in, etcd, eventually, permanent_refusal,
 };
-use etcd::cluster::authentication::JoinToken;
+use etcd_cluster::authentication::JoinToken;
 use tempfile::TempDir;
 
 /// Runs a subcommand on a data directory and returns its output.

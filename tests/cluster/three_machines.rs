@@ -8,7 +8,7 @@ use std::net::TcpStream;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use etcd::cluster::peers::{CallError, PeerRefusal, Peers, Request, Sockets};
+use etcd_cluster::peers::{CallError, PeerRefusal, Peers, Request, Sockets};
 use etcd_log::{ClusterId, NodeId};
 
 use crate::support::cluster::Cluster;

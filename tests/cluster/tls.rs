@@ -7,8 +7,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use etcd::base::tls::{PeerCheck, Purpose, ReloadableTls, TlsFiles};
-use etcd::cluster::peers::{Peers, Request, Sockets};
+use etcd_base::tls::{PeerCheck, Purpose, ReloadableTls, TlsFiles};
+use etcd_cluster::peers::{Peers, Request, Sockets};
 use etcd_log::{LogFormat, Machine, NodeId, Term, Vote};
 use tokio::io::AsyncReadExt as _;
 

@@ -6,6 +6,7 @@
 
 use std::path::Path;
 
+use etcd_base::util::IS_DEV_BUILD;
 use tempfile::TempDir;
 
 use super::erasing::{assert_clean, run, set, until_status};
@@ -165,7 +166,7 @@ impl Version<'_> {
     /// Lets a machine run this version at its next start.
     fn choose(self, cluster: &mut Cluster, at: usize) {
         // A test build can play a later format, so that there is one to hold back.
-        let played = NEWEST + u32::from(cfg!(dev_build));
+        let played = NEWEST + u32::from(IS_DEV_BUILD);
         let mut flags = vec![format!("--plays-format={played}")];
         let mut released = None;
         match self {
@@ -225,7 +226,7 @@ fn go_up_and_back_and_up(released: &Path, version: &str) {
         Version::Final.roll_out(cluster, &[0, 1], writers);
         assert_eq!(format(cluster.server(0)), first_format);
         Version::Final.roll_out(cluster, &[2], writers);
-        if cfg!(dev_build) {
+        if IS_DEV_BUILD {
             eventually("the upgrade is final", || format(cluster.server(0)) > NEWEST);
         }
     });

@@ -6,12 +6,12 @@ use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use etcd::storage::checkpoint::{Checkpoint, CheckpointStore};
 use etcd_log::{
     Batch, ClusterId, Command, KeyPath, LogFormat, LogId, LogTime, Machine, NodeId, RaftIndex,
     Term, Ttl,
 };
 use etcd_projections::State;
+use etcd_storage::checkpoint::{Checkpoint, CheckpointStore};
 use tempfile::TempDir;
 
 const RING: usize = 10;

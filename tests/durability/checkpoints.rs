@@ -5,8 +5,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use etcd::storage::checkpoint::Checkpoint;
 use etcd_projections::{CheckpointItem, State};
+use etcd_storage::checkpoint::Checkpoint;
 use tempfile::TempDir;
 
 use crate::durability::divergence::newest;

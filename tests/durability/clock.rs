@@ -7,26 +7,26 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
-use etcd::base::memory::Memory;
-use etcd::base::metrics::Metrics;
-use etcd::base::retention_types;
-use etcd::base::util::clock::Clock;
-use etcd::cluster::authentication::Principal;
-use etcd::cluster::consensus::{Consensus, Environment, NodeIdentity, Timing};
-use etcd::cluster::peers::Sockets;
-use etcd::machine::operations::Limits;
-use etcd::machine::operations::assemble::{self, NodeParts, StartPoint};
-use etcd::machine::operations::{Freshness, Node};
-use etcd::machine::upkeep::BackfillSource;
-use etcd::storage::checkpoint::{Checkpoint, CheckpointDistance, CheckpointStore};
-use etcd::storage::directory::clock_file::ClockFile;
-use etcd::storage::directory::disk_space::DiskSpace;
-use etcd::storage::directory::machine_storage::MachineStorage;
+use etcd_base::memory::Memory;
+use etcd_base::metrics::Metrics;
+use etcd_base::retention_types;
+use etcd_base::util::clock::Clock;
+use etcd_cluster::authentication::Principal;
+use etcd_cluster::consensus::{Consensus, Environment, NodeIdentity, Timing};
+use etcd_cluster::peers::Sockets;
 use etcd_log::{
     ClusterId, Command, Entry, KeyPath, LogFormat, LogId, LogStorage as _, LogTime, Machine,
     Membership, MemoryLog, NodeId, Payload, Ttl, Write,
 };
+use etcd_machine::operations::Limits;
+use etcd_machine::operations::assemble::{self, NodeParts, StartPoint};
+use etcd_machine::operations::{Freshness, Node};
+use etcd_machine::upkeep::BackfillSource;
 use etcd_projections::State;
+use etcd_storage::checkpoint::{Checkpoint, CheckpointDistance, CheckpointStore};
+use etcd_storage::directory::clock_file::ClockFile;
+use etcd_storage::directory::disk_space::DiskSpace;
+use etcd_storage::directory::machine_storage::MachineStorage;
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 

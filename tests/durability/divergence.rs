@@ -8,12 +8,12 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use etcd::cluster::peers::{
+use etcd_cluster::peers::{
     CallError, HistoryRequest, PeerRefusal, Peers, Request, Response, Sockets,
 };
-use etcd::storage::checkpoint::{Checkpoint, CheckpointStore};
 use etcd_log::{EventNumber, Index, KeyPath, NodeId};
 use etcd_projections::{SnapshotItem, State};
+use etcd_storage::checkpoint::{Checkpoint, CheckpointStore};
 
 use crate::support::cluster::Cluster;
 use crate::support::{WAIT_TIMEOUT, eventually};

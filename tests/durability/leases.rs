@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use etcd::base::health::Code;
-use etcd::base::util::clock::Clock;
-use etcd::cluster::authentication::Principal;
-use etcd::machine::operations::{Client, Node, assemble};
+use etcd_base::health::Code;
+use etcd_base::util::clock::Clock;
+use etcd_cluster::authentication::Principal;
 use etcd_log::{LeaseId, LogFormat, LogTime, Ttl};
+use etcd_machine::operations::{Client, Node, assemble};
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 

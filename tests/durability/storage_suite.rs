@@ -3,18 +3,16 @@
 
 use std::sync::Arc;
 
-use etcd::cluster::consensus::log_store::LogStore;
-use etcd::cluster::consensus::snapshot::Checkpoints;
-use etcd::cluster::consensus::state_machine::StateMachine;
-use etcd::cluster::consensus::types::TypeConfig;
-use etcd::cluster::publishing::published;
-use etcd::storage::checkpoint::{
-    Checkpoint, CheckpointDistance, CheckpointStore, CheckpointWriter,
-};
-use etcd::storage::directory::disk_space::DiskSpace;
-use etcd::storage::directory::machine_storage::MachineStorage;
+use etcd_cluster::consensus::log_store::LogStore;
+use etcd_cluster::consensus::snapshot::Checkpoints;
+use etcd_cluster::consensus::state_machine::StateMachine;
+use etcd_cluster::consensus::types::TypeConfig;
+use etcd_cluster::publishing::published;
 use etcd_log::{LogStorage, MemoryLog, NodeId, Wal, WalOptions};
 use etcd_projections::State;
+use etcd_storage::checkpoint::{Checkpoint, CheckpointDistance, CheckpointStore, CheckpointWriter};
+use etcd_storage::directory::disk_space::DiskSpace;
+use etcd_storage::directory::machine_storage::MachineStorage;
 use openraft::StorageError;
 use openraft::testing::log::{StoreBuilder, Suite};
 use tempfile::TempDir;
@@ -26,7 +24,7 @@ const ME: NodeId = NodeId(77);
 fn state_machine(dir: &TempDir, log: &impl LogStorage) -> StateMachine {
     let start = Checkpoint::empty(State::new(10));
     let (publisher, _) =
-        published::channel(start.state.clone(), None, etcd::base::memory::Memory::default());
+        published::channel(start.state.clone(), None, etcd_base::memory::Memory::default());
     let store = CheckpointStore::new(dir.path().join("checkpoints"), 10);
     let (log, disk) = (log.clone(), DiskSpace::default());
     let stored = MachineStorage { log, checkpoints: store.clone(), disk };

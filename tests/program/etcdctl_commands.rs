@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use clap::CommandFactory as _;
-use etcd::commands::command_line::{Cli, FOREIGN_COMMANDS};
+use etcd_commands::command_line::{Cli, FOREIGN_COMMANDS};
 use tempfile::TempDir;
 
 use super::exact_keys::{noted, run_with};

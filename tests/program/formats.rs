@@ -8,6 +8,7 @@ mod segments;
 use std::fs;
 use std::path::Path;
 
+use etcd_base::util::IS_DEV_BUILD;
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -94,8 +95,11 @@ fn later_log_format_raises_the_format_of_the_node_file() {
 
 /// This program refuses the data of its successors.
 #[test]
-#[cfg_attr(not(dev_build), ignore = "release builds cannot enable a future log format")]
 fn future_log_format_is_refused() {
+    // A release build cannot enable a future log format.
+    if !IS_DEV_BUILD {
+        return;
+    }
     let dirs = upgraded(&FUTURE, 11);
     for dir in dirs.iter().map(TempDir::path) {
         let expected = unreadable(dir, 11, 10, VERSION);

@@ -3,7 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use clap::CommandFactory as _;
-use etcd::commands::command_line::Cli;
+use etcd_commands::command_line::Cli;
 
 use crate::support::etcd;
 

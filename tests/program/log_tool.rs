@@ -9,15 +9,15 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use etcd::base::util::error_chain::ErrorChain;
-use etcd::commands::log::{self, Import, LogPath};
-use etcd::storage::checkpoint::{Checkpoint, CheckpointStore};
-use etcd::storage::directory::data_dir::Identity;
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_commands::log::{self, Import, LogPath};
 use etcd_log::{
     Batch, Check, Command, Digest, Entry, Index, KeyPath, LogId, LogStorage as _, Membership,
     NodeId, Payload, RaftIndex, Recording, Term, Wal, WalOptions, Write,
 };
 use etcd_projections::{Position, State};
+use etcd_storage::checkpoint::{Checkpoint, CheckpointStore};
+use etcd_storage::directory::data_dir::Identity;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use tempfile::TempDir;
 

@@ -8,6 +8,7 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use etcd_base::util::IS_DEV_BUILD;
 use tempfile::TempDir;
 
 use crate::support::{Server, error_line_in, etcd, last_error_line, permanent_refusal, refusal};
@@ -152,7 +153,7 @@ fn start_logs_version_addresses_and_recovered_state() {
     ] {
         assert!(log.contains(part), "{log}");
     }
-    assert_eq!(log.contains("this build is unoptimised"), cfg!(dev_build), "{log}");
+    assert_eq!(log.contains("this build is unoptimised"), IS_DEV_BUILD, "{log}");
     server.post("/v1/keys/a", &[("value", "x")]);
     server.kill();
     let log = Server::start(dir.path()).startup_log.join("\n");

@@ -16,10 +16,10 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::{env, fs};
 
-use etcd::base::health::Code;
-use etcd::base::metrics::Metrics;
-use etcd::commands::command_line::FOREIGN_COMMANDS;
-use etcd::server::api::transport::error_code::ErrorCode;
+use etcd_base::health::Code;
+use etcd_base::metrics::Metrics;
+use etcd_commands::command_line::FOREIGN_COMMANDS;
+use etcd_server::api::transport::error_code::ErrorCode;
 use tempfile::TempDir;
 
 use crate::support::Server;

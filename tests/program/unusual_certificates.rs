@@ -8,7 +8,7 @@ use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
 
-use etcd::cluster::peers::{CallError, Connect, Connecting, PeerRefusal, Peers, Request};
+use etcd_cluster::peers::{CallError, Connect, Connecting, PeerRefusal, Peers, Request};
 use etcd_log::{ClusterId, NodeId};
 use rcgen::{
     BasicConstraints, Certificate, CertificateParams, CertificateRevocationList,

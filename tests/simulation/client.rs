@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd::cluster::publishing::filter::Filter;
-use etcd::cluster::publishing::recent_commits::Receipt;
-use etcd::machine::operations::{Client, Freshness, Start, WatchError, WriteError};
+use etcd_cluster::publishing::filter::Filter;
+use etcd_cluster::publishing::recent_commits::Receipt;
 use etcd_log::{Command, KeyPath, TestAndSet, Ttl};
+use etcd_machine::operations::{Client, Freshness, Start, WatchError, WriteError};
 use etcd_projections::{Commit, RecordedResult, Refusal, TreeChange, TreeEntry, TreeEvent};
 
 use super::linearizability::order::{self, IndexedResponse};

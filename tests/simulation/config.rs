@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use etcd::cluster::consensus::Timing;
+use etcd_cluster::consensus::Timing;
 
 use super::dice::Dice;
 use super::schedule::KINDS;

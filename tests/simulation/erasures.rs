@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use etcd::cluster::authentication::Principal;
-use etcd::machine::operations::Node;
+use etcd_cluster::authentication::Principal;
 use etcd_log::{Command, KeyPath, KeyRange, TestAndSet, Value};
+use etcd_machine::operations::Node;
 use etcd_projections::{State, TreeChange, TreeEvent};
 
 use crate::world::World;

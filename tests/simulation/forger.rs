@@ -16,12 +16,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd::cluster::peers::{Appended, CallError, Peers, Request, Response, encode_entries};
-use etcd::machine::operations::Node;
+use etcd_cluster::peers::{Appended, CallError, Peers, Request, Response, encode_entries};
 use etcd_log::{
     Batch, Command, Entry, EventNumber, Index, KeyPath, LogId, LogTime, Machine, NodeId, Payload,
     RaftIndex, Term, Vote,
 };
+use etcd_machine::operations::Node;
 
 use super::dice::Dice;
 use super::machine::CLUSTER;

@@ -6,12 +6,12 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
 
-use etcd::machine::upkeep::FillHistory;
-use etcd::storage::directory::disk_space::DiskSpace;
 use etcd_log::{
     BackfillError, Done, Entry, Index, LogError, LogId, LogState, LogStorage, MemoryLog, NodeId,
     RaftIndex, Redact, Wal, Write,
 };
+use etcd_machine::upkeep::FillHistory;
+use etcd_storage::directory::disk_space::DiskSpace;
 use tokio::sync::Notify;
 
 use super::config::Config;

@@ -8,26 +8,26 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU16, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use etcd::base::memory::Memory;
-use etcd::base::metrics::Metrics;
-use etcd::base::retention_types;
-use etcd::base::util::clock::Clock;
-use etcd::cluster::authentication::Principal;
-use etcd::cluster::consensus::{Environment, Exclusion, NodeIdentity, Timing};
-use etcd::cluster::peers::{self, Connect};
-use etcd::machine::join::{Accepted, Applicant, JoinRefused, join};
-use etcd::machine::operations::Limits;
-use etcd::machine::operations::Node;
-use etcd::machine::operations::assemble::{self, NodeParts, StartPoint};
-use etcd::machine::upkeep::BackfillSource;
-use etcd::storage::checkpoint::{Checkpoint, CheckpointDistance, CheckpointStore, leads_into};
-use etcd::storage::directory::clock_file::ClockFile;
-use etcd::storage::directory::machine_storage::MachineStorage as Storage;
-use etcd::storage::events::EventStore;
+use etcd_base::memory::Memory;
+use etcd_base::metrics::Metrics;
+use etcd_base::retention_types;
+use etcd_base::util::clock::Clock;
+use etcd_cluster::authentication::Principal;
+use etcd_cluster::consensus::{Environment, Exclusion, NodeIdentity, Timing};
+use etcd_cluster::peers::{self, Connect};
 use etcd_log::{
     ClusterId, Index, KeyPath, LogFormat, LogStorage as _, LogTime, Machine, NodeId, RaftIndex,
 };
+use etcd_machine::join::{Accepted, Applicant, JoinRefused, join};
+use etcd_machine::operations::Limits;
+use etcd_machine::operations::Node;
+use etcd_machine::operations::assemble::{self, NodeParts, StartPoint};
+use etcd_machine::upkeep::BackfillSource;
 use etcd_projections::{SnapshotItem, State, TreeEntry};
+use etcd_storage::checkpoint::{Checkpoint, CheckpointDistance, CheckpointStore, leads_into};
+use etcd_storage::directory::clock_file::ClockFile;
+use etcd_storage::directory::machine_storage::MachineStorage as Storage;
+use etcd_storage::events::EventStore;
 use tempfile::TempDir;
 use tokio::time::Instant;
 

@@ -1,7 +1,7 @@
 //! Changes of the membership: machines that join, leave and die, are added, promoted or made the leader.
 
-use etcd::machine::operations::MemberAction;
 use etcd_log::{LogFormat, MemberChange, MemberRole, NodeId};
+use etcd_machine::operations::MemberAction;
 
 use super::{Simulation, machine};
 

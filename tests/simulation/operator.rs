@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd::machine::operations::{Client, MemberAction};
 use etcd_log::MemberChange;
+use etcd_machine::operations::{Client, MemberAction};
 
 use super::world::World;
 

@@ -6,15 +6,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd::cluster::authentication::Principal;
-use etcd::machine::operations::{
+use etcd_cluster::authentication::Principal;
+use etcd_log::{Batch, Command, Entry, Index, KeyPath, RequestId};
+use etcd_machine::operations::{
     Client, Freshness, HistoryQuery, Node, PastError, PointInTime, RevertQuery, Reverted,
     WriteError,
 };
-use etcd::machine::operations::{Traversal, TreeView};
-use etcd::storage::erasure_pass::{LogFiles, Progress};
-use etcd_log::{Batch, Command, Entry, Index, KeyPath, RequestId};
+use etcd_machine::operations::{Traversal, TreeView};
 use etcd_projections::{KeyTree, State, TreeEntry, TreeEvent};
+use etcd_storage::erasure_pass::{LogFiles, Progress};
 
 use super::world::World;
 

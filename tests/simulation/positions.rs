@@ -5,9 +5,9 @@
 
 use std::time::Duration;
 
-use etcd::cluster::publishing::filter::Filter;
-use etcd::machine::operations::{Client, Start, WatchError};
+use etcd_cluster::publishing::filter::Filter;
 use etcd_log::{EventNumber, KeyPath, Value};
+use etcd_machine::operations::{Client, Start, WatchError};
 use etcd_projections::{Commit, RecordedResult, Refusal, TreeEvent};
 
 use super::world::World;

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd::machine::operations::Client;
 use etcd_log::{Command, KeyPath};
+use etcd_machine::operations::Client;
 
 use super::dice::Dice;
 use super::links::time_for;

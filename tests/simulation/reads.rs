@@ -8,8 +8,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd::machine::operations::{Client, Freshness};
 use etcd_log::{Index, KeyPath};
+use etcd_machine::operations::{Client, Freshness};
 use etcd_projections::TreeEntry;
 
 use super::client::KEYS;

@@ -5,11 +5,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd::cluster::authentication::{Principal, Proof};
-use etcd::machine::operations::{Client, Freshness, Node, ReadError};
+use etcd_cluster::authentication::{Principal, Proof};
 use etcd_log::{
     Command, Grant, KeyPath, KeyRange, Right, RoleChange, RoleName, UserChange, UserName,
 };
+use etcd_machine::operations::{Client, Freshness, Node, ReadError};
 use etcd_projections::Refusal;
 
 use super::world::World;
@@ -104,7 +104,7 @@ async fn writes(world: &World, user_client: &Client, key: &KeyPath) -> Option<bo
     match user_client.propose(set, TIMEOUT).await {
         Ok(receipt) => Some(!matches!(receipt.commit.result, Err(Refusal::Denied(_)))),
         Err(error) => {
-            matches!(error, etcd::machine::operations::WriteError::Denied(_)).then_some(false)
+            matches!(error, etcd_machine::operations::WriteError::Denied(_)).then_some(false)
         }
     }
 }
@@ -115,6 +115,5 @@ async fn reads(user_client: &Client, key: &KeyPath) -> Option<bool> {
         Ok(_) => Some(true),
         Err(ReadError::Denied(_)) => Some(false),
         Err(ReadError::Unavailable(_)) => None,
-        Err(error) => unreachable!("{error}"),
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use etcd::base::health::{Code, Condition, Severity};
+use etcd_base::health::{Code, Condition, Severity};
 
 use super::faults::Fault;
 use super::{Simulation, erasures};

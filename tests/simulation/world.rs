@@ -11,9 +11,9 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use etcd::cluster::consensus::Consensus;
-use etcd::machine::operations::{MemberAction, Node};
+use etcd_cluster::consensus::Consensus;
 use etcd_log::{Digest, EventNumber, KeyPath, LogId, NodeId, RaftIndex, Term, Vote};
+use etcd_machine::operations::{MemberAction, Node};
 use etcd_projections::{Position, TreeEvent};
 use tokio::runtime::Handle;
 

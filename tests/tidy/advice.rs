@@ -5,7 +5,7 @@ use std::fs;
 
 use clap::error::ErrorKind;
 use clap::{Command, CommandFactory as _};
-use etcd::commands::command_line::Cli;
+use etcd_commands::command_line::Cli;
 
 use crate::advised::arguments;
 use crate::files;

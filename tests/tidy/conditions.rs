@@ -1,6 +1,6 @@
 //! Checks that the alerts have the conditions that the program has, and that their runbooks exist.
 
-use etcd::base::health::{Code, Severity};
+use etcd_base::health::{Code, Severity};
 
 use crate::pages::{anchors, read};
 

@@ -1,9 +1,9 @@
 //! Checks the direction of imports.
 //!
 //! ```text
-//! server    use crate::machine::…     downwards: permitted
+//! members     use crate::consensus::…     downwards: permitted
 //!  │
-//! machine   use crate::server::…      upwards: reported with its line
+//! consensus   use crate::members::…       upwards: reported with its line
 //! ```
 //!
 //! The folders are ordered, and may only import lower ones. Files of one folder may import each

@@ -6,7 +6,7 @@ use std::fs;
 use std::path::Path;
 
 use clap::{Command, CommandFactory as _};
-use etcd::commands::command_line::Cli;
+use etcd_commands::command_line::Cli;
 
 use crate::documentation::{all_pages, blocks};
 use crate::files_where;

@@ -5,7 +5,7 @@
 
 use std::fs;
 
-use etcd::commands::shared::sentence;
+use etcd_commands::shared::sentence;
 
 use crate::files;
 use crate::tokens::strings;

@@ -68,7 +68,7 @@ impl<'a> Decoded<'a> {
     }
 
     /// Returns whether both are one object of Kubernetes, apart from what its controllers keep writing.
-    pub(crate) fn is_same_object(&self, other: &Self) -> bool {
+    pub fn is_same_object(&self, other: &Self) -> bool {
         self.is_object() && self.intent() == other.intent()
     }
 

@@ -9,7 +9,7 @@ use serde_json::value::RawValue;
 
 use super::lines::{Full, Output, Sign};
 use super::tree::{Budget, MASK, Node};
-use crate::base::util::printable::is_printable;
+use crate::util::printable::is_printable;
 
 /// Returns the tree of a text; `None` if it is not JSON, or exceeds the budget.
 pub(super) fn parse(text: &str, budget: Budget<'_>) -> Option<Node> {

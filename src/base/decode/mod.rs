@@ -25,7 +25,7 @@ mod tree;
 mod yaml;
 
 pub use decoded::{Decoded, difference};
-pub(crate) use kubernetes::{
+pub use kubernetes::{
     Claim, Metadata, Owner, claims_of, encryption, field_manager, is_in_bitmap, is_object,
     is_terminating, service_of_address,
 };

@@ -11,7 +11,7 @@ use etcd_log::Value;
 
 use super::tree::{Budget, Node};
 use super::{Decoded, MAX_OUTPUT_BYTES, Secrets, Sign, difference, json, lines, yaml};
-use crate::base::util::fuzz::fuzz;
+use crate::util::fuzz::fuzz;
 use kubernetes_values::stored;
 
 fn show(value: impl Into<Value>, secrets: Secrets) -> String {
@@ -215,7 +215,7 @@ fn output_is_bounded_if_each_line_repeats_a_long_path() {
 /// The search for the smallest difference would take ten billion steps.
 #[test]
 fn comparison_of_unrelated_texts_ends() {
-    crate::base::util::timeout::begin();
+    crate::util::timeout::begin();
     assert_eq!(diff("a\n".repeat(100_000), "b\n".repeat(100_000)).len(), 200_000);
 }
 

@@ -13,7 +13,7 @@ use yaml_rust2::scanner::TScalarStyle;
 use super::json::quote;
 use super::lines::{Full, Output, Sign};
 use super::tree::{Budget, MASK, Node};
-use crate::base::util::printable::is_printable;
+use crate::util::printable::is_printable;
 
 /// The maximum size of a text. The parser may buffer a token of 100 bytes for each of its bytes.
 const MAX_BYTES: usize = 256 << 10;

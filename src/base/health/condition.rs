@@ -253,7 +253,7 @@ codes! {
 
 impl Code {
     /// Returns a condition of this kind.
-    pub(crate) fn of(
+    pub fn of(
         self,
         machine: &str,
         facts: impl Into<String>,

@@ -11,81 +11,81 @@ use serde::{Deserialize, Serialize};
 /// The facts of a machine. The default is one without any condition.
 #[derive(Clone, Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "independent measurements")]
-pub(crate) struct Facts {
-    pub(crate) name: String,
+pub struct Facts {
+    pub name: String,
     /// The time on its clock.
-    pub(crate) now: DateTime<Utc>,
+    pub now: DateTime<Utc>,
 
     /// For how long it has heard no leader with a majority; `None` if it hears one.
-    pub(crate) leaderless_for: Option<Duration>,
+    pub leaderless_for: Option<Duration>,
     /// Its longest election timeout.
-    pub(crate) election_timeout: Duration,
+    pub election_timeout: Duration,
     /// Whether the cluster waits for its first majority.
-    pub(crate) is_founding: bool,
+    pub is_founding: bool,
     /// Whether it leads, and its entries reach no majority.
-    pub(crate) is_undelivered: bool,
+    pub is_undelivered: bool,
     /// The members with a fault. Among the machines, only the leader knows them.
-    pub(crate) faulty_members: Vec<Member>,
-    pub(crate) has_vote: bool,
+    pub faulty_members: Vec<Member>,
+    pub has_vote: bool,
 
     /// The name of a file of the data directory that is gone.
-    pub(crate) vanished_file: Option<String>,
+    pub vanished_file: Option<String>,
     /// `None` if its disk has space.
-    pub(crate) full_disk: Option<FullDisk>,
+    pub full_disk: Option<FullDisk>,
     /// `None` before the first plan.
-    pub(crate) disk_for_data: Option<DiskForData>,
-    pub(crate) is_disk_hanging: bool,
-    pub(crate) lacks_event_store: bool,
-    pub(crate) damaged_file: Option<String>,
+    pub disk_for_data: Option<DiskForData>,
+    pub is_disk_hanging: bool,
+    pub lacks_event_store: bool,
+    pub damaged_file: Option<String>,
     /// What a planned deletion would have lost.
-    pub(crate) refused_deletion: Option<String>,
+    pub refused_deletion: Option<String>,
     /// Why its `--retain` does not fit the disk.
-    pub(crate) retain_shortfall: Option<String>,
+    pub retain_shortfall: Option<String>,
     /// Why erased values stay in its files.
-    pub(crate) erasure_failure: Option<String>,
+    pub erasure_failure: Option<String>,
     /// Why they stay in its backup.
-    pub(crate) backup_obstacle: Option<String>,
+    pub backup_obstacle: Option<String>,
     /// Whether that reason returns with later erasures, each time that an operator removes it.
-    pub(crate) is_obstacle_recurring: bool,
-    pub(crate) backup: Option<BackupFacts>,
+    pub is_obstacle_recurring: bool,
+    pub backup: Option<BackupFacts>,
 
     /// Its own data limit.
-    pub(crate) data_limit: Option<Limit>,
+    pub data_limit: Option<Limit>,
     /// The limit of a voter that cannot report it, if that binds the cluster. Only the leader knows it.
-    pub(crate) absent_limit: Option<AbsentLimit>,
+    pub absent_limit: Option<AbsentLimit>,
     /// The quota of all keys.
-    pub(crate) root_quota: Option<Limit>,
+    pub root_quota: Option<Limit>,
     /// The fullest quota of a prefix.
-    pub(crate) prefix_quota: Option<Limit>,
+    pub prefix_quota: Option<Limit>,
 
     /// When the certificate of each port with TLS expires.
-    pub(crate) certificates: BTreeMap<String, DateTime<Utc>>,
+    pub certificates: BTreeMap<String, DateTime<Utc>>,
     /// When the first CA of each port expires.
-    pub(crate) authorities: BTreeMap<String, DateTime<Utc>>,
+    pub authorities: BTreeMap<String, DateTime<Utc>>,
     /// How far the logged time is ahead of its clock.
-    pub(crate) log_ahead: Duration,
+    pub log_ahead: Duration,
     /// How far the time that the leader would log is behind its clock.
-    pub(crate) log_behind: Duration,
+    pub log_behind: Duration,
 
     /// Whether authentication is disabled, and the password of `root` is locked.
-    pub(crate) has_lost_root_password: bool,
+    pub has_lost_root_password: bool,
     /// How many passwords lack a hash for etcd although they should have one, and whether that of `root` does.
-    pub(crate) passwords_without_bcrypt: (usize, bool),
+    pub passwords_without_bcrypt: (usize, bool),
     /// How joins are less restricted than they seem, and the remedy.
-    pub(crate) open_joins: Option<String>,
+    pub open_joins: Option<String>,
     /// The release in `--compatible-with`, and the newest log format that it reads.
-    pub(crate) compatible_with: Option<(String, LogFormat)>,
-    pub(crate) log_format: LogFormat,
+    pub compatible_with: Option<(String, LogFormat)>,
+    pub log_format: LogFormat,
 
     /// Whether it was started with `--mirror`.
-    pub(crate) has_mirror_flag: bool,
+    pub has_mirror_flag: bool,
     /// `None` unless the cluster is a mirror.
-    pub(crate) mirror: Option<MirrorFacts>,
+    pub mirror: Option<MirrorFacts>,
 }
 
 /// What a machine does with requests while its disk lacks space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum FullDisk {
+pub enum FullDisk {
     /// It leads, or has no other machine.
     RefusesWrites,
     ForwardsWrites,
@@ -95,7 +95,7 @@ pub(crate) enum FullDisk {
 
 impl FullDisk {
     /// Returns its description in the condition, and in `/readyz`.
-    pub(crate) fn text(self) -> &'static str {
+    pub fn text(self) -> &'static str {
         match self {
             Self::RefusesWrites => "disk nearly full: writes are refused",
             Self::ForwardsWrites => {
@@ -110,27 +110,27 @@ impl FullDisk {
 
 /// The disk space for the data, without any history, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct DiskForData {
-    pub(crate) needed: u64,
+pub struct DiskForData {
+    pub needed: u64,
     /// The part of that which an empty store would need too.
-    pub(crate) fixed: u64,
+    pub fixed: u64,
     /// Its own files and the free space, less the reserve.
-    pub(crate) available: u64,
+    pub available: u64,
     /// Whether `--retain` is set, and history takes a part of that space.
-    pub(crate) retains_history: bool,
+    pub retains_history: bool,
 }
 
 /// Another member, and what is wrong with it.
 #[derive(Clone, Debug)]
-pub(crate) struct Member {
-    pub(crate) name: String,
-    pub(crate) peer_url: String,
-    pub(crate) fault: MemberFault,
+pub struct Member {
+    pub name: String,
+    pub peer_url: String,
+    pub fault: MemberFault,
 }
 
 /// What can be seen of a member from outside.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum MemberFault {
+pub enum MemberFault {
     Unreachable,
     /// It responds to heartbeats, but gets no entries.
     Undelivered,
@@ -141,23 +141,23 @@ pub(crate) enum MemberFault {
 /// The facts of a mirror. Only its leader knows how it records.
 #[derive(Clone, Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "the facts are independent")]
-pub(crate) struct MirrorFacts {
-    pub(crate) is_diverged: bool,
-    pub(crate) is_copying: bool,
+pub struct MirrorFacts {
+    pub is_diverged: bool,
+    pub is_copying: bool,
     /// Whether any client may read it, although its source has a private socket.
-    pub(crate) is_exposed: bool,
+    pub is_exposed: bool,
     /// The time since the last gap in which the source was restored.
-    pub(crate) since_restore: Option<Duration>,
+    pub since_restore: Option<Duration>,
     /// What keeps it from recording.
-    pub(crate) interruption: Option<String>,
+    pub interruption: Option<String>,
     /// Whether an attempt to follow the source has failed, and none has succeeded since.
-    pub(crate) has_failed: bool,
+    pub has_failed: bool,
     /// For how long changes of the source may be missing.
-    pub(crate) lag: Option<Duration>,
+    pub lag: Option<Duration>,
     /// The time since the last gap that lacks changes was closed.
-    pub(crate) since_gap: Option<Duration>,
+    pub since_gap: Option<Duration>,
     /// The time since all keys were compared with the source, or copied.
-    pub(crate) since_comparison: Option<Duration>,
+    pub since_comparison: Option<Duration>,
 }
 
 /// How current and how complete a continuous backup is.
@@ -210,10 +210,10 @@ pub struct Limit {
 
 /// The data limit of a voter that is unreachable.
 #[derive(Clone, Debug)]
-pub(crate) struct AbsentLimit {
-    pub(crate) machine: String,
-    pub(crate) used_bytes: u64,
-    pub(crate) max_bytes: u64,
+pub struct AbsentLimit {
+    pub machine: String,
+    pub used_bytes: u64,
+    pub max_bytes: u64,
 }
 
 /// What sets a limit for the data.
@@ -233,7 +233,7 @@ pub enum LimitKind {
 
 /// How much of a limit is used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Usage {
+pub enum Usage {
     Normal,
     /// Four fifths or more.
     High,
@@ -242,7 +242,7 @@ pub(crate) enum Usage {
 }
 
 impl Usage {
-    pub(crate) fn of(used: u64, max: u64) -> Self {
+    pub fn of(used: u64, max: u64) -> Self {
         if used >= max {
             Self::Full
         } else if used >= max - max / 5 {
@@ -255,7 +255,7 @@ impl Usage {
 
 impl Limit {
     /// Returns the limit of which the larger part is used; this one if they are equally full.
-    pub(crate) fn fuller(self, other: Self) -> Self {
+    pub fn fuller(self, other: Self) -> Self {
         let part = |one: Self, of: Self| u128::from(one.used_bytes) * u128::from(of.max_bytes);
         if part(other, self) > part(self, other) { other } else { self }
     }

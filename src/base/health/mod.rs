@@ -15,14 +15,14 @@
 
 mod condition;
 mod facts;
-pub(crate) mod remedy;
+pub mod remedy;
 #[cfg(test)]
 mod tests;
 mod verdict;
 
-pub use condition::{Code, Condition, Documentation, Severity};
-pub(crate) use facts::{
+pub use condition::{Code, Condition, Severity};
+pub use facts::{
     AbsentLimit, DiskForData, Facts, FullDisk, Member, MemberFault, MirrorFacts, Usage,
 };
 pub use facts::{BackupFacts, Limit, LimitKind};
-pub(crate) use verdict::{advise_without_majority, conditions, duration_text};
+pub use verdict::{advise_without_majority, conditions, duration_text};

@@ -4,7 +4,7 @@
 //! a machine starts with all its settings. `tests/cluster/remedies.rs` follows them there.
 
 /// How a machine joins its cluster again. With `-i`, a service would set its data aside at every start.
-pub(crate) const START_EMPTY: &str = "start it as before, with -C and an empty directory";
+pub const START_EMPTY: &str = "start it as before, with -C and an empty directory";
 
 /// How a member is replaced that cannot return with its directory.
-pub(crate) const REPLACE: &str = "remove this machine (etcd machine remove NAME -d DIR, on a running machine), and start it as before, with -C and an empty directory";
+pub const REPLACE: &str = "remove this machine (etcd machine remove NAME -d DIR, on a running machine), and start it as before, with -C and an empty directory";

@@ -42,7 +42,7 @@ const NEW_RESTORE: Duration = Duration::from_hours(24);
 const MAX_COMPARISON_AGE: Duration = Duration::from_hours(2 * 24);
 
 /// Returns the conditions of a machine, the most severe first.
-pub(crate) fn conditions(facts: &Facts) -> Vec<Condition> {
+pub fn conditions(facts: &Facts) -> Vec<Condition> {
     let mut verdict = Verdict { facts, found: Vec::new() };
     verdict.leadership();
     for member in &facts.faulty_members {
@@ -64,7 +64,7 @@ pub(crate) fn conditions(facts: &Facts) -> Vec<Condition> {
 }
 
 /// Returns a duration in the largest unit of which it has at least two.
-pub(crate) fn duration_text(seconds: u64) -> String {
+pub fn duration_text(seconds: u64) -> String {
     let units = [(24 * 3600, 'd'), (3600, 'h'), (60, 'm')];
     let (size, unit) = units.into_iter().find(|(size, _)| seconds >= 2 * size).unwrap_or((1, 's'));
     format!("{}{unit}", seconds / size)
@@ -91,7 +91,7 @@ fn of_member(Member { name, peer_url, fault }: &Member) -> Condition {
 }
 
 /// Takes the removal of a member out of a remedy, for a cluster that has no majority to commit it.
-pub(crate) fn advise_without_majority(condition: &mut Condition) {
+pub fn advise_without_majority(condition: &mut Condition) {
     if condition.is_any(&[Code::MachineUnreachable]) {
         "start it".clone_into(&mut condition.remedy);
     } else if condition.is_any(&[Code::MachineSetBack]) {

@@ -15,7 +15,7 @@ use tokio::sync::watch;
 
 use super::ledger::{Memory, Reservation};
 use super::plan::Pool;
-use crate::base::util::lock::lock;
+use crate::util::lock::lock;
 
 /// What a change copies of a shared tree at most, and what a tree takes for each key.
 const COPIED_NODE_BYTES: u64 = 1024;
@@ -94,13 +94,13 @@ impl Memory {
     }
 
     /// Registers a reader of some keys that has an allowance.
-    pub(crate) fn hold_with_allowance(&self, keys: &KeyTree, allowance: u64) -> Hold {
+    pub fn hold_with_allowance(&self, keys: &KeyTree, allowance: u64) -> Hold {
         let reserved = self.take(Pool::Reads, Hold::BASE_BYTES);
         self.register(keys, reserved, Some(watch::Sender::default()), Some(allowance))
     }
 
     /// Registers keys that a checkpoint is written from. That cannot be ended.
-    pub(crate) fn hold_for_checkpoint(&self, keys: &KeyTree) -> Hold {
+    pub fn hold_for_checkpoint(&self, keys: &KeyTree) -> Hold {
         self.register(keys, self.take(Pool::Reads, 0), None, None)
     }
 
@@ -128,7 +128,7 @@ impl Memory {
     }
 
     /// Counts what the readers pin after these commits, and ends some if that is too much.
-    pub(crate) fn note_commits<'c>(&self, commits: &(impl Iterator<Item = &'c Commit> + Clone)) {
+    pub fn note_commits<'c>(&self, commits: &(impl Iterator<Item = &'c Commit> + Clone)) {
         self.pin(|revision| {
             let changes = commits.clone().flat_map(|commit| &commit.changes);
             let is_own = |change: &&KeyChange| change.revisions().replaced.modified <= revision;
@@ -140,7 +140,7 @@ impl Memory {
     }
 
     /// As [`Self::note_commits`], for a state that has replaced the current one.
-    pub(crate) fn note_other_state(&self) {
+    pub fn note_other_state(&self) {
         self.pin(|_| (u64::MAX, u64::MAX));
     }
 

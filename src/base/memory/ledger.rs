@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 use super::hold::Holders;
 use super::limit::{cores, limit};
 use super::plan::{MemoryPlan, Pool};
-use crate::base::util::lock::lock;
+use crate::util::lock::lock;
 
 /// What a replay takes for a key, and for the values that it keeps in memory.
 const REPLAYED_KEY_BYTES: u64 = 256;
@@ -56,7 +56,7 @@ struct Waiting<'l>(&'l AtomicUsize);
 
 impl Memory {
     /// Returns the memory of this process, which wants so many workers, or the default number.
-    pub(crate) fn with_workers(workers: Option<usize>) -> Self {
+    pub fn with_workers(workers: Option<usize>) -> Self {
         Self::with_plan(MemoryPlan::with_cores(limit(), cores(), workers))
     }
 
@@ -83,7 +83,7 @@ impl Memory {
     }
 
     /// Returns the share of a pool, as a limit for a buffer.
-    pub(crate) fn share(&self, pool: Pool) -> usize {
+    pub fn share(&self, pool: Pool) -> usize {
         usize::try_from(self.plan().share(pool)).unwrap_or(usize::MAX)
     }
 
@@ -98,29 +98,29 @@ impl Memory {
     }
 
     /// Returns how much more a pool can get at the moment.
-    pub(crate) fn room(&self, pool: Pool) -> u64 {
+    pub fn room(&self, pool: Pool) -> u64 {
         let (plan, used) = (self.plan(), self.used(pool));
         let own = plan.share(pool).saturating_sub(used);
         (own + self.spare().max(0).cast_unsigned()).min(plan.max(pool).saturating_sub(used))
     }
 
     /// Returns whether a reservation in a pool waits.
-    pub(crate) fn is_awaited(&self, pool: Pool) -> bool {
+    pub fn is_awaited(&self, pool: Pool) -> bool {
         self.account(pool).waiting.load(SeqCst) > 0
     }
 
     /// Returns whether one waits, or would have to.
-    pub(crate) fn is_exhausted(&self, pool: Pool) -> bool {
+    pub fn is_exhausted(&self, pool: Pool) -> bool {
         self.is_awaited(pool) || self.room(pool) == 0
     }
 
     /// Returns the most that a read can get, if it is alone.
-    pub(crate) fn max_read(&self) -> u64 {
+    pub fn max_read(&self) -> u64 {
         self.plan().share(Pool::Reads) + self.lendable()
     }
 
     /// The same, once the data has reached its limit.
-    pub(crate) fn max_read_of_full_store(&self) -> usize {
+    pub fn max_read_of_full_store(&self) -> usize {
         self.share(Pool::Reads).saturating_add(self.share(Pool::Copies))
     }
 
@@ -158,14 +158,14 @@ impl Memory {
     }
 
     /// Returns what a replay beside a state takes.
-    pub(crate) fn of_replay(&self, state: &State) -> usize {
+    pub fn of_replay(&self, state: &State) -> usize {
         let keys = state.tree().len() as u64 * REPLAYED_KEY_BYTES;
         let bytes = (keys.min(state.footprint()) + REPLAYED_VALUE_BYTES).min(self.max_read());
         usize::try_from(bytes).unwrap_or(usize::MAX)
     }
 
     /// Notes the sizes of the current state.
-    pub(crate) fn note_state(&self, state: &State) {
+    pub fn note_state(&self, state: &State) {
         self.measure(Pool::Data, state.footprint());
         self.measure(Pool::Ring, state.ring().size() as u64);
         self.measure(Pool::Retries, state.requests().size() as u64);
@@ -174,14 +174,14 @@ impl Memory {
     }
 
     /// Notes the use of a pool that has a limit of its own, and no reservations.
-    pub(crate) fn measure(&self, pool: Pool, bytes: u64) {
+    pub fn measure(&self, pool: Pool, bytes: u64) {
         if self.account(pool).used.swap(bytes, SeqCst) > bytes {
             self.wake();
         }
     }
 
     /// Returns whether nothing is left, or reads wait for memory.
-    pub(crate) fn is_short(&self) -> bool {
+    pub fn is_short(&self) -> bool {
         self.is_overdrawn() || self.is_exhausted(Pool::Reads)
     }
 

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use rustix::process::{Resource, getrlimit};
 
-use crate::base::util::os::total_memory;
+use crate::util::os::total_memory;
 
 /// The assumed limit if the system does not report one.
 const UNKNOWN: u64 = 1 << 30;
@@ -29,7 +29,7 @@ pub fn limit() -> u64 {
 }
 
 /// Returns the lowest of the memory of the computer, and the limits of the control groups of another process.
-pub(crate) fn limit_of_process(id: u32) -> Option<u64> {
+pub fn limit_of_process(id: u32) -> Option<u64> {
     of_system(total_memory(), |path| {
         let own = path.strip_prefix("/proc/self");
         let path = own.map_or(path.into(), |file| Path::new(&format!("/proc/{id}")).join(file));

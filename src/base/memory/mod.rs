@@ -23,5 +23,5 @@ mod tests;
 pub use hold::{Hold, Shortage};
 pub use ledger::{Memory, Reservation};
 pub use limit::limit;
-pub(crate) use limit::limit_of_process;
+pub use limit::limit_of_process;
 pub use plan::{CHANGE_BYTES, COMMAND_COPIES, MemoryPlan, Pool, cached_blocks, room_for_write};

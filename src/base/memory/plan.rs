@@ -130,7 +130,7 @@ impl MemoryPlan {
 
     /// Divides the memory of a machine with any number of cores. Further threads of each kind get at most a 32nd
     /// of it, at the cost of [`Pool::Copies`]. So the data limit does not depend on the cores. `workers` replaces their default number.
-    pub fn with_cores(total: u64, cores: usize, workers: Option<usize>) -> Self {
+    pub(crate) fn with_cores(total: u64, cores: usize, workers: Option<usize>) -> Self {
         let mut plan = Self::of(total);
         let mut add_threads = |wanted: usize, bytes_of_each: u64| {
             let fitting = usize::try_from(total / 32 / bytes_of_each).unwrap_or(usize::MAX);

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::plan::MIN_MEMORY;
 use super::*;
-use crate::base::util::timeout;
+use crate::util::timeout;
 
 const MIB: usize = 1 << 20;
 

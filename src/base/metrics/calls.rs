@@ -32,7 +32,7 @@ const TIMED_METHODS: [(&str, &str); 3] = [
 
 /// How the messages of a method flow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum MethodKind {
+pub enum MethodKind {
     /// One request, one response.
     Unary,
     /// The same, but it waits for other clients. Its duration says nothing about this machine.
@@ -65,7 +65,7 @@ fn request_type(service: &str, method: &str) -> Option<String> {
 
 /// The metrics of all methods.
 #[derive(Debug)]
-pub(crate) struct CallMetrics {
+pub struct CallMetrics {
     started: IntCounterVec,
     handled: IntCounterVec,
     seconds: HistogramVec,
@@ -128,17 +128,13 @@ impl CallMetrics {
     }
 
     /// Exports the version of the API. As in etcd, it has no patch number.
-    pub(crate) fn set_api_version(&self, version: &str) {
+    pub fn set_api_version(&self, version: &str) {
         let minor = version.rsplit_once('.').map_or(version, |(minor, _)| minor);
         self.api_version.with_label_values(&[minor]).set(1);
     }
 
     /// Creates the series of a method, whose path is `/SERVICE/METHOD`.
-    pub(crate) fn method(
-        self: &Arc<Self>,
-        path: &'static str,
-        kind: MethodKind,
-    ) -> Arc<MethodMetrics> {
+    pub fn method(self: &Arc<Self>, path: &'static str, kind: MethodKind) -> Arc<MethodMetrics> {
         let (service, name) = path.trim_start_matches('/').split_once('/').unwrap_or_default();
         let handled = |code| self.handled.with_label_values(&[kind.label(), service, name, code]);
         let [succeeded, _] = INITIAL_CODES.map(handled);
@@ -159,7 +155,7 @@ impl CallMetrics {
 
 /// The series of one method, so that a call need not look them up.
 #[derive(Debug)]
-pub(crate) struct MethodMetrics {
+pub struct MethodMetrics {
     all: Arc<CallMetrics>,
     kind: MethodKind,
     labels: [&'static str; 3],
@@ -174,7 +170,7 @@ pub(crate) struct MethodMetrics {
 
 impl MethodMetrics {
     /// Counts a call as started, whose client may state its version.
-    pub(crate) fn begin(self: &Arc<Self>, client_version: &[u8]) -> CountedCall {
+    pub fn begin(self: &Arc<Self>, client_version: &[u8]) -> CountedCall {
         self.started.inc();
         let at = match client_version {
             [b'3', b'.', minor @ b'0'..=b'9'] | [b'3', b'.', minor @ b'0'..=b'9', b'.', ..] => {
@@ -211,10 +207,10 @@ impl MethodMetrics {
 
 /// Counts the responses of a stream. The default one counts nothing.
 #[derive(Debug, Default)]
-pub(crate) struct MessageCounter(Option<IntCounter>);
+pub struct MessageCounter(Option<IntCounter>);
 
 impl MessageCounter {
-    pub(crate) fn count(&self) {
+    pub fn count(&self) {
         self.0.iter().for_each(IntCounter::inc);
     }
 }
@@ -222,7 +218,7 @@ impl MessageCounter {
 /// A call in progress. If it is dropped before it has ended, it counts as cancelled. The default one counts
 /// nothing.
 #[derive(Debug, Default)]
-pub(crate) struct CountedCall(Option<OpenCall>);
+pub struct CountedCall(Option<OpenCall>);
 
 #[derive(Debug)]
 struct OpenCall {
@@ -232,34 +228,34 @@ struct OpenCall {
 
 impl CountedCall {
     /// Counts a request of this size.
-    pub(crate) fn received(&self, bytes: usize) {
+    pub fn received(&self, bytes: usize) {
         self.0.iter().for_each(|call| call.method.count_request(bytes));
     }
 
     /// Returns what counts a request of some size, for the task of a stream.
-    pub(crate) fn request_counter(&self) -> impl Fn(usize) + use<> {
+    pub fn request_counter(&self) -> impl Fn(usize) + use<> {
         let method = self.0.as_ref().map(|call| Arc::clone(&call.method));
         move |bytes| method.iter().for_each(|method| method.count_request(bytes))
     }
 
     /// Counts the only response of a call, which has this size.
-    pub(crate) fn responded(&self, bytes: usize) {
+    pub fn responded(&self, bytes: usize) {
         self.0.iter().for_each(|call| call.method.sent.inc());
         self.sent(bytes);
     }
 
     /// Returns what counts the responses of a stream. [`Self::sent`] counts their bytes.
-    pub(crate) fn response_counter(&self) -> MessageCounter {
+    pub fn response_counter(&self) -> MessageCounter {
         MessageCounter(self.0.as_ref().map(|call| call.method.sent.clone()))
     }
 
     /// Counts bytes of responses.
-    pub(crate) fn sent(&self, bytes: usize) {
+    pub fn sent(&self, bytes: usize) {
         self.0.iter().for_each(|call| call.method.all.sent_bytes.inc_by(bytes as u64));
     }
 
     /// Counts the call as handled, with the name of its code if it has failed. Only the first end counts.
-    pub(crate) fn end(&mut self, failure: Option<&str>) {
+    pub fn end(&mut self, failure: Option<&str>) {
         let Some(OpenCall { method, begun }) = self.0.take() else { return };
         let MethodMetrics { all, labels: [kind, service, name], .. } = &*method;
         match failure {

@@ -44,7 +44,7 @@ macro_rules! readings {
     ($(#[doc = $help:literal] $reading:ident = $name:literal, $kind:ident $(, $label:literal)*;)*) => {
         $(
             #[doc = $help]
-            pub(crate) static $reading: Description = Description {
+            pub static $reading: Description = Description {
                 name: Cow::Borrowed($name),
                 kind: MetricKind::$kind,
                 labels: Cow::Borrowed(&[$(Cow::Borrowed($label)),*]),

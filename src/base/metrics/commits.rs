@@ -77,7 +77,7 @@ impl CommitMetrics {
 
 /// Counts the entries that one machine applies.
 #[derive(Debug)]
-pub(crate) struct CommitCounter {
+pub struct CommitCounter {
     pub(super) metrics: Arc<CommitMetrics>,
     pub(super) me: NodeId,
     /// The last entry that the log had at the start.
@@ -94,7 +94,7 @@ struct Writes {
 
 impl CommitCounter {
     /// Counts an entry with its commits, and the time that it took to apply.
-    pub(crate) fn count<'c>(
+    pub fn count<'c>(
         &self,
         (entry, batch): (LogId, &Batch),
         commits: impl Iterator<Item = &'c Commit>,

@@ -6,7 +6,7 @@ use super::{Registry, counted, counted_by, registered};
 
 /// The metrics of `/health`, `/readyz` and `/livez`.
 #[derive(Debug)]
-pub(crate) struct HealthMetrics {
+pub struct HealthMetrics {
     successes: IntCounter,
     failures: IntCounter,
     last: IntGaugeVec,
@@ -35,12 +35,12 @@ impl HealthMetrics {
     }
 
     /// Counts a request to `/health`.
-    pub(crate) fn asked(&self, has_passed: bool) {
+    pub fn asked(&self, has_passed: bool) {
         if has_passed { &self.successes } else { &self.failures }.inc();
     }
 
     /// Counts a check of a probe, which is `readyz` or `livez`.
-    pub(crate) fn checked(&self, probe: &'static str, name: &'static str, has_passed: bool) {
+    pub fn checked(&self, probe: &'static str, name: &'static str, has_passed: bool) {
         self.last.with_label_values(&[probe, name]).set(has_passed.into());
         let status = if has_passed { "success" } else { "error" };
         self.checks.with_label_values(&[probe, name, status]).inc();

@@ -13,7 +13,7 @@
 //! The readings are taken in `machine::operations`, and `api` decides who may see them.
 
 mod calls;
-pub(crate) mod catalog;
+pub mod catalog;
 mod commits;
 mod health;
 mod process;
@@ -33,13 +33,13 @@ use prometheus::{
     TextEncoder,
 };
 
-use crate::base::util::lock::lock;
-use crate::base::util::stderr;
+use crate::util::lock::lock;
+use crate::util::stderr;
 
 use calls::CallMetrics;
-pub(crate) use calls::{CountedCall, MessageCounter, MethodKind, MethodMetrics};
-pub use catalog::{Description, MetricKind};
-pub(crate) use commits::CommitCounter;
+pub use calls::{CountedCall, MessageCounter, MethodKind, MethodMetrics};
+pub(crate) use catalog::Description;
+pub use commits::CommitCounter;
 use commits::CommitMetrics;
 use health::HealthMetrics;
 use raft::RaftMetrics;
@@ -60,9 +60,9 @@ pub struct Metrics {
     requests: HistogramVec,
     calls: Arc<CallMetrics>,
     applied: Arc<CommitMetrics>,
-    pub(crate) reads: Arc<ReadMetrics>,
-    pub(crate) raft: Arc<RaftMetrics>,
-    pub(crate) health: Arc<HealthMetrics>,
+    pub reads: Arc<ReadMetrics>,
+    pub raft: Arc<RaftMetrics>,
+    pub health: Arc<HealthMetrics>,
     commits: Histogram,
     event_writes: Histogram,
     leaders: IntCounter,
@@ -182,7 +182,7 @@ impl ShedReason {
 
 /// Raises a gauge by one, until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Raised(IntGauge);
+pub struct Raised(IntGauge);
 
 impl Raised {
     fn new(gauge: IntGauge) -> Self {
@@ -240,17 +240,17 @@ impl Metrics {
     }
 
     /// Returns the metrics of the calls of etcd v3.
-    pub(crate) fn calls(&self) -> &Arc<CallMetrics> {
+    pub fn calls(&self) -> &Arc<CallMetrics> {
         &self.calls
     }
 
     /// Returns what counts the entries that a machine applies after those that its start replays.
-    pub(crate) fn commit_counter(&self, me: NodeId, replayed: Option<RaftIndex>) -> CommitCounter {
+    pub fn commit_counter(&self, me: NodeId, replayed: Option<RaftIndex>) -> CommitCounter {
         CommitCounter { metrics: Arc::clone(&self.applied), me, replayed }
     }
 
     /// Returns the histogram of the time to write a block of the event store.
-    pub(crate) fn event_writes(&self) -> Histogram {
+    pub fn event_writes(&self) -> Histogram {
         self.event_writes.clone()
     }
 
@@ -308,7 +308,7 @@ impl Metrics {
     }
 
     /// Records when the first CA of a port expires; `None` if the port trusts none.
-    pub(crate) fn authority(&self, port: &str, until: Option<SystemTime>) {
+    pub fn authority(&self, port: &str, until: Option<SystemTime>) {
         let mut expiries = lock(&self.authority_expiries);
         match until {
             Some(until) => expiries.insert(port.to_owned(), until),
@@ -317,7 +317,7 @@ impl Metrics {
     }
 
     /// Returns that time for each port that trusts a CA.
-    pub(crate) fn authority_expiries(&self) -> BTreeMap<String, SystemTime> {
+    pub fn authority_expiries(&self) -> BTreeMap<String, SystemTime> {
         lock(&self.authority_expiries).clone()
     }
 
@@ -327,7 +327,7 @@ impl Metrics {
     }
 
     /// Creates the counters of another machine, so that a rate includes their first change.
-    pub(crate) fn add_machine(&self, name: &str) {
+    pub fn add_machine(&self, name: &str) {
         for counters in [&self.sent_bytes, &self.received_bytes, &self.unsent] {
             counters.with_label_values(&[name]);
         }

@@ -10,15 +10,15 @@ use super::{Raised, Registry, counted, counted_by, gauged, registered, timed, ti
 
 /// The metrics of Raft.
 #[derive(Debug)]
-pub(crate) struct RaftMetrics {
-    pub(crate) unplanned_leader_changes: IntCounter,
-    pub(crate) late_heartbeats: IntCounter,
-    pub(crate) failed_barriers: IntCounter,
-    pub(crate) slow_barriers: IntCounter,
-    pub(crate) checkpoint_writes: Histogram,
-    pub(crate) checkpoint_downloads: Histogram,
-    pub(crate) sent_checkpoints: Transfers,
-    pub(crate) received_checkpoints: Transfers,
+pub struct RaftMetrics {
+    pub unplanned_leader_changes: IntCounter,
+    pub late_heartbeats: IntCounter,
+    pub failed_barriers: IntCounter,
+    pub slow_barriers: IntCounter,
+    pub checkpoint_writes: Histogram,
+    pub checkpoint_downloads: Histogram,
+    pub sent_checkpoints: Transfers,
+    pub received_checkpoints: Transfers,
     installing: IntGauge,
     promotions: IntCounter,
     failed_promotions: IntCounterVec,
@@ -82,12 +82,12 @@ impl RaftMetrics {
     }
 
     /// Shows that a checkpoint is being installed, until the result is dropped.
-    pub(crate) fn installing(&self) -> Raised {
+    pub fn installing(&self) -> Raised {
         Raised::new(self.installing.clone())
     }
 
     /// Counts a request for a promotion, with the text of its error if it has failed.
-    pub(crate) fn promoted(&self, failure: Option<&'static str>) {
+    pub fn promoted(&self, failure: Option<&'static str>) {
         match failure {
             None => self.promotions.inc(),
             Some(reason) => self.failed_promotions.with_label_values(&[reason]).inc(),
@@ -95,14 +95,14 @@ impl RaftMetrics {
     }
 
     /// Counts that a member has become unreachable.
-    pub(crate) fn disconnected(&self, me: NodeId, other: NodeId) {
+    pub fn disconnected(&self, me: NodeId, other: NodeId) {
         self.disconnections.with_label_values(&[me.to_string(), other.to_string()]).inc();
     }
 }
 
 /// The transfers of checkpoints in one direction.
 #[derive(Debug)]
-pub(crate) struct Transfers {
+pub struct Transfers {
     open: IntGaugeVec,
     successes: IntCounterVec,
     failures: IntCounterVec,
@@ -124,7 +124,7 @@ impl Transfers {
     }
 
     /// Counts a transfer to or from a machine as begun.
-    pub(crate) fn begin(&self, machine: &str) -> Transfer {
+    pub fn begin(&self, machine: &str) -> Transfer {
         Transfer {
             _open: Raised::new(self.open.with_label_values(&[machine])),
             begun: Instant::now(),
@@ -137,7 +137,7 @@ impl Transfers {
 
 /// A transfer in progress. If it is dropped before it has succeeded, it counts as failed.
 #[derive(Debug)]
-pub(crate) struct Transfer {
+pub struct Transfer {
     _open: Raised,
     begun: Instant,
     successes: IntCounter,
@@ -146,7 +146,7 @@ pub(crate) struct Transfer {
 }
 
 impl Transfer {
-    pub(crate) fn succeed(mut self) {
+    pub fn succeed(mut self) {
         self.failures = None;
         self.successes.inc();
         self.seconds.observe(self.begun.elapsed().as_secs_f64());

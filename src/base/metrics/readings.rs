@@ -27,7 +27,7 @@ impl Readings {
     }
 
     /// Adds a number.
-    pub(crate) fn count(&mut self, metric: &Description, value: u64) {
+    pub fn count(&mut self, metric: &Description, value: u64) {
         if metric.kind == MetricKind::Counter {
             let counter = IntCounter::with_opts(options(metric)).expect(NAMES);
             counter.inc_by(value);
@@ -40,7 +40,7 @@ impl Readings {
     }
 
     /// Adds a number for each text of the metric's label.
-    pub(crate) fn counts(&mut self, metric: &Description, values: &[(&str, u64)]) {
+    pub fn counts(&mut self, metric: &Description, values: &[(&str, u64)]) {
         let gauges = labelled_gauges(metric);
         for (text, value) in values {
             gauges.with_label_values(&[text]).set(i64::try_from(*value).unwrap_or(i64::MAX));
@@ -49,7 +49,7 @@ impl Readings {
     }
 
     /// Adds 0 or 1 for each pair of texts of the metric's two labels, unless there is none.
-    pub(crate) fn flags(
+    pub fn flags(
         &mut self,
         metric: &Description,
         values: impl IntoIterator<Item = ([String; 2], bool)>,
@@ -62,19 +62,19 @@ impl Readings {
     }
 
     /// Adds 0 or 1.
-    pub(crate) fn flag(&mut self, metric: &Description, is_so: bool) {
+    pub fn flag(&mut self, metric: &Description, is_so: bool) {
         self.count(metric, is_so.into());
     }
 
     /// Adds a duration.
-    pub(crate) fn seconds(&mut self, metric: &Description, time: Duration) {
+    pub fn seconds(&mut self, metric: &Description, time: Duration) {
         let gauge = Gauge::with_opts(options(metric)).expect(NAMES);
         gauge.set(time.as_secs_f64());
         self.families.extend(gauge.collect());
     }
 
     /// Adds a text: the metric's label, with the value 1.
-    pub(crate) fn fact(&mut self, metric: &Description, text: &str) {
+    pub fn fact(&mut self, metric: &Description, text: &str) {
         self.counts(metric, &[(text, 1)]);
     }
 }

@@ -8,9 +8,9 @@ use super::{Raised, Registry, counted, gauged, timed_each};
 
 /// The metrics of reads and watches.
 #[derive(Debug)]
-pub(crate) struct ReadMetrics {
-    pub(crate) ranges: IntCounter,
-    pub(crate) events: IntCounter,
+pub struct ReadMetrics {
+    pub ranges: IntCounter,
+    pub events: IntCounter,
     /// For failures, and for successes.
     range_seconds: [Histogram; 2],
     watch_streams: IntGauge,
@@ -43,17 +43,17 @@ impl ReadMetrics {
     }
 
     /// Records the time that reading the keys of a range has taken.
-    pub(crate) fn range_read(&self, begun: Instant, has_succeeded: bool) {
+    pub fn range_read(&self, begun: Instant, has_succeeded: bool) {
         self.range_seconds[usize::from(has_succeeded)].observe(begun.elapsed().as_secs_f64());
     }
 
     /// Counts a stream of watches, until the result is dropped.
-    pub(crate) fn watch_stream(&self) -> Raised {
+    pub fn watch_stream(&self) -> Raised {
         Raised::new(self.watch_streams.clone())
     }
 
     /// Counts a watch that reads from the disk, until the result is dropped.
-    pub(crate) fn slow_watch(&self) -> Raised {
+    pub fn slow_watch(&self) -> Raised {
         Raised::new(self.slow_watches.clone())
     }
 }

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 /// Delays the jumps of a clock by an age.
 #[derive(Debug)]
-pub(crate) struct AgeClock {
+pub struct AgeClock {
     age: Duration,
     trusted: Reading,
     /// What will be trusted next.
@@ -37,12 +37,12 @@ impl Reading {
 
 impl AgeClock {
     /// Begins at a time that has certainly been reached.
-    pub(crate) fn new(age: Duration, reached: LogTime) -> Self {
+    pub fn new(age: Duration, reached: LogTime) -> Self {
         Self { age, trusted: Reading::of(reached), pending: None }
     }
 
     /// Returns how much of the time that a clock shows can be trusted.
-    pub(crate) fn trusted(&mut self, shown: LogTime) -> LogTime {
+    pub fn trusted(&mut self, shown: LogTime) -> LogTime {
         if let Some(aged) = self.pending.take_if(|it| it.1.elapsed() >= self.age) {
             self.trusted = Reading::of(aged.continued().min(shown).max(self.trusted.continued()));
         }
@@ -54,7 +54,7 @@ impl AgeClock {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::util::timeout;
+    use crate::util::timeout;
 
     /// Reads a clock once a second, with an age of two seconds.
     async fn trusted(reached: u64, shown: [u64; 5]) -> Vec<u64> {

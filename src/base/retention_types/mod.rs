@@ -7,7 +7,7 @@ mod point;
 mod settings;
 mod status;
 
-pub(crate) use age_clock::AgeClock;
+pub use age_clock::AgeClock;
 pub use point::{Offer, Point};
 pub use settings::Settings;
 pub use status::{HistoryLimit, HistoryStatus, retain_text};

@@ -28,19 +28,19 @@ pub struct Point {
 
 impl Point {
     /// Returns this point as it is on a machine that fetches only the entries after it.
-    pub(crate) fn without_overhang(self) -> Self {
+    pub fn without_overhang(self) -> Self {
         let log_after = self.log_after.saturating_sub(self.overhang);
         let sealed_after = self.sealed_after.saturating_sub(self.overhang);
         Self { log_after, sealed_after, overhang: 0, ..self }
     }
 
     /// Returns the time from this point to a later one.
-    pub(crate) fn age(&self, now: LogTime) -> Duration {
+    pub fn age(&self, now: LogTime) -> Duration {
         Duration::from_nanos(now.0.saturating_sub(self.time.0))
     }
 
     /// Returns the size of the log from this point to a later one.
-    pub(crate) fn distance(&self, later: &Self) -> u64 {
+    pub fn distance(&self, later: &Self) -> u64 {
         self.log_after.saturating_sub(later.log_after)
     }
 }

@@ -33,7 +33,7 @@ impl ClientTls {
     }
 
     /// As [`Self::open`], for an etcd. A certificate that is no CA vouches only for itself.
-    pub(crate) fn for_etcd(
+    pub fn for_etcd(
         trusted: &[PathBuf],
         own: Option<(PathBuf, PathBuf)>,
     ) -> Result<Self, TlsFileError> {
@@ -73,7 +73,7 @@ impl ClientTls {
     }
 
     /// Returns the configuration for gRPC.
-    pub(crate) fn with_http2(&self) -> Self {
+    pub fn with_http2(&self) -> Self {
         let mut config = ClientConfig::clone(&self.0);
         config.alpn_protocols = vec![b"h2".to_vec()];
         Self(Arc::new(config))

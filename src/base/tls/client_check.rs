@@ -15,10 +15,7 @@ use super::{ALGORITHMS, PortKind, RefusalCause, provider};
 const MIN_RSA_BITS: usize = 2048;
 
 /// Returns why a client port with these files refuses the certificate in a file, and the remedy.
-pub(crate) fn objection_to_client(
-    port: &TlsFiles,
-    path: &Path,
-) -> Result<Option<String>, TlsFileError> {
+pub fn objection_to_client(port: &TlsFiles, path: &Path) -> Result<Option<String>, TlsFileError> {
     let chain = at(path, read(path).and_then(|pem| certificates(&pem)))?;
     let authorities = port.parse(&port.read()?)?.authorities;
     let Some((authorities, (own, between))) = authorities.zip(chain.split_first()) else {

@@ -15,7 +15,7 @@ use super::etcd_rules::EtcdRules;
 use super::identity::{self, CertificateIdentity, Issuer, written};
 use super::trusted::TrustedCertificates;
 use super::{ALGORITHMS, provider};
-use crate::base::util::text_file::without_mark;
+use crate::util::text_file::without_mark;
 
 /// The files of a port's TLS configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -48,7 +48,6 @@ pub struct TlsFileError {
 
 /// What is wrong with a TLS file.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum TlsFault {
     /// The file cannot be read.
     #[error(transparent)]

@@ -10,7 +10,7 @@ static FOR_PEERS: OnceLock<FlagNames> = OnceLock::new();
 
 /// The kind of a port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum PortKind {
+pub enum PortKind {
     /// A port for clients, the web page or monitoring.
     Clients,
     /// The port for other machines.
@@ -19,19 +19,19 @@ pub(crate) enum PortKind {
 
 /// The flags with which the user has set up a kind of port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum FlagNames {
+pub enum FlagNames {
     Own,
     Etcd,
 }
 
 impl PortKind {
     /// Returns the flags that advice about this port names.
-    pub(crate) fn flag_names(self) -> FlagNames {
+    pub fn flag_names(self) -> FlagNames {
         self.choice().get().copied().unwrap_or(FlagNames::Own)
     }
 
     /// Sets them, unless that has been done.
-    pub(crate) fn set_flag_names(self, names: FlagNames) {
+    pub fn set_flag_names(self, names: FlagNames) {
         self.choice().get_or_init(|| names);
     }
 
@@ -44,7 +44,7 @@ impl PortKind {
 }
 
 /// Returns the settings that enable TLS between machines.
-pub(crate) fn peer_tls_flags() -> &'static str {
+pub fn peer_tls_flags() -> &'static str {
     match PortKind::Peers.flag_names() {
         FlagNames::Own => "--server-cert, --server-key and --server-ca-file",
         FlagNames::Etcd => "https://, --peer-cert-file, --peer-key-file and --peer-trusted-ca-file",

@@ -20,7 +20,7 @@ use rustls::pki_types::{CertificateDer, CertificateRevocationListDer};
 
 use super::identity::{CertificateIdentity, revoked};
 use super::issuing::{CertificateAuthority, IssueError, IssuedCertificate};
-use crate::base::util::text_file::text;
+use crate::util::text_file::text;
 
 /// The name of the certificate authority's own files.
 const AUTHORITY: &str = "ca";
@@ -34,7 +34,6 @@ pub struct CertFolder(PathBuf);
 
 /// An operation on a folder of certificates failed.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum CertError {
     /// The name is that of the certificate authority.
     #[error("the name {AUTHORITY} is reserved for the certificate authority")]

@@ -25,7 +25,7 @@ pub(super) struct CertificateIdentity {
     /// The common names, in their order; `None` for one that is not text.
     common_names: Vec<Option<String>>,
     /// Whether its extended key usages, if it has any, include that of a server. X.509 v1 can name no host.
-    pub is_for_servers: bool,
+    pub(crate) is_for_servers: bool,
     /// The serial number.
     pub serial: Vec<u8>,
     /// The start of the validity.
@@ -168,8 +168,8 @@ mod tests {
     use rustls::pki_types::pem::PemObject as _;
 
     use super::*;
-    use crate::base::tls::issuing::CertificateAuthority;
-    use crate::base::util::fuzz::fuzz;
+    use crate::tls::issuing::CertificateAuthority;
+    use crate::util::fuzz::fuzz;
 
     /// Clients can present arbitrary certificates, which are parsed or refused without a panic.
     #[test]

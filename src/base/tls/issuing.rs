@@ -30,7 +30,6 @@ const SKEW: Duration = Duration::from_mins(5);
 
 /// A certificate cannot be issued.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum IssueError {
     /// The text is neither a host name nor an address.
     #[error("{0:?} is not a host name or address")]

@@ -34,26 +34,26 @@ mod revocation;
 mod self_issued;
 mod session;
 mod signature;
-#[cfg(test)]
-pub(crate) mod testing;
+#[cfg(any(test, feature = "test-kits"))]
+pub mod testing;
 mod trusted;
 
 pub use client::ClientTls;
-pub(crate) use client_check::objection_to_client;
-pub use cluster_secret::{ClusterSecret, InvalidClusterSecret};
-pub use files::{TlsFault, TlsFileError, TlsFiles};
-pub(crate) use flag_names::{FlagNames, PortKind, peer_tls_flags};
+pub use client_check::objection_to_client;
+pub use cluster_secret::ClusterSecret;
+pub use files::{TlsFileError, TlsFiles};
+pub use flag_names::{FlagNames, PortKind, peer_tls_flags};
 pub use folder::{CertError, CertFolder};
 pub use identity::{CommonName, written};
 pub use peer_check::{AllowedNames, PeerCheck};
-pub use protocols::{CipherSuites, ClientProtocols, NoCipherSuite, TlsVersion};
-pub(crate) use refusal::{HandshakeAddresses, RefusalCause};
+pub use protocols::{CipherSuites, ClientProtocols, TlsVersion};
+pub use refusal::{HandshakeAddresses, RefusalCause};
 pub use reloading::{Purpose, ReloadableTls};
 pub use self_issued::{
     Authorities, Fingerprint, SelfIssuedCertificates, authorities_of, client_folder, fingerprint,
     only_certificate,
 };
-pub use session::{ServerConnection, Session};
+pub use session::Session;
 
 use std::io;
 use std::sync::Arc;
@@ -61,8 +61,11 @@ use std::sync::Arc;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::ServerName;
 
+/// Whether the cryptography is that of AWS-LC, which supports more keys than ring.
+pub const HAS_AWS_LC: bool = cfg!(feature = "aws-lc-rs");
+
 /// What to do about a key or a signature that the provider does not support.
-const ALGORITHMS: &str = if cfg!(feature = "aws-lc-rs") {
+const ALGORITHMS: &str = if HAS_AWS_LC {
     "use RSA of 2048 bits or more, ECDSA or Ed25519, and no SHA-1"
 } else {
     "use RSA of 2048 bits or more, ECDSA or Ed25519, and no SHA-1; P-521, and ECDSA with SHA-512, need a build with --features aws-lc-rs"

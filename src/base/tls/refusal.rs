@@ -19,8 +19,8 @@ use tokio::net::TcpStream;
 use super::ALGORITHMS;
 use super::flag_names::{FlagNames, PortKind};
 use super::restrictions::RestrictedAuthority;
-use crate::base::util::lock::lock;
-use crate::base::util::network::network;
+use crate::util::lock::lock;
+use crate::util::network::network;
 
 /// The interval of the rate limit.
 const INTERVAL: Duration = Duration::from_mins(1);
@@ -40,7 +40,7 @@ const UNOFFERED_KEY: &str = if cfg!(feature = "aws-lc-rs") {
 
 /// Why a handshake is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum RefusalCause {
+pub enum RefusalCause {
     NoCertificate,
     UnknownAuthority,
     RestrictedAuthority,
@@ -65,7 +65,7 @@ pub(crate) enum RefusalCause {
 
 /// The ends of an accepted connection. A failed handshake consumes the connection itself.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct HandshakeAddresses {
+pub struct HandshakeAddresses {
     /// `None` if the client had already disconnected.
     ends: Option<Ends>,
     kind: PortKind,
@@ -80,21 +80,21 @@ enum Ends {
 
 impl HandshakeAddresses {
     /// Those of a client at a Unix socket, which has no address.
-    pub(crate) const UNIX: Self = Self { ends: Some(Ends::Unix), kind: PortKind::Clients };
+    pub const UNIX: Self = Self { ends: Some(Ends::Unix), kind: PortKind::Clients };
 
     /// Returns the ends of a connection to a port of this kind.
-    pub(crate) fn of(stream: &TcpStream, kind: PortKind) -> Self {
+    pub fn of(stream: &TcpStream, kind: PortKind) -> Self {
         let ends = stream.peer_addr().ok().zip(stream.local_addr().ok());
         Self { ends: ends.map(|(client, local)| Ends::Tcp(client, local.port())), kind }
     }
 
     /// Logs a refusal.
-    pub(crate) fn log_refusal(self, cause: RefusalCause) {
+    pub fn log_refusal(self, cause: RefusalCause) {
         self.log(cause, "");
     }
 
     /// Logs a failed handshake, unless the client has only disconnected.
-    pub(crate) fn log_failure(self, error: &io::Error) {
+    pub fn log_failure(self, error: &io::Error) {
         match error.get_ref().and_then(|cause| cause.downcast_ref::<Error>()) {
             // At a port, the first byte has shown this before the handshake.
             Some(Error::InvalidMessage(InvalidMessage::InvalidContentType))

@@ -32,9 +32,9 @@ use super::refusal::{HandshakeAddresses, RefusalCause};
 use super::revocation::{client_verifier, server_verifier};
 use super::session::{ServerConnection, Session};
 use super::{ALGORITHMS, host_of, provider};
-use crate::base::metrics::Metrics;
-use crate::base::util::blocking::blocking;
-use crate::base::util::error_chain::ErrorChain;
+use crate::metrics::Metrics;
+use crate::util::blocking::blocking;
+use crate::util::error_chain::ErrorChain;
 
 /// The interval at which the files are checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -159,13 +159,13 @@ impl ReloadableTls {
     }
 
     /// Refuses new certificates from now on that other machines would refuse at `host:port`.
-    pub(crate) fn check_renewals_for(&self, address: String) {
+    pub fn check_renewals_for(&self, address: String) {
         self.0.peer_address.get_or_init(|| address);
     }
 
     /// Returns why machines with the same settings would refuse the certificate of this peer port, if they reach
     /// it at `host:port`.
-    pub(crate) fn objection_of_peers(&self, address: &str) -> Option<String> {
+    pub fn objection_of_peers(&self, address: &str) -> Option<String> {
         let current = Arc::clone(&self.0.current.borrow());
         self.objection_to(&current, address)
     }
@@ -210,7 +210,7 @@ impl ReloadableTls {
     }
 
     /// As [`Self::accept`]. Unless it `serves_http2`, it chooses HTTP/1.1 if the client offers it.
-    pub(crate) async fn accept_at_port(
+    pub async fn accept_at_port(
         &self,
         stream: TcpStream,
         serves_http2: bool,
@@ -224,7 +224,7 @@ impl ReloadableTls {
     }
 
     /// As [`Self::accept_at_port`], for any stream. It logs nothing.
-    pub(crate) async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
+    pub async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         stream: S,
         serves_http2: bool,
@@ -457,14 +457,14 @@ mod tests {
     use std::future;
 
     use super::*;
-    use crate::base::tls::testing::{Port, connected};
-    use crate::base::util::timeout;
+    use crate::tls::testing::{Port, connected};
+    use crate::util::timeout;
 
     /// The certificate is revoked after the handshake has begun with the previous configuration.
     #[tokio::test]
     async fn client_revoked_during_handshake_is_detected() {
         timeout::begin();
-        let Port { tls, client, folder, authority, .. } = &Port::new();
+        let Port { tls, client, folder, authority, .. } = &Port::create();
         let (here, there, address) = connected().await;
         let mut accepting = Box::pin(tls.accept(there));
         tokio::select! {

@@ -198,8 +198,8 @@ mod tests {
     use rustls::pki_types::pem::PemObject as _;
 
     use super::*;
-    use crate::base::tls::files::roots;
-    use crate::base::tls::issuing::{CertificateAuthority, IssuedCertificate};
+    use crate::tls::files::roots;
+    use crate::tls::issuing::{CertificateAuthority, IssuedCertificate};
 
     /// A certificate authority with its revocation list, and one revoked and one valid certificate.
     struct Signed {
@@ -215,7 +215,7 @@ mod tests {
             let client = |name| signer.client(name, Duration::from_hours(1)).unwrap();
             let (revoked, good) = (client("revoked"), client("good"));
             let serial =
-                crate::base::tls::identity::CertificateIdentity::of(&der(&revoked)).unwrap().serial;
+                crate::tls::identity::CertificateIdentity::of(&der(&revoked)).unwrap().serial;
             let list = signer.revoke(&[serial]).unwrap();
             Self { authority, list, revoked, good }
         }

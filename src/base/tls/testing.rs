@@ -1,4 +1,6 @@
 //! A client port with TLS for tests, and a client with a certificate.
+#![allow(dead_code, reason = "some of it is only for the tests of this crate")]
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::time::Duration;
 
@@ -11,9 +13,9 @@ use super::{CertFolder, ClientProtocols, ClientTls, Purpose, ReloadableTls, TlsF
 const DAY: Duration = Duration::from_hours(24);
 
 /// A client port with its certificates.
-pub(crate) struct Port {
-    pub(crate) tls: ReloadableTls,
-    pub(crate) client: ClientTls,
+pub struct Port {
+    pub tls: ReloadableTls,
+    pub client: ClientTls,
     pub(super) folder: CertFolder,
     pub(super) authority: CertificateAuthority,
     _dir: TempDir,
@@ -21,7 +23,7 @@ pub(crate) struct Port {
 
 impl Port {
     /// Creates a port with a revocation list that does not contain the client's certificate.
-    pub(crate) fn new() -> Self {
+    pub fn create() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let folder = CertFolder::new(dir.path());
         let authority = folder.authority_or_create().unwrap();
@@ -38,7 +40,7 @@ impl Port {
 }
 
 /// Returns both ends of a new connection, and its address.
-pub(crate) async fn connected() -> (TcpStream, TcpStream, String) {
+pub async fn connected() -> (TcpStream, TcpStream, String) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let here = TcpStream::connect(&address).await.unwrap();

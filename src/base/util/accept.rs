@@ -13,7 +13,7 @@ use super::rate_limit::RateLimit;
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// Waits for the next TCP connection, as [`accept_next`].
-pub(crate) async fn accept(
+pub async fn accept(
     listener: &TcpListener,
     description: &str,
     warning_limit: &RateLimit,
@@ -22,7 +22,7 @@ pub(crate) async fn accept(
 }
 
 /// Waits for the next connection to any of several ports, as [`accept_next`].
-pub(crate) async fn accept_any(
+pub async fn accept_any(
     listeners: &[TcpListener],
     description: &str,
     warning_limit: &RateLimit,
@@ -42,7 +42,7 @@ pub(crate) async fn accept_any(
 
 /// Closes a port. Returns up to `max` of the connections that wait there, whose clients may have sent a
 /// request already. The others are reset.
-pub(crate) fn accept_last(listener: TcpListener, max: usize) -> Vec<TcpStream> {
+pub fn accept_last(listener: TcpListener, max: usize) -> Vec<TcpStream> {
     // tokio may not know yet that a connection waits.
     let Ok(listener) = listener.into_std() else { return Vec::new() };
     let waiting: Vec<_> = listener.incoming().map_while(Result::ok).take(max).collect();
@@ -55,7 +55,7 @@ pub(crate) fn accept_last(listener: TcpListener, max: usize) -> Vec<TcpStream> {
 
 /// Waits for the next connection. Retries on errors such as a lack of file descriptors, which ends
 /// when another connection closes. Logs them at a limited rate.
-pub(crate) async fn accept_next<S, A, F: Future<Output = io::Result<(S, A)>>>(
+pub async fn accept_next<S, A, F: Future<Output = io::Result<(S, A)>>>(
     next: impl Fn() -> F,
     description: &str,
     warning_limit: &RateLimit,

@@ -9,11 +9,11 @@ use rustix::time::{ClockId, clock_gettime};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{Semaphore, oneshot};
 
-use crate::base::util::task;
+use crate::util::task;
 
 /// Runs blocking work on the blocking thread pool. On a single-threaded runtime, as in a
 /// simulation, it runs in place, so that the order of events does not depend on other threads.
-pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     if has_one_thread() {
         return work();
     }
@@ -29,7 +29,7 @@ pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send 
 
 /// Runs work that blocks until a client reads, on a thread of its own. In the pool, it would keep the machine's
 /// own work waiting for minutes. The caller bounds the number of these threads.
-pub(crate) async fn blocking_on_client(
+pub async fn blocking_on_client(
     work: impl FnOnce() -> io::Result<()> + Send + 'static,
 ) -> io::Result<()> {
     let (runtime, (sender, done)) = (Handle::current(), oneshot::channel());
@@ -42,7 +42,7 @@ pub(crate) async fn blocking_on_client(
 
 /// Spawns a task that may keep a core busy, on a thread of its own unless the runtime is
 /// single-threaded.
-pub(crate) fn spawn_busy(work: impl Future<Output = ()> + Send + 'static) {
+pub fn spawn_busy(work: impl Future<Output = ()> + Send + 'static) {
     if has_one_thread() {
         task::spawn(work);
     } else {
@@ -53,18 +53,18 @@ pub(crate) fn spawn_busy(work: impl Future<Output = ()> + Send + 'static) {
 
 /// The size from which text takes long to encode or decode as JSON: 0.1 ms in optimised builds, and
 /// milliseconds in others.
-pub(crate) const LONG_BYTES: usize = 64 << 10;
+pub const LONG_BYTES: usize = 64 << 10;
 
 /// The same for the commands of the write path. Most large ones are binary, and are copied in less time than another
 /// thread takes to wake up.
-pub(crate) const LONG_COMMAND_BYTES: usize = 512 << 10;
+pub const LONG_COMMAND_BYTES: usize = 512 << 10;
 
 /// The size from which data takes long to copy, to hash or to apply. Only raised limits permit such requests.
-pub(crate) const LARGE_BYTES: usize = 2 << 20;
+pub const LARGE_BYTES: usize = 2 << 20;
 
 /// Runs CPU-bound work. If it `is_long`, the other tasks of this worker thread move to another
 /// thread first.
-pub(crate) fn busy<T>(is_long: bool, work: impl FnOnce() -> T) -> T {
+pub fn busy<T>(is_long: bool, work: impl FnOnce() -> T) -> T {
     let runtime = || Handle::try_current().map(|handle| handle.runtime_flavor());
     if is_long && matches!(runtime(), Ok(RuntimeFlavor::MultiThread)) {
         tokio::task::block_in_place(work)
@@ -78,7 +78,7 @@ pub(crate) fn busy<T>(is_long: bool, work: impl FnOnce() -> T) -> T {
 const MAX_CONCURRENT: usize = 2;
 
 /// Runs the work of a client's request like [`busy`], with a limit on concurrent long ones.
-pub(crate) async fn busy_limited<T>(is_long: bool, work: impl FnOnce() -> T) -> T {
+pub async fn busy_limited<T>(is_long: bool, work: impl FnOnce() -> T) -> T {
     static PERMITS: Semaphore = Semaphore::const_new(MAX_CONCURRENT);
     if !is_long || has_one_thread() {
         return work();
@@ -88,7 +88,7 @@ pub(crate) async fn busy_limited<T>(is_long: bool, work: impl FnOnce() -> T) -> 
 }
 
 /// Does some work, and also returns the processor time that it took. Waits for a core or a lock do not count.
-pub(crate) fn with_cpu_time<T>(work: impl FnOnce() -> T) -> (T, Duration) {
+pub fn with_cpu_time<T>(work: impl FnOnce() -> T) -> (T, Duration) {
     let used = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default();
     let before = used();
     (work(), used().saturating_sub(before))
@@ -103,7 +103,7 @@ mod tests {
     use std::sync::mpsc;
 
     use super::*;
-    use crate::base::util::timeout;
+    use crate::util::timeout;
 
     /// With one worker, as on two cores, a heartbeat would otherwise wait for the work.
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

@@ -43,7 +43,7 @@ const BOUNDARIES: [u64; 12] = [
 /// # Panics
 ///
 /// If `target` panics. Prints the input first.
-pub(crate) fn fuzz<G: AsRef<[u8]>>(valid: &[G], words: &[&str], target: impl Fn(&[u8])) {
+pub fn fuzz<G: AsRef<[u8]>>(valid: &[G], words: &[&str], target: impl Fn(&[u8])) {
     super::timeout::begin();
     let lasts = std::env::var("FUZZ_SECONDS").ok().and_then(|text| text.parse().ok());
     let lasts = Duration::from_secs_f64(lasts.unwrap_or(SECONDS));
@@ -183,6 +183,7 @@ impl Rng {
     }
 }
 
+#[cfg(test)]
 mod tests {
     use super::*;
 

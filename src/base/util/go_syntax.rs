@@ -14,7 +14,7 @@ const UNITS: [(&str, f64); 8] = [
 ];
 
 /// Parses a whole number: `-5`, `1_000`, `0x10`, the octal `010`, or `2.147483648e+09` as templates write it.
-pub(crate) fn integer(text: &str) -> Option<i128> {
+pub fn integer(text: &str) -> Option<i128> {
     let (is_negative, digits) = sign(text);
     let digits = digits.replace('_', "").to_lowercase();
     if !digits.starts_with(|it: char| it.is_ascii_digit()) {
@@ -31,7 +31,7 @@ pub(crate) fn integer(text: &str) -> Option<i128> {
 }
 
 /// Parses a duration: `0`, `1h30m`, `1.5s`, `500us`. A negative one counts as zero.
-pub(crate) fn duration(text: &str) -> Option<Duration> {
+pub fn duration(text: &str) -> Option<Duration> {
     let (is_negative, mut rest) = sign(text);
     if rest == "0" {
         return Some(Duration::ZERO);

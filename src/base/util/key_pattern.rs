@@ -46,14 +46,14 @@ impl KeyPattern {
     }
 
     /// Returns the patterns for a key, and for all keys below it.
-    pub(crate) fn of_subtree(key: &KeyPath) -> Result<[Self; 2], InvalidPattern> {
+    pub fn of_subtree(key: &KeyPath) -> Result<[Self; 2], InvalidPattern> {
         let own = key.escaped().replace('\\', r"\\").replace('*', r"\*");
         let below = if key.is_root() { "/**".to_owned() } else { format!("{own}/**") };
         Ok([own.parse()?, below.parse()?])
     }
 
     /// Returns whether a key passes a filter. One without patterns admits all.
-    pub(crate) fn admit(patterns: &[Self], key: &KeyPath) -> bool {
+    pub fn admit(patterns: &[Self], key: &KeyPath) -> bool {
         patterns.is_empty() || patterns.iter().any(|pattern| pattern.matches(key))
     }
 

@@ -7,13 +7,13 @@ use super::os::host_name;
 /// # Panics
 ///
 /// If the operating system provides no random numbers.
-pub(crate) fn holder() -> String {
+pub fn holder() -> String {
     let chance = getrandom::u64().expect("the operating system gives random numbers");
     format!("{} pid {} {chance:016x}", host_name(), std::process::id())
 }
 
 /// Returns whether a value has the form that [`holder`] gives it.
-pub(crate) fn names_holder(value: &str) -> bool {
+pub fn names_holder(value: &str) -> bool {
     let numbers = value.rsplit_once(" pid ").and_then(|(_, rest)| rest.split_once(' '));
     numbers.is_some_and(|(pid, chance)| pid.parse::<u32>().is_ok() && chance.len() == 16)
 }

@@ -1,33 +1,36 @@
 //! General utilities. They depend on no other part of the program.
 
-pub(crate) mod accept;
-pub(crate) mod blocking;
+pub mod accept;
+pub mod blocking;
 pub mod clock;
 pub mod error_chain;
-pub(crate) mod files;
-#[cfg(test)]
-pub(crate) mod fuzz;
-pub(crate) mod go_syntax;
+pub mod files;
+#[cfg(any(test, feature = "test-kits"))]
+pub mod fuzz;
+pub mod go_syntax;
 pub mod key_pattern;
-pub(crate) mod lock;
-pub(crate) mod lock_holder;
-pub(crate) mod network;
-pub(crate) mod os;
-pub(crate) mod pacer;
-pub(crate) mod path_encoding;
-pub(crate) mod pauses;
+pub mod lock;
+pub mod lock_holder;
+pub mod network;
+pub mod os;
+pub mod pacer;
+pub mod path_encoding;
+pub mod pauses;
 pub mod point_in_time;
 pub mod printable;
-pub(crate) mod rate_limit;
+pub mod rate_limit;
 pub mod scope;
-#[cfg(test)]
+#[cfg(any(test, feature = "test-kits"))]
 #[path = "../../../tests/support/scripts_are_tests.rs"]
-pub(crate) mod scripts_are_tests;
+pub mod scripts_are_tests;
 pub mod stderr;
-pub(crate) mod stride;
-pub(crate) mod task;
-pub(crate) mod text_file;
-#[cfg(test)]
+pub mod stride;
+pub mod task;
+pub mod text_file;
+#[cfg(any(test, feature = "test-kits"))]
 #[path = "../../../tests/support/timeout.rs"]
-pub(crate) mod timeout;
-pub(crate) mod yaml_file;
+pub mod timeout;
+pub mod yaml_file;
+
+/// Whether this is the build of `cargo run` and of the tests, and not that of a release.
+pub const IS_DEV_BUILD: bool = cfg!(dev_build);

@@ -16,7 +16,7 @@ const TIME_SLICE: Duration = Duration::from_millis(10);
 
 /// Computes the pauses that follow work.
 #[derive(Debug)]
-pub(crate) struct Pacer {
+pub struct Pacer {
     /// How many times as long as the work a pause is.
     pause_factor: u32,
     /// When the last pause ends, or has ended.
@@ -25,19 +25,19 @@ pub(crate) struct Pacer {
 
 impl Pacer {
     /// Returns a pacer for work that begins now.
-    pub(crate) fn new(pause_factor: u32, now: Instant) -> Self {
+    pub fn new(pause_factor: u32, now: Instant) -> Self {
         Self { pause_factor, resumes_at: now }
     }
 
     /// Returns the pause after some work. It includes the rest of earlier pauses, so that several workers can
     /// share one pacer.
-    pub(crate) fn pause_after(&mut self, work: Duration, now: Instant) -> Duration {
+    pub fn pause_after(&mut self, work: Duration, now: Instant) -> Duration {
         self.resumes_at = self.resumes_at.max(now) + work * self.pause_factor;
         self.resumes_at - now
     }
 
     /// Returns the pause of a single worker that has worked since its last one; `None` within its time slice.
-    pub(crate) fn pause_if_due(&mut self, now: Instant) -> Option<Duration> {
+    pub fn pause_if_due(&mut self, now: Instant) -> Option<Duration> {
         let work = now.saturating_duration_since(self.resumes_at);
         if work < TIME_SLICE {
             return None;
@@ -46,7 +46,7 @@ impl Pacer {
     }
 
     /// Begins the next time slice of a single worker, whether its pause was skipped, cut short or overslept.
-    pub(crate) fn resume(&mut self, now: Instant) {
+    pub fn resume(&mut self, now: Instant) {
         self.resumes_at = now;
     }
 }

@@ -3,5 +3,5 @@
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC};
 
 /// The characters to encode in keys, points in time and cursors of listings.
-pub(crate) const ENCODED: &AsciiSet =
+pub const ENCODED: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'.').remove(b'_').remove(b'~');

@@ -22,7 +22,7 @@ const SLICES: u32 = 10;
 const MAX_PAUSES: usize = 64;
 
 /// Waits for a future, until this process has run for `limit`.
-pub(crate) async fn running_timeout<T>(
+pub async fn running_timeout<T>(
     limit: Duration,
     work: impl Future<Output = T>,
 ) -> Result<T, Elapsed> {
@@ -38,7 +38,7 @@ pub(crate) async fn running_timeout<T>(
 
 /// The recent pauses, which a periodic task notices by being late. Clones share the state.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Pauses(Arc<Mutex<Noticed>>);
+pub struct Pauses(Arc<Mutex<Noticed>>);
 
 #[derive(Debug, Default)]
 struct Noticed {
@@ -51,7 +51,7 @@ struct Noticed {
 
 impl Pauses {
     /// Notes that the periodic task runs, and within which time it will again; `None` if that is unknown.
-    pub(crate) fn note_running(&self, again_within: Option<Duration>) {
+    pub fn note_running(&self, again_within: Option<Duration>) {
         let mut noticed = lock(&self.0);
         let now = Instant::now();
         if let Some(due) = noticed.due.filter(|due| *due < now) {
@@ -64,7 +64,7 @@ impl Pauses {
     }
 
     /// Returns for how long this process has run since a moment.
-    pub(crate) fn running_since(&self, start: Instant) -> Duration {
+    pub fn running_since(&self, start: Instant) -> Duration {
         let noticed = lock(&self.0);
         let now = Instant::now();
         let end = noticed.due.map_or(now, |due| due.min(now));
@@ -82,7 +82,7 @@ mod tests {
     use tokio::time::{advance, sleep};
 
     use super::*;
-    use crate::base::util::timeout;
+    use crate::util::timeout;
 
     const SECOND: Duration = Duration::from_secs(1);
 

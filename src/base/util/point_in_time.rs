@@ -23,7 +23,7 @@ pub enum PointInTime {
 
 /// A point in time that does not depend on the current time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fixed {
+pub enum Fixed {
     /// After a command.
     Index(Index),
     /// At a logged time.
@@ -34,7 +34,7 @@ pub(crate) enum Fixed {
 
 /// A point at which the replay of a log can stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Bound {
+pub enum Bound {
     /// After a command.
     Index(Index),
     /// At a logged time.
@@ -73,7 +73,7 @@ impl FromStr for PointInTime {
 }
 
 /// Parses a duration such as `10m` or `1h30m` (s, m, h, d, w) into nanoseconds.
-pub(crate) fn span_of(text: &str) -> Option<u64> {
+pub fn span_of(text: &str) -> Option<u64> {
     let mut parts = text.split_inclusive(|it: char| !it.is_ascii_digit()).map(part_of_span);
     let first = parts.next()??;
     parts.try_fold(first, |sum, part| Some(sum.saturating_add(part?)))
@@ -152,7 +152,7 @@ impl PointInTime {
     }
 
     /// Returns what this refers to at the time `now`.
-    pub(crate) fn fixed(self, now: LogTime) -> Fixed {
+    pub fn fixed(self, now: LogTime) -> Fixed {
         match self {
             Self::Index(index) => Fixed::Index(index),
             Self::Time(time) => Fixed::Time(time),

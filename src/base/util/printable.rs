@@ -37,7 +37,7 @@ impl<W: Write> Write for Escaping<W> {
 }
 
 /// Returns whether a character is printed as it is.
-pub(crate) fn is_printable(character: char) -> bool {
+pub fn is_printable(character: char) -> bool {
     match character {
         ' '..='~' => true,
         // The standard library's tables of printable characters are accessible only through

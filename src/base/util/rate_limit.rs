@@ -12,7 +12,7 @@ const INTERVAL: Duration = Duration::from_mins(1);
 
 /// Allows an action at most once per interval.
 #[derive(Debug)]
-pub(crate) struct RateLimit {
+pub struct RateLimit {
     interval: Duration,
     last: Mutex<Option<Instant>>,
 }
@@ -25,12 +25,12 @@ impl Default for RateLimit {
 
 impl RateLimit {
     /// Creates a rate limit of one action per interval.
-    pub(crate) fn every(interval: Duration) -> Self {
+    pub fn every(interval: Duration) -> Self {
         Self { interval, last: Mutex::default() }
     }
 
     /// Returns whether the action is allowed now, and records it.
-    pub(crate) fn is_due(&self) -> bool {
+    pub fn is_due(&self) -> bool {
         let mut last = lock(&self.last);
         let is_due = last.is_none_or(|last| last.elapsed() >= self.interval);
         if is_due {

@@ -31,7 +31,7 @@ static QUEUE: OnceLock<Queue> = OnceLock::new();
 
 /// Writes to standard error, through the queue if there is one. Each write should be whole lines.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Stderr;
+pub struct Stderr;
 
 impl Write for Stderr {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
@@ -52,7 +52,7 @@ impl Write for Stderr {
 /// # Errors
 ///
 /// If the thread cannot be started.
-pub(crate) fn start_queue() -> io::Result<()> {
+pub fn start_queue() -> io::Result<()> {
     thread::Builder::new().name("stderr".to_owned()).spawn(|| write_lines(QUEUE.wait()))?;
     QUEUE.get_or_init(Queue::default);
     Ok(())

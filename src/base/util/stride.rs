@@ -4,21 +4,21 @@ use xxhash_rust::xxh3::xxh3_64;
 
 /// The number of items for which one stands in a sample; 1 if all are taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Stride(u64);
+pub struct Stride(u64);
 
 impl Stride {
     /// Returns the smallest stride that reduces some work to about `max`.
-    pub(crate) fn to_fit(work: u64, max: u64) -> Self {
+    pub fn to_fit(work: u64, max: u64) -> Self {
         Self(work.div_ceil(max).max(1))
     }
 
-    pub(crate) fn get(self) -> u64 {
+    pub fn get(self) -> u64 {
         self.0
     }
 
     /// Returns whether the item at a place is in the sample. Its place within the group is a hash, so that
     /// items with a period are not all taken or all missed.
-    pub(crate) fn takes(self, place: u64) -> bool {
+    pub fn takes(self, place: u64) -> bool {
         self.0 == 1 || place % self.0 == xxh3_64(&(place / self.0).to_le_bytes()) % self.0
     }
 }

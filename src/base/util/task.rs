@@ -9,14 +9,12 @@ use tokio::runtime::{Handle, Runtime};
 use tokio::task::{AbortHandle, JoinHandle, JoinSet};
 
 /// Spawns a task on the runtime.
-pub(crate) fn spawn<T: Send + 'static>(
-    future: impl Future<Output = T> + Send + 'static,
-) -> JoinHandle<T> {
+pub fn spawn<T: Send + 'static>(future: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
     tokio::spawn(future.boxed())
 }
 
 /// Spawns a task that belongs to a set.
-pub(crate) fn spawn_in<T: Send + 'static>(
+pub fn spawn_in<T: Send + 'static>(
     tasks: &mut JoinSet<T>,
     future: impl Future<Output = T> + Send + 'static,
 ) -> AbortHandle {
@@ -24,12 +22,12 @@ pub(crate) fn spawn_in<T: Send + 'static>(
 }
 
 /// Runs a future to completion on this thread.
-pub(crate) fn block_on<T>(runtime: &Runtime, future: impl Future<Output = T>) -> T {
+pub fn block_on<T>(runtime: &Runtime, future: impl Future<Output = T>) -> T {
     runtime.block_on(future.boxed_local())
 }
 
 /// Awaits a future. If the caller is dropped meanwhile, the future continues in a task of its own.
-pub(crate) fn uncancellable<T: Send + 'static>(
+pub fn uncancellable<T: Send + 'static>(
     future: impl Future<Output = T> + Send + 'static,
 ) -> impl Future<Output = T> {
     let mut unfinished = Unfinished(Some(future.boxed()));
@@ -58,7 +56,7 @@ mod tests {
     use tokio::sync::oneshot;
 
     use super::*;
-    use crate::base::util::timeout;
+    use crate::util::timeout;
 
     #[tokio::test]
     async fn uncancellable_future_outlives_its_caller() {

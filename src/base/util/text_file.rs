@@ -14,7 +14,7 @@ const MARK: &[u8] = "\u{feff}".as_bytes();
 /// # Errors
 ///
 /// If the text is UTF-16.
-pub(crate) fn without_mark(mut bytes: Vec<u8>) -> io::Result<Vec<u8>> {
+pub fn without_mark(mut bytes: Vec<u8>) -> io::Result<Vec<u8>> {
     if bytes.starts_with(MARK) {
         bytes.drain(..MARK.len());
     }
@@ -32,7 +32,7 @@ pub(crate) fn without_mark(mut bytes: Vec<u8>) -> io::Result<Vec<u8>> {
 /// # Errors
 ///
 /// If the text is not UTF-8. The error names the line.
-pub(crate) fn text(bytes: Vec<u8>) -> io::Result<String> {
+pub fn text(bytes: Vec<u8>) -> io::Result<String> {
     String::from_utf8(without_mark(bytes)?).map_err(|error| {
         let good = &error.as_bytes()[..error.utf8_error().valid_up_to()];
         // `split` returns one part more than there are newlines.

@@ -12,7 +12,7 @@ pub(crate) type Entries = Vec<(String, Value)>;
 
 /// A value in the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Value {
+pub enum Value {
     /// A scalar, or a list of them with commas. Null is empty.
     Text(String),
     /// A map, or a list with maps.
@@ -21,7 +21,7 @@ pub(crate) enum Value {
 
 /// A text that is no configuration. It may contain secrets, and is not shown.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum InvalidYaml {
+pub enum InvalidYaml {
     #[error("line {0} is not valid YAML")]
     Syntax(usize),
     #[error("expected lines of the form name: value")]
@@ -35,7 +35,7 @@ impl From<ScanError> for InvalidYaml {
 }
 
 impl Value {
-    pub(crate) fn into_text(self) -> Option<String> {
+    pub fn into_text(self) -> Option<String> {
         if let Self::Text(text) = self { Some(text) } else { None }
     }
 
@@ -49,7 +49,7 @@ impl Value {
 }
 
 /// Returns the entries of the first document.
-pub(crate) fn parse(text: &str) -> Result<Entries, InvalidYaml> {
+pub fn parse(text: &str) -> Result<Entries, InvalidYaml> {
     let mut reader = Reader { parser: Parser::new_from_str(text), anchors: HashMap::new() };
     reader.value()?.map_or(Ok(Entries::new()), Value::into_entries)
 }

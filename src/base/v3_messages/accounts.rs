@@ -100,7 +100,7 @@ enumerations! {
 }
 
 impl RangePermission {
-    pub(crate) fn new(range: &KeyRange, right: Right) -> Self {
+    pub fn new(range: &KeyRange, right: Right) -> Self {
         let kind = match right {
             Right::Read => PermissionType::Read,
             Right::Write => PermissionType::Write,
@@ -111,7 +111,7 @@ impl RangePermission {
     }
 
     /// Returns its right; `None` if the type is unknown.
-    pub(crate) fn right(&self) -> Option<Right> {
+    pub fn right(&self) -> Option<Right> {
         Some(match PermissionType::try_from(self.perm_type).ok()? {
             PermissionType::Read => Right::Read,
             PermissionType::Write => Right::Write,
@@ -120,7 +120,7 @@ impl RangePermission {
     }
 
     /// Returns what it permits in etcd; `None` if that is nothing.
-    pub(crate) fn parse(&self) -> Option<(KeyRange, Right)> {
+    pub fn parse(&self) -> Option<(KeyRange, Right)> {
         let range = match &*self.range_end {
             b"" => KeyRange::new(&self.key, Some(&[&*self.key, b"\0"].concat())),
             b"\0" => KeyRange::new(&self.key, None),

@@ -261,7 +261,7 @@ pub(super) mod number {
 }
 
 /// Bytes: Base64.
-pub(crate) mod bytes {
+pub mod bytes {
     use base64::display::Base64Display;
     use serde::{Deserialize as _, Deserializer, Serializer};
 
@@ -272,7 +272,7 @@ pub(crate) mod bytes {
         serializer.collect_str(&Base64Display::new(value, &BASE64))
     }
 
-    pub(crate) fn deserialize<'de, T: From<Vec<u8>>, D: Deserializer<'de>>(
+    pub fn deserialize<'de, T: From<Vec<u8>>, D: Deserializer<'de>>(
         deserializer: D,
     ) -> Result<T, D::Error> {
         from_base64(&String::deserialize(deserializer)?).map(T::from)

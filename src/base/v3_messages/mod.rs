@@ -7,7 +7,7 @@ mod accounts;
 mod cluster;
 mod concurrency;
 mod keys;
-pub(crate) mod message;
+pub mod message;
 
 pub use accounts::*;
 pub use cluster::*;

@@ -15,7 +15,7 @@ use percent_encoding::percent_decode_str;
 /// The credentials of a request. Their [`std::fmt::Debug`] output contains the name of the user but
 /// no secret.
 #[derive(Clone, PartialEq, Eq)]
-pub enum Credentials {
+pub(crate) enum Credentials {
     /// A user name and a password.
     Password {
         /// The name of the user, not verified yet.
@@ -34,7 +34,7 @@ pub enum Credentials {
 
 impl Credentials {
     /// Parses an `Authorization` header; `None` if it is malformed or uses another scheme.
-    pub fn read(field: &[u8]) -> Option<Self> {
+    pub(crate) fn read(field: &[u8]) -> Option<Self> {
         let (scheme, shown) = std::str::from_utf8(field).ok()?.split_once(' ')?;
         let shown = shown.trim_start_matches(' ');
         if scheme.eq_ignore_ascii_case("basic") {
@@ -67,8 +67,9 @@ impl std::fmt::Debug for Credentials {
 
 #[cfg(test)]
 mod tests {
+    use etcd_base::util::fuzz::fuzz;
+
     use super::*;
-    use crate::base::util::fuzz::fuzz;
 
     #[test]
     fn credentials_of_curl_are_parsed() {

@@ -13,9 +13,8 @@ use std::str::FromStr;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use etcd_base::tls::Fingerprint;
 use etcd_log::{ClusterId, TokenId};
-
-use crate::base::tls::Fingerprint;
 
 /// The prefix of the text form, with its version.
 const FORM: &str = "etcd1-";
@@ -82,7 +81,7 @@ impl fmt::Debug for JoinToken {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::authentication::generate_token;
+    use crate::authentication::generate_token;
 
     #[test]
     fn token_round_trips_through_text() {

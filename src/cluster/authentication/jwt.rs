@@ -11,6 +11,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
+use etcd_base::util::go_syntax;
+use etcd_base::util::point_in_time::span_of;
 use etcd_log::{LogTime, SecretHash, UserName};
 use etcd_projections::Access;
 use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, Validation};
@@ -20,8 +22,6 @@ use serde::{Deserialize, Serialize};
 use super::jwt_keys::{key_pair, public_key};
 use super::password::hexadecimal;
 use super::principal::{Principal, Proof};
-use crate::base::util::go_syntax;
-use crate::base::util::point_in_time::span_of;
 
 /// The default lifetime of a token.
 const LIFE: Duration = Duration::from_mins(5);

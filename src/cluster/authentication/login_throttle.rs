@@ -15,10 +15,9 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use etcd_base::util::network::network;
 use tokio::sync::{Mutex as Turn, OwnedMutexGuard, OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
-
-use crate::base::util::network::network;
 
 /// The number of failed attempts without a delay.
 const FREE_ATTEMPTS: u32 = 5;
@@ -161,8 +160,9 @@ impl Attempt {
 mod tests {
     use std::net::Ipv4Addr;
 
+    use etcd_base::util::timeout;
+
     use super::*;
-    use crate::base::util::timeout;
 
     const HERE: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use etcd_base::util::rate_limit::RateLimit;
 use etcd_log::{LogFormat, LogTime, SecretHash, TokenId, TokenOf, UserName};
 use etcd_projections::{Access, unknown_variant};
 
@@ -17,7 +18,6 @@ use super::password::{
 use super::principal::{Principal, Proof};
 use super::session_token;
 use super::verified_passwords::{PASSWORD_LIFE, VerifiedPasswords};
-use crate::base::util::rate_limit::RateLimit;
 
 /// The login state of a machine. Clones share it.
 #[derive(Clone, Default)]
@@ -47,7 +47,6 @@ pub struct LoginSettings {
 
 /// Why authentication failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum LoginError {
     /// The user, password or token is wrong.
     #[error("wrong user or password")]
@@ -77,7 +76,7 @@ impl Logins {
     }
 
     /// Applies settings from now on. Only the first call counts.
-    pub(crate) fn configure(&self, settings: LoginSettings) {
+    pub fn configure(&self, settings: LoginSettings) {
         if let Some(set) = settings.bcrypt_cost {
             let cost = bcrypt_cost(Some(set));
             if u64::from(cost) != set {
@@ -100,12 +99,12 @@ impl Logins {
     }
 
     /// Returns whether new passwords are meant to work in etcd.
-    pub(crate) fn hashes_for_etcd(&self) -> bool {
+    pub fn hashes_for_etcd(&self) -> bool {
         self.0.settings.get().is_some_and(|settings| settings.hashes_for_etcd)
     }
 
     /// Hashes a new password, for a log of this format.
-    pub(crate) async fn hash(
+    pub async fn hash(
         &self,
         password: String,
         format: LogFormat,
@@ -119,12 +118,7 @@ impl Logins {
     }
 
     /// Returns a token for a session; `None` unless the principal was authenticated by a password.
-    pub(crate) fn issue(
-        &self,
-        principal: &Principal,
-        access: &Access,
-        now: LogTime,
-    ) -> Option<String> {
+    pub fn issue(&self, principal: &Principal, access: &Access, now: LogTime) -> Option<String> {
         let Principal::User(user) = principal else { return None };
         let (name, Proof::Password(hash)) = &**user else { return None };
         let jwt = self.jwt().and_then(|keys| keys.issue((name, hash), access, now));
@@ -134,7 +128,7 @@ impl Logins {
     }
 
     /// Returns the user of a request with a valid session token, or JSON Web Token.
-    pub(crate) fn resume(
+    pub fn resume(
         &self,
         access: &Access,
         shown: &[u8],
@@ -193,7 +187,7 @@ impl Logins {
     }
 
     /// Returns whether refused credentials may be logged now, and records it.
-    pub(crate) fn is_warning_due(&self) -> bool {
+    pub fn is_warning_due(&self) -> bool {
         self.0.warnings.is_due()
     }
 }

@@ -22,9 +22,8 @@ mod principal;
 mod session_token;
 mod verified_passwords;
 
-pub use credentials::Credentials;
-pub use join_token::{InvalidJoinToken, JoinToken};
-pub use jwt::{InvalidJwtOptions, JwtKeys};
+pub use join_token::JoinToken;
+pub use jwt::JwtKeys;
 pub use logins::{LoginError, LoginSettings, Logins, is_valid_join_token};
-pub use password::{PASSWORD_BYTES, generate_token, hash_password};
+pub use password::{PASSWORD_BYTES, generate_token};
 pub use principal::{Principal, Proof};

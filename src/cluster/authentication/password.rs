@@ -13,13 +13,12 @@ use std::thread;
 
 use argon2::password_hash::phc::{Output, ParamsString, PasswordHash, Salt};
 use argon2::{Algorithm, Argon2, Block, Params, Version};
+use etcd_base::memory::Memory;
+use etcd_base::util::os::lower_thread_priority;
 use etcd_log::SecretHash;
 use ring::digest;
 use subtle::ConstantTimeEq as _;
 use tokio::sync::oneshot;
-
-use crate::base::memory::Memory;
-use crate::base::util::os::lower_thread_priority;
 
 /// The maximum number of passwords that wait to be hashed. More would time out.
 const WAITING: usize = 64;
@@ -56,7 +55,7 @@ static THREADS: LazyLock<SyncSender<Work>> = LazyLock::new(|| {
 /// The queue of the hashing threads is full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("too many password checks in progress")]
-pub struct Busy;
+pub(crate) struct Busy;
 
 fn run_thread(work: &Mutex<Receiver<Work>>) {
     lower_thread_priority(NICE);
@@ -118,7 +117,7 @@ pub const PASSWORD_BYTES: usize = 1024;
 /// # Panics
 ///
 /// If the operating system provides no randomness.
-pub async fn hash_password(password: String) -> Result<SecretHash, Busy> {
+pub(crate) async fn hash_password(password: String) -> Result<SecretHash, Busy> {
     run_hashing(move || {
         let (salt, params) = (Salt::generate(), Params::default());
         let hash = hash(&password, &salt, &params).expect("the parameters are valid");
@@ -197,9 +196,9 @@ pub(super) fn hexadecimal(bytes: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use argon2::password_hash::{PasswordHasher as _, PasswordVerifier as _};
+    use etcd_base::util::timeout;
 
     use super::*;
-    use crate::base::util::timeout;
 
     #[tokio::test]
     async fn password_is_compared_with_its_hash() {

@@ -102,11 +102,11 @@ fn signed(name: &UserName, end: LogTime, hash: &SecretHash) -> String {
 
 #[cfg(test)]
 mod tests {
+    use etcd_base::util::fuzz::fuzz;
     use etcd_log::{Batch, Command, UserChange};
     use etcd_projections::State;
 
     use super::*;
-    use crate::base::util::fuzz::fuzz;
 
     /// Returns users among which `root` has this hash, and a token that was issued at time 0.
     fn root_with(hash: &str) -> (Access, String) {

@@ -8,10 +8,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
+use etcd_base::util::lock::lock;
 use etcd_log::{LogId, NodeId, Vote};
 
-use crate::base::util::lock::lock;
-use crate::cluster::peers::Acknowledgement;
+use crate::peers::Acknowledgement;
 
 /// The last entry that each machine has acknowledged, and to which leader.
 #[derive(Debug, Default)]

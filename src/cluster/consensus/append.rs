@@ -5,6 +5,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_base::util::blocking::{LONG_COMMAND_BYTES, busy};
+use etcd_base::util::lock::lock;
 use etcd_log::{Entry, LogId, Vote};
 use openraft::errors::{NetworkError, Unreachable};
 use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
@@ -13,11 +15,7 @@ use tokio::time::Instant;
 use super::connection::{Connection, RpcResult, rpc_error, unexpected};
 use super::message_validation::check_response_vote;
 use super::types::{TypeConfig, from_log_id, from_vote, to_entry, to_log_id, to_vote};
-use crate::base::util::blocking::{LONG_COMMAND_BYTES, busy};
-use crate::base::util::lock::lock;
-use crate::cluster::peers::{
-    Appended, CallError, Request, Response, encode_entries, transfer_time,
-};
+use crate::peers::{Appended, CallError, Request, Response, encode_entries, transfer_time};
 
 /// How long a machine may take to respond to entries, or to signal that it is working on them,
 /// after they have arrived. A dead connection is only detected by its silence.

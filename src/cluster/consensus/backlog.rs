@@ -8,6 +8,7 @@ use std::io;
 use std::ops::Range;
 use std::sync::Mutex;
 
+use etcd_base::util::lock::lock;
 use etcd_log::{Entry, LogStorage, RaftIndex};
 use futures_util::stream;
 use openraft::LogIdOptionExt as _;
@@ -15,7 +16,6 @@ use openraft::storage::RaftStateMachine as _;
 
 use super::log_store::LogStore;
 use super::state_machine::StateMachine;
-use crate::base::util::lock::lock;
 
 /// The size of the entries that a follower may have to apply when it takes more.
 const MAX_BYTES: u64 = 16 << 20;
@@ -74,10 +74,10 @@ pub(super) async fn apply_committed<L: LogStorage>(
 mod tests {
     use std::sync::Arc;
 
+    use etcd_base::util::timeout;
     use etcd_log::{Batch, Command, KeyPath, LogId, LogTime, Payload};
 
     use super::*;
-    use crate::base::util::timeout;
 
     /// Returns an entry of a little more than a quarter of the limit.
     fn entry(index: u64) -> [Entry; 1] {

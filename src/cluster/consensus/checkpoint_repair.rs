@@ -6,13 +6,13 @@
 
 use std::time::Duration;
 
+use etcd_base::util::blocking::blocking;
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_storage::checkpoint::check_hash;
 use openraft::async_runtime::WatchReceiver as _;
 
 use super::engine::Consensus;
 use super::snapshot::Checkpoints;
-use crate::base::util::blocking::blocking;
-use crate::base::util::error_chain::ErrorChain;
-use crate::storage::checkpoint::check_hash;
 
 /// The shortest and the longest pause after a check. It doubles while no new checkpoint appears: a write
 /// may fail only at its end, for lack of space.

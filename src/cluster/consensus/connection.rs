@@ -6,6 +6,10 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use etcd_base::util::clock::Clock;
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_base::util::lock::lock;
+use etcd_base::util::rate_limit::RateLimit;
 use etcd_log::{LogId, NodeId, Vote};
 use openraft::BasicNode;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
@@ -28,11 +32,7 @@ use super::sent_checkpoints::SentCheckpoints;
 use super::snapshot::Snapshot;
 use super::timing::Timing;
 use super::types::{SnapshotData, TypeConfig, from_log_id, from_vote, to_log_id, to_vote};
-use crate::base::util::clock::Clock;
-use crate::base::util::error_chain::ErrorChain;
-use crate::base::util::lock::lock;
-use crate::base::util::rate_limit::RateLimit;
-use crate::cluster::peers::{CallError, Peers, Request, Response};
+use crate::peers::{CallError, Peers, Request, Response};
 
 /// The delay before an unreachable machine is tried again.
 const RETRY: Duration = Duration::from_millis(100);
@@ -237,8 +237,8 @@ pub(super) fn unexpected(response: &Response) -> RPCError<TypeConfig> {
 #[cfg(test)]
 impl Connection {
     /// Connects to a machine in this process.
-    pub(super) fn to(machine: impl crate::cluster::peers::testing::Respond) -> Self {
-        let (peers, target) = (crate::cluster::peers::testing::peers_with(machine), NodeId(2));
+    pub(super) fn to(machine: impl crate::peers::testing::Respond) -> Self {
+        let (peers, target) = (crate::peers::testing::peers_with(machine), NodeId(2));
         peers.learn(target, "machine2:1");
         Self { network: Arc::new(Network::new(peers, Clock::default(), Timing::default())), target }
     }

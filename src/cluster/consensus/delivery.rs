@@ -12,11 +12,11 @@
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
+use etcd_base::util::lock::lock;
 use etcd_log::NodeId;
 
 use super::engine::Consensus;
 use super::quorum;
-use crate::base::util::lock::lock;
 
 /// The number of appends in a row that must be lost. A single one can have used a connection that had died.
 const MAX_LOST: u32 = 2;
@@ -50,12 +50,12 @@ impl Deliveries {
 
 impl Consensus {
     /// Returns whether a member responds to this leader, but does not get its entries.
-    pub(crate) fn is_undelivered(&self, node: NodeId) -> bool {
+    pub fn is_undelivered(&self, node: NodeId) -> bool {
         self.network.deliveries.fails(node) && self.hears(node)
     }
 
     /// Returns whether a majority, including this leader, responds and gets its entries.
-    pub(crate) fn delivers_to_majority(&self) -> bool {
+    pub fn delivers_to_majority(&self) -> bool {
         let works = |node| node == self.me || (self.hears(node) && !self.is_undelivered(node));
         quorum::has_majority(&self.membership().voters, None, works)
     }

@@ -19,6 +19,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_base::util::task;
 use etcd_log::{LogId, NodeId};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
@@ -30,10 +31,7 @@ use super::exclusion::Exclusion;
 use super::quorum;
 use super::status::Role;
 use super::timing::Jitter;
-use crate::base::util::task;
-use crate::cluster::peers::{
-    CallError, LeaderHint, PeerRefusal, Request, Response, is_from_expected,
-};
+use crate::peers::{CallError, LeaderHint, PeerRefusal, Request, Response, is_from_expected};
 
 /// The first election timeout after a start. It is short, as there may be no leader.
 const FIRST_WAIT: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(150));

@@ -5,7 +5,9 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use etcd_base::util::pauses::Pauses;
 use etcd_log::{Batch, LogState, NodeId, RaftIndex};
+use etcd_storage::directory::disk_space::DiskSpace;
 use futures_util::FutureExt as _;
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::errors::{ClientWriteError, Fatal, ForwardReason, RaftError};
@@ -29,11 +31,9 @@ use super::state_machine::StateMachine;
 use super::timing::Timing;
 use super::types::{RaftBatch, TypeConfig};
 use super::unsynced::Unsynced;
-use crate::base::util::pauses::Pauses;
-use crate::cluster::peers::{Peers, ProposalError};
-use crate::cluster::publishing::published::StateReader;
-use crate::cluster::publishing::recent_commits::Receipt;
-use crate::storage::directory::disk_space::DiskSpace;
+use crate::peers::{Peers, ProposalError};
+use crate::publishing::published::StateReader;
+use crate::publishing::recent_commits::Receipt;
 
 /// The maximum number of appends that wait for the disk at a time. A leader resends after a
 /// timeout, and each of these requests is held in memory.
@@ -61,7 +61,7 @@ pub struct ConsensusParts {
     pub(super) address: Arc<str>,
     pub(super) peers: Peers,
     pub(crate) liveness: Liveness,
-    pub(crate) timing: Timing,
+    pub timing: Timing,
     pub(super) network: Arc<Network>,
     pub(super) incoming_checkpoints: IncomingCheckpoints,
     pub(super) log_state: Box<dyn Fn() -> LogState + Send + Sync>,
@@ -85,7 +85,7 @@ pub struct ConsensusParts {
     pub(super) unsynced: Unsynced,
     /// The pauses of this process, which `heartbeat` notices.
     pub(super) pauses: Pauses,
-    pub(crate) leader_validation: LeaderValidation,
+    pub leader_validation: LeaderValidation,
     pub(super) published: StateReader,
     pub(super) permanent_failure: PermanentFailure,
     pub(super) is_stopping: AtomicBool,
@@ -120,7 +120,7 @@ pub struct Applied {
     /// The entry that carries the commands.
     pub entry: RaftIndex,
     /// One for each command, in order.
-    pub receipts: Vec<Receipt>,
+    pub(crate) receipts: Vec<Receipt>,
 }
 
 impl Consensus {

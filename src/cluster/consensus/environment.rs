@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
+use etcd_base::metrics::Metrics;
+use etcd_base::util::clock::Clock;
 use etcd_log::{ClusterId, LogFormat, Machine};
+use etcd_storage::directory::release::Release;
 
 use super::timing::Timing;
-use crate::base::metrics::Metrics;
-use crate::base::util::clock::Clock;
-use crate::cluster::peers::Connect;
-use crate::storage::directory::release::Release;
+use crate::peers::Connect;
 
 /// The identity of a machine.
 #[derive(Clone, Debug)]

@@ -25,12 +25,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_base::util::task;
 use etcd_log::{LogId, LogState, NodeId};
 use futures_util::future::{join, join_all};
 
 use super::engine::Consensus;
-use crate::base::util::task;
-use crate::cluster::peers::{Acknowledgement, CallError, Request, Response, is_from_expected};
+use crate::peers::{Acknowledgement, CallError, Request, Response, is_from_expected};
 
 /// How long a member may take to respond. A silent one keeps a starting machine out of Raft for this time.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -69,7 +69,7 @@ impl Consensus {
     }
 
     /// Returns whether an exclusion is certain enough to outlast this process.
-    pub(crate) async fn confirms(&self, exclusion: &Exclusion) -> bool {
+    pub async fn confirms(&self, exclusion: &Exclusion) -> bool {
         match exclusion {
             Exclusion::SetBack(_) | Exclusion::Duplicate(_) => true,
             Exclusion::ReportedDuplicate(address) => self.peers.has_duplicate_at(address).await,
@@ -120,7 +120,7 @@ impl Consensus {
     }
 
     /// Waits for it only if a request needs a voter or a follower.
-    pub(crate) async fn until_ready_for(&self, request: &Request) {
+    pub async fn until_ready_for(&self, request: &Request) {
         if request.is_of_raft() {
             self.until_checked().await;
         }
@@ -178,12 +178,12 @@ impl Consensus {
 
     /// Returns whether this leader has found that a member lacks entries that it had acknowledged. One of an earlier
     /// release does not stop for that.
-    pub(crate) fn has_lost_entries(&self, node: NodeId) -> bool {
+    pub fn has_lost_entries(&self, node: NodeId) -> bool {
         self.network.acknowledged.is_set_back(node)
     }
 
     /// Returns why this machine is excluded, if it is.
-    pub(crate) fn exclusion(&self) -> Option<Exclusion> {
+    pub fn exclusion(&self) -> Option<Exclusion> {
         self.liveness.exclusion()
     }
 

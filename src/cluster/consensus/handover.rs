@@ -20,6 +20,7 @@
 
 use std::time::Duration;
 
+use etcd_base::util::rate_limit::RateLimit;
 use etcd_log::{LogId, NodeId, Vote};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
@@ -30,8 +31,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::engine::Consensus;
 use super::types::{from_log_id, from_vote};
-use crate::base::util::rate_limit::RateLimit;
-use crate::cluster::peers::{CallError, PeerRefusal, Request, Response};
+use crate::peers::{CallError, PeerRefusal, Request, Response};
 
 /// The interval at which a former leader checks whether its successor leads.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
@@ -44,7 +44,7 @@ const STOPPING: Duration = Duration::from_mins(1);
 
 /// Why the leadership was not handed over. Texts refer to the successor as "it".
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum HandoverError {
+pub(crate) enum HandoverError {
     /// This machine does not lead.
     #[error("this machine is not the leader")]
     NotLeader,
@@ -77,12 +77,12 @@ impl Consensus {
     }
 
     /// Returns whether a leader that is new now comes from a planned handover. Only voters take part in one.
-    pub(crate) fn follows_planned_handover(&self) -> bool {
+    pub fn follows_planned_handover(&self) -> bool {
         self.liveness.had_planned_handover(self.timing.election.1)
     }
 
     /// Keeps this machine from becoming the leader, since it is about to stop.
-    pub(crate) fn decline_leadership(&self) {
+    pub fn decline_leadership(&self) {
         self.liveness.begin_cooldown(STOPPING);
     }
 

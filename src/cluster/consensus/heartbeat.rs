@@ -25,14 +25,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use etcd_base::util::task;
 use etcd_log::{NodeId, Vote};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::engine::{Consensus, ConsensusParts};
 use super::unsynced::DELAY_PERIOD;
-use crate::base::util::task;
-use crate::cluster::peers::{Request, Response};
+use crate::peers::{Request, Response};
 
 /// The number of consecutive heartbeats without a majority after which a leader steps down.
 const MAX_MISSED: u32 = 3;

@@ -20,7 +20,7 @@ use super::engine::{Consensus, ServerMetrics};
 use super::status::Role;
 
 /// The timer of a task that only has work while there are other machines, or after a change.
-pub(crate) struct IdleTimer {
+pub struct IdleTimer {
     consensus: Consensus,
     group: ServerMetrics,
     /// Changes of the system's keys, which name the machines.
@@ -29,12 +29,12 @@ pub(crate) struct IdleTimer {
 
 impl Consensus {
     /// Returns the next time at which tasks with this interval are due.
-    pub(crate) fn next_beat(&self, interval: Duration) -> Instant {
+    pub fn next_beat(&self, interval: Duration) -> Instant {
         Instant::now() + until_beat(self.begun.elapsed(), interval)
     }
 
     /// Returns a timer for a periodic task that begins with a wait.
-    pub(crate) fn idle_timer(&self) -> IdleTimer {
+    pub fn idle_timer(&self) -> IdleTimer {
         let (group, system) = (self.raft.server_metrics(), self.published.system_changes());
         IdleTimer { consensus: self.clone(), group, system }
     }
@@ -60,7 +60,7 @@ fn until_beat(elapsed: Duration, interval: Duration) -> Duration {
 
 impl IdleTimer {
     /// Waits until the task is due again. While this machine is alone, that is only after a change.
-    pub(crate) async fn next(&mut self, interval: Duration) {
+    pub async fn next(&mut self, interval: Duration) {
         if !self.while_alone().await {
             sleep_until(self.consensus.next_beat(interval)).await;
         }

@@ -20,21 +20,21 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use etcd_base::util::blocking::blocking;
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_base::util::lock::lock;
+use etcd_base::util::rate_limit::RateLimit;
 use etcd_log::{EventNumber, Index, IoError, LogId, Term, sync_dir};
+use etcd_storage::checkpoint::{CheckpointError, CheckpointFile, CheckpointStore};
+use etcd_storage::directory::data_dir::DataDirError;
+use etcd_storage::directory::disk_space::DiskSpace;
 use tokio::sync::{Notify, OwnedMutexGuard};
 use tokio::time::Instant;
 
 use super::send_checkpoint::{PIECE_BYTES, PIECE_TIMEOUT};
 use super::types::SnapshotData;
-use crate::base::util::blocking::blocking;
-use crate::base::util::error_chain::ErrorChain;
-use crate::base::util::lock::lock;
-use crate::base::util::rate_limit::RateLimit;
-use crate::cluster::peers::{FrameError, Incoming, PeerRefusal, ProgressTimeout};
-use crate::cluster::publishing::published::StateReader;
-use crate::storage::checkpoint::{CheckpointError, CheckpointFile, CheckpointStore};
-use crate::storage::directory::data_dir::DataDirError;
-use crate::storage::directory::disk_space::DiskSpace;
+use crate::peers::{FrameError, Incoming, PeerRefusal, ProgressTimeout};
+use crate::publishing::published::StateReader;
 
 /// The description of a checkpoint that a leader offers.
 #[derive(Clone, Copy, Debug)]
@@ -351,15 +351,13 @@ fn discard(path: &Path) {
 
 #[cfg(test)]
 mod tests {
+    use etcd_base::util::timeout;
     use etcd_log::{NodeId, RaftIndex, Vote};
     use tempfile::TempDir;
 
     use super::*;
-    use crate::base::util::timeout;
-    use crate::cluster::peers::testing::{Respond, peers_with};
-    use crate::cluster::peers::{
-        CallError, Conversation, PeerRefusal, Request, Response, ResponsePart,
-    };
+    use crate::peers::testing::{Respond, peers_with};
+    use crate::peers::{CallError, Conversation, PeerRefusal, Request, Response, ResponsePart};
 
     /// A machine that receives every checkpoint that it is offered.
     #[derive(Clone, Debug)]

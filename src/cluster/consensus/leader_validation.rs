@@ -20,13 +20,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_base::util::lock::lock;
 use etcd_log::{Entry, LogId, LogTime, NodeId, RaftIndex, Vote};
 use tokio::time::Instant;
 
-use crate::base::util::error_chain::ErrorChain;
-use crate::base::util::lock::lock;
-use crate::cluster::publishing::log_clock::{LogClock, MAX_JUMP};
-use crate::cluster::publishing::published::StateReader;
+use crate::publishing::log_clock::{LogClock, MAX_JUMP};
+use crate::publishing::published::StateReader;
 
 /// How long to refuse an entry: several elections.
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -104,7 +104,7 @@ impl LeaderValidation {
     }
 
     /// Returns whether a machine has sent a suspicious entry. It gets no vote.
-    pub(crate) fn suspects(&self, node: NodeId) -> bool {
+    pub fn suspects(&self, node: NodeId) -> bool {
         lock(&self.suspect)
             .is_some_and(|suspect| suspect.leader.node == node && suspect.is_refused(None))
     }
@@ -208,14 +208,14 @@ impl LeaderValidation {
 
 #[cfg(test)]
 mod tests {
+    use etcd_base::util::clock::Clock;
+    use etcd_base::util::timeout;
     use etcd_log::{Batch, Check, Digest, EventNumber, Index, LogTime, Payload, RaftIndex, Term};
     use etcd_projections::State;
+    use etcd_storage::directory::clock_file::ClockReading;
 
     use super::*;
-    use crate::base::util::clock::Clock;
-    use crate::base::util::timeout;
-    use crate::cluster::publishing::published::{self, Publisher};
-    use crate::storage::directory::clock_file::ClockReading;
+    use crate::publishing::published::{self, Publisher};
 
     const SECOND: u64 = 1_000_000_000;
     const YEAR: u64 = 31_536_000;
@@ -233,7 +233,7 @@ mod tests {
             let read = Arc::clone(&seconds);
             let clock = Clock::new(move || LogTime(read.load(Ordering::Relaxed) * SECOND));
             let (publisher, reader) =
-                published::channel(State::new(10), None, crate::base::memory::Memory::default());
+                published::channel(State::new(10), None, etcd_base::memory::Memory::default());
             let leader_validation = LeaderValidation::new(LogClock::new(clock), reader);
             Self { leader_validation, publisher, seconds }
         }
@@ -262,7 +262,7 @@ mod tests {
     #[test]
     fn machine_whose_clock_was_corrected_while_it_was_stopped_expects_to_be_refused() {
         let reader =
-            || published::channel(State::new(10), None, crate::base::memory::Memory::default()).1;
+            || published::channel(State::new(10), None, etcd_base::memory::Memory::default()).1;
         for (wall, is_refused) in [(1000, false), (700, true)] {
             // At the last reading, the log clock showed second 1000.
             let (wall, log) = (LogTime(wall * SECOND), LogTime(1000 * SECOND));
@@ -281,7 +281,7 @@ mod tests {
         let clock = LogClock::resumed(clock, Some(ClockReading { wall, log }));
         let leader = LeaderValidation::new(
             clock,
-            published::channel(State::new(10), None, crate::base::memory::Memory::default()).1,
+            published::channel(State::new(10), None, etcd_base::memory::Memory::default()).1,
         );
         let next = || [entry(7, Batch::new(leader.clock.now(LogTime(SECOND)), Vec::new()))];
         assert!(!Follower::new().validate(1, 6, &next()));

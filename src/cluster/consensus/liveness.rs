@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use etcd_base::util::lock::lock;
 use etcd_log::{NodeId, Term, Vote};
 use openraft::BasicNode;
 use openraft::Membership;
@@ -16,8 +17,7 @@ use tokio::time::Instant;
 
 use super::exclusion::Exclusion;
 use super::quorum;
-use crate::base::util::lock::lock;
-use crate::cluster::peers::LeaderHint;
+use crate::peers::LeaderHint;
 
 /// The recent contacts with other machines. Clones share the state.
 #[derive(Clone, Debug, Default)]

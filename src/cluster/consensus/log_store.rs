@@ -5,7 +5,10 @@ use std::io;
 use std::ops::{Bound, Range, RangeBounds};
 use std::sync::Arc;
 
+use etcd_base::util::blocking::{blocking, busy};
 use etcd_log::{Entry, Index, LogError, LogFormat, LogId, LogStorage, RaftIndex, Write};
+use etcd_storage::directory::data_dir::DataDirError;
+use etcd_storage::directory::identity::RequiredFormat;
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::type_config::alias::{EntryOf, LogIdOf, VoteOf};
 use openraft::{LogIdOptionExt as _, LogState, RaftLogReader};
@@ -16,9 +19,6 @@ use super::permanent_failure::{PermanentFailure, fatal};
 use super::purge::Unreadable;
 use super::types::{TypeConfig, from_entry, from_log_id, from_vote, to_entry, to_log_id, to_vote};
 use super::unsynced::Unsynced;
-use crate::base::util::blocking::{blocking, busy};
-use crate::storage::directory::data_dir::DataDirError;
-use crate::storage::directory::identity::RequiredFormat;
 
 /// The size of the entries in one message to another machine.
 const MESSAGE_BYTES: usize = 1 << 20;
@@ -278,13 +278,13 @@ impl<L: LogStorage> RaftLogStorage<TypeConfig> for LogStore<L> {
 
 #[cfg(test)]
 mod tests {
+    use etcd_base::util::timeout;
     use etcd_log::{Batch, Command, KeyPath, LogTime, MemoryLog, Payload};
+    use etcd_storage::directory::data_dir::DataDir;
+    use etcd_storage::directory::identity::Identity;
     use tempfile::TempDir;
 
     use super::*;
-    use crate::base::util::timeout;
-    use crate::storage::directory::data_dir::DataDir;
-    use crate::storage::directory::identity::Identity;
 
     /// Otherwise an earlier version could open a log that it cannot read.
     #[tokio::test]

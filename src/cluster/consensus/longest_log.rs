@@ -17,13 +17,13 @@
 use std::sync::Mutex;
 use std::time::Duration;
 
+use etcd_base::util::lock::lock;
 use etcd_log::{LogId, NodeId};
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use super::engine::Consensus;
-use crate::base::util::lock::lock;
-use crate::cluster::peers::{Request, Response};
+use crate::peers::{Request, Response};
 
 /// The longest log that other voters have reported between the start of this machine and its first leader.
 #[derive(Debug, Default)]

@@ -32,7 +32,7 @@ impl Consensus {
     }
 
     /// Removes a machine from the group.
-    pub(crate) async fn remove(&self, node: NodeId) -> Result<(), ConsensusError> {
+    pub async fn remove(&self, node: NodeId) -> Result<(), ConsensusError> {
         let nodes = BTreeSet::from([node.0]);
         let change = if self.is_voter(node) {
             ChangeMembers::RemoveVoters(nodes)

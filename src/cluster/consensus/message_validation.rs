@@ -22,11 +22,11 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use etcd_base::util::rate_limit::RateLimit;
 use etcd_log::{Entry, LogId, LogState, Membership, NodeId, Payload, RaftIndex, Term, Vote};
 use tokio::sync::Mutex;
 
-use crate::base::util::rate_limit::RateLimit;
-use crate::cluster::peers::PeerRefusal;
+use crate::peers::PeerRefusal;
 
 /// How far a term may be ahead of the known one. A cluster in trouble has about two elections a
 /// second: this allows for a week of them.

@@ -108,12 +108,13 @@ pub mod types;
 mod unreachable_leader;
 mod unsynced;
 
-pub use engine::{Applied, Consensus, ConsensusError};
+pub(crate) use engine::Applied;
+pub use engine::{Consensus, ConsensusError};
 pub use environment::{Environment, NodeIdentity};
 pub use exclusion::Exclusion;
-pub use handover::HandoverError;
+pub(crate) use handover::HandoverError;
 pub use incoming_checkpoints::CheckpointHeader;
 pub use leader_validation::LeaderValidation;
-pub(crate) use start::ConsensusOptions;
+pub use start::ConsensusOptions;
 pub use status::Role;
 pub use timing::Timing;

@@ -10,7 +10,7 @@ use std::fmt::Display;
 use std::io;
 use std::sync::{Arc, OnceLock};
 
-use crate::base::util::error_chain::ErrorChain;
+use etcd_base::util::error_chain::ErrorChain;
 
 /// The reason of the first permanent failure, if there was one. Clones share it.
 #[derive(Clone, Debug, Default)]

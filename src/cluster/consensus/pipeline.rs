@@ -13,6 +13,7 @@ use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use etcd_base::util::lock::lock;
 use futures_util::future::{self, BoxFuture};
 use futures_util::stream::{self, BoxStream, Fuse, FuturesOrdered};
 use futures_util::{FutureExt as _, Stream, StreamExt as _};
@@ -25,7 +26,6 @@ use super::append::AppendResponse;
 use super::connection::{Connection, Network, RpcResult};
 use super::engine::MAX_APPENDS;
 use super::types::TypeConfig;
-use crate::base::util::lock::lock;
 
 /// The round trip from which several batches are in flight.
 const LONG_LINK: Duration = Duration::from_millis(5);

@@ -7,17 +7,17 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use etcd_base::util::task;
 use etcd_log::NodeId;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 
 use super::engine::Consensus;
 use super::quorum::has_majority;
-use crate::base::util::task;
 
 impl Consensus {
     /// Returns whether a member responds to this leader within `timeout`.
-    pub(crate) async fn probe(&self, node: NodeId, timeout: Duration) -> bool {
+    pub async fn probe(&self, node: NodeId, timeout: Duration) -> bool {
         let Some(vote) = self.leads_by() else { return false };
         node == self.me || self.send_heartbeat(node, vote, timeout).await.is_some()
     }

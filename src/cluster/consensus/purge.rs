@@ -10,7 +10,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_base::util::rate_limit::RateLimit;
 use etcd_log::{LogError, NodeId, RaftIndex};
+use etcd_storage::checkpoint::{CheckpointDistance, CheckpointFile};
 use openraft::LogIdOptionExt as _;
 use openraft::async_runtime::WatchReceiver as _;
 use tokio::sync::{mpsc, watch};
@@ -18,9 +21,6 @@ use tokio::sync::{mpsc, watch};
 use super::engine::Consensus;
 use super::send_checkpoint::PIECE_TIMEOUT;
 use super::sent_checkpoints::OwnCheckpoints;
-use crate::base::util::error_chain::ErrorChain;
-use crate::base::util::rate_limit::RateLimit;
-use crate::storage::checkpoint::{CheckpointDistance, CheckpointFile};
 
 /// The bounds of the time after which a checkpoint is requested again. It doubles in between.
 const FIRST_PAUSE: Duration = Duration::from_millis(250);
@@ -85,7 +85,7 @@ impl Consensus {
     }
 
     /// Tries to purge the entries up to an applied one, after a checkpoint of them if there is none.
-    pub(crate) async fn cover_and_purge(&self, upto: RaftIndex) {
+    pub async fn cover_and_purge(&self, upto: RaftIndex) {
         let mut newest = self.raft.watch_snapshot_progress();
         let mut pause = FIRST_PAUSE;
         // openraft ignores the request while it works on another one, and may take an earlier checkpoint.
@@ -101,7 +101,7 @@ impl Consensus {
     }
 
     /// Returns whether a follower that this leader reaches lacks an entry.
-    pub(crate) fn has_follower_before(&self, entry: RaftIndex) -> bool {
+    pub fn has_follower_before(&self, entry: RaftIndex) -> bool {
         let known = self.raft.metrics().borrow_watched().replication.clone().unwrap_or_default();
         known.into_iter().any(|(node, last)| {
             last.index() < Some(entry.0) && self.liveness.has_reached(NodeId(node), PIECE_TIMEOUT)
@@ -109,7 +109,7 @@ impl Consensus {
     }
 
     /// Returns the last entry that no follower gets any more.
-    pub(crate) fn purged(&self) -> Option<RaftIndex> {
+    pub fn purged(&self) -> Option<RaftIndex> {
         self.raft.metrics().borrow_watched().purged.index().map(RaftIndex)
     }
 

@@ -34,6 +34,8 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use etcd_base::util::lock::lock;
+use etcd_base::util::task;
 use etcd_log::{LogId, NodeId, RaftIndex, Vote};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
@@ -41,8 +43,6 @@ use tokio::time::{Instant, sleep};
 
 use super::engine::Consensus;
 use super::quorum::has_majority;
-use crate::base::util::lock::lock;
-use crate::base::util::task;
 
 /// A response is late after a round trip and a half, and this time.
 const LATE: Duration = Duration::from_millis(5);
@@ -80,12 +80,12 @@ impl Tally {
 
 impl Consensus {
     /// Returns the vote with which this machine can confirm a leader.
-    pub(crate) fn vote_for_reads(&self) -> Option<Vote> {
+    pub fn vote_for_reads(&self) -> Option<Vote> {
         (*self.is_checked.borrow() && !self.stays_out()).then(|| self.known_vote())
     }
 
     /// Returns the read index for the reads of a follower, if its vote and this machine's suffice.
-    pub(crate) fn read_index_with(&self, follower: NodeId, vote: Vote) -> Option<RaftIndex> {
+    pub fn read_index_with(&self, follower: NodeId, vote: Vote) -> Option<RaftIndex> {
         let mut tally = self.begin_tally()?;
         self.count(&mut tally, follower, vote);
         tally.index_at(self.visible_commit()).filter(|_| tally.is_majority())

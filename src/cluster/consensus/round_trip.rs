@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use etcd_base::util::lock::lock;
 use etcd_log::NodeId;
 use tokio::time::Instant;
 
 use super::engine::Consensus;
-use crate::base::util::lock::lock;
 
 /// The interval of the measurements, and the timeout of each.
 const INTERVAL: Duration = Duration::from_secs(1);

@@ -4,6 +4,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use etcd_base::util::blocking::{LONG_COMMAND_BYTES, blocking};
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_base::util::task;
 use etcd_log::{LogId, NodeId, RaftIndex, Vote};
 use futures_util::FutureExt as _;
 use openraft::async_runtime::WatchReceiver as _;
@@ -15,10 +18,7 @@ use super::incoming_checkpoints::{CheckpointHeader, ReceiveError};
 use super::message_validation::{Append, LocalState, check_last_entry};
 use super::snapshot::{Snapshot, meta_of};
 use super::types::{SnapshotData, from_entry, from_log_id, from_vote, to_log_id, to_vote};
-use crate::base::util::blocking::{LONG_COMMAND_BYTES, blocking};
-use crate::base::util::error_chain::ErrorChain;
-use crate::base::util::task;
-use crate::cluster::peers::{Appended, Incoming, PeerRefusal, Response, decode_entries};
+use crate::peers::{Appended, Incoming, PeerRefusal, Response, decode_entries};
 
 /// How long an append waits for committed entries to be applied first. The leader expects a
 /// response or a progress signal within that time.
@@ -299,7 +299,7 @@ impl Consensus {
 
     /// Returns whether this machine can apply nothing more, because its disk has no space for the checkpoint
     /// that the leader offers.
-    pub(crate) fn lacks_space_to_catch_up(&self) -> bool {
+    pub fn lacks_space_to_catch_up(&self) -> bool {
         self.incoming_checkpoints.lacks_space(&self.published)
     }
 

@@ -5,13 +5,13 @@ use std::io::{self, Read as _};
 use std::path::Path;
 use std::time::Duration;
 
+use etcd_base::util::blocking::blocking;
 use etcd_log::{IoError, Vote};
 
 use super::connection::Connection;
 use super::message_validation::{Implausible, check_response_vote};
 use super::types::SnapshotData;
-use crate::base::util::blocking::blocking;
-use crate::cluster::peers::{
+use crate::peers::{
     CallError, Conversation, ProgressTimeout, Request, Response, ResponsePart, transfer_time,
 };
 
@@ -129,15 +129,15 @@ fn read_piece(mut file: File) -> io::Result<(File, Vec<u8>)> {
 mod tests {
     use std::future::pending;
 
+    use etcd_base::util::timeout;
     use etcd_log::{EventNumber, Index, LogId, RaftIndex};
+    use etcd_storage::checkpoint::CheckpointFile;
     use tempfile::NamedTempFile;
     use tokio::time::Instant;
 
     use super::*;
-    use crate::base::util::timeout;
-    use crate::cluster::peers::testing::Respond;
-    use crate::cluster::peers::{Incoming, PeerRefusal};
-    use crate::storage::checkpoint::CheckpointFile;
+    use crate::peers::testing::Respond;
+    use crate::peers::{Incoming, PeerRefusal};
 
     /// A machine that never finishes receiving a checkpoint.
     #[derive(Clone, Copy, Debug)]

@@ -15,9 +15,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
 
+use etcd_base::util::lock::lock;
 use etcd_log::{NodeId, RaftIndex};
-
-use crate::base::util::lock::lock;
 
 /// About how much log is kept. It does not depend on the distance between checkpoints: the smaller that
 /// is, the more of them are written during one transfer.

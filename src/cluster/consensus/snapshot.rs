@@ -4,14 +4,14 @@ use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
+use etcd_base::util::blocking::blocking;
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_base::util::lock::lock;
+use etcd_storage::checkpoint::{Checkpoint, CheckpointFile, CheckpointStore};
 use openraft::RaftSnapshotBuilder;
 use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
 
 use super::types::{SnapshotData, TypeConfig, from_log_id, from_stored};
-use crate::base::util::blocking::blocking;
-use crate::base::util::error_chain::ErrorChain;
-use crate::base::util::lock::lock;
-use crate::storage::checkpoint::{Checkpoint, CheckpointFile, CheckpointStore};
 
 /// openraft's description of a checkpoint.
 pub(super) type Meta = SnapshotMetaOf<TypeConfig>;

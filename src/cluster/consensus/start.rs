@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_base::util::task;
 use etcd_log::{LogId, LogStorage};
+use etcd_storage::checkpoint::{CheckpointDistance, CheckpointFile};
+use etcd_storage::directory::machine_storage::MachineStorage;
 use futures_util::FutureExt as _;
 use openraft::errors::{InitializeError, RaftError};
 use openraft::{BasicNode, Config, Raft, SnapshotPolicy};
@@ -29,31 +32,28 @@ use super::read_index::ReadQuorum;
 use super::snapshot::Checkpoints;
 use super::state_machine::StateMachine;
 use super::timing::Timing;
-use crate::base::util::task;
-use crate::cluster::peers::Peers;
-use crate::cluster::publishing::published::StateReader;
-use crate::storage::checkpoint::{CheckpointDistance, CheckpointFile};
-use crate::storage::directory::machine_storage::MachineStorage;
+use crate::peers::Peers;
+use crate::publishing::published::StateReader;
 
 /// What the engine starts from.
-pub(crate) struct ConsensusOptions<L> {
-    pub(crate) identity: NodeIdentity,
-    pub(crate) environment: Environment,
-    pub(crate) stored: MachineStorage<L>,
+pub struct ConsensusOptions<L> {
+    pub identity: NodeIdentity,
+    pub environment: Environment,
+    pub stored: MachineStorage<L>,
     /// The last entry that Raft need not read from the log.
-    pub(crate) starts_after: Option<LogId>,
-    pub(crate) state_machine: StateMachine,
+    pub starts_after: Option<LogId>,
+    pub state_machine: StateMachine,
     /// Checkpoints, as they are written.
-    pub(crate) written: mpsc::UnboundedReceiver<CheckpointFile>,
-    pub(crate) peers: Peers,
-    pub(crate) leader_validation: LeaderValidation,
-    pub(crate) published: StateReader,
+    pub written: mpsc::UnboundedReceiver<CheckpointFile>,
+    pub peers: Peers,
+    pub leader_validation: LeaderValidation,
+    pub published: StateReader,
 }
 
 impl Consensus {
     /// Starts the engine, and applies the entries that are known to be committed. A founder creates
     /// the group if the log is empty. A voter campaigns when it hears from no leader.
-    pub(crate) async fn start<L: LogStorage>(
+    pub async fn start<L: LogStorage>(
         options: ConsensusOptions<L>,
     ) -> Result<Self, ConsensusError> {
         let ConsensusOptions { identity, stored, peers, mut state_machine, .. } = options;

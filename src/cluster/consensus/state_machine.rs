@@ -5,8 +5,12 @@
 
 use std::io;
 
+use etcd_base::util::blocking::{LARGE_BYTES, blocking, busy};
 use etcd_log::{ClusterId, LogFormat, LogId, Membership, RaftIndex};
 use etcd_projections::{ComparedPlaceholder, Diverged, State};
+use etcd_storage::checkpoint::{Checkpoint, CheckpointWriter};
+use etcd_storage::directory::data_dir::DataDirError;
+use etcd_storage::directory::identity::{NewerLogFormat, reader_of};
 use futures_util::{Stream, TryStreamExt as _};
 use openraft::EntryPayload;
 use openraft::storage::{EntryResponder, RaftStateMachine};
@@ -18,11 +22,7 @@ use super::types::{
     RaftBatch, SnapshotData, TypeConfig, from_log_id, from_stored, to_log_id, to_membership,
 };
 use super::unsynced::{Synced, Unsynced};
-use crate::base::util::blocking::{LARGE_BYTES, blocking, busy};
-use crate::cluster::publishing::published::{Published, Publisher};
-use crate::storage::checkpoint::{Checkpoint, CheckpointWriter};
-use crate::storage::directory::data_dir::DataDirError;
-use crate::storage::directory::identity::{NewerLogFormat, reader_of};
+use crate::publishing::published::{Published, Publisher};
 
 /// An entry with more changes than this takes long to apply: about a millisecond.
 const LONG: usize = 512;

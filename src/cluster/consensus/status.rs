@@ -103,18 +103,18 @@ impl Consensus {
     }
 
     /// Returns whether a member of the group has not answered the heartbeats of this leader for long.
-    pub(crate) fn is_silent(&self, node: NodeId) -> bool {
+    pub fn is_silent(&self, node: NodeId) -> bool {
         let within = MISSING_AFTER.max(2 * self.timing.election.1);
         node != self.me && self.silence_of(node).is_some_and(|silence| silence >= within)
     }
 
     /// Returns for how long a member has owed this leader a response; `None` if it owes none.
-    pub(crate) fn silence_of(&self, node: NodeId) -> Option<Duration> {
+    pub fn silence_of(&self, node: NodeId) -> Option<Duration> {
         self.liveness.awaited_since(node).map(|since| self.pauses.running_since(since))
     }
 
     /// Returns for how long this machine has known no leader; `None` if it knows one.
-    pub(crate) fn leaderless_for(&self) -> Option<Duration> {
+    pub fn leaderless_for(&self) -> Option<Duration> {
         let since = self.liveness.last_led().max(self.liveness.last_with_majority());
         self.leader().is_none().then(|| self.pauses.running_since(since.unwrap_or(self.begun)))
     }
@@ -175,7 +175,7 @@ impl Consensus {
     }
 
     /// Returns whether a machine has a vote.
-    pub(crate) fn is_voter(&self, node: NodeId) -> bool {
+    pub fn is_voter(&self, node: NodeId) -> bool {
         self.membership().voters.iter().any(|voters| voters.contains(&node))
     }
 

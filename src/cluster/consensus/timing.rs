@@ -26,7 +26,7 @@ impl Default for Timing {
 impl Timing {
     /// Lengthens a timeout between machines for long links. A heartbeat interval is meant to be at least
     /// a round trip, and no exchange takes more than five.
-    pub(crate) fn for_links(&self, timeout: Duration) -> Duration {
+    pub fn for_links(&self, timeout: Duration) -> Duration {
         timeout.max(self.election.0.min(5 * self.heartbeat))
     }
 }

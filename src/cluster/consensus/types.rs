@@ -5,11 +5,10 @@ use std::fmt;
 use std::sync::Arc;
 
 use etcd_log::{Batch, Entry, LogId, Membership, NodeId, Payload, RaftIndex, Term, Vote};
+use etcd_storage::checkpoint::{Checkpoint, CheckpointFile};
 use openraft::impls::leader_id_adv::LeaderId;
 use openraft::type_config::alias::{EntryOf, LogIdOf, StoredMembershipOf, VoteOf};
 use openraft::{BasicNode, EntryPayload, StoredMembership};
-
-use crate::storage::checkpoint::{Checkpoint, CheckpointFile};
 
 openraft::declare_raft_types!(
     /// openraft's type configuration for this store.
@@ -38,7 +37,7 @@ pub struct SnapshotData {
 }
 
 /// Converts an entry from openraft's type.
-pub fn to_entry(entry: EntryOf<TypeConfig>) -> Entry {
+pub(crate) fn to_entry(entry: EntryOf<TypeConfig>) -> Entry {
     let payload = match entry.payload {
         EntryPayload::Blank => Payload::Blank,
         EntryPayload::Normal(RaftBatch(batch)) => Payload::Batch(batch),
@@ -48,7 +47,7 @@ pub fn to_entry(entry: EntryOf<TypeConfig>) -> Entry {
 }
 
 /// Converts an entry to openraft's type.
-pub fn from_entry(entry: &Entry) -> EntryOf<TypeConfig> {
+pub(crate) fn from_entry(entry: &Entry) -> EntryOf<TypeConfig> {
     let payload = match &entry.payload {
         Payload::Blank => EntryPayload::Blank,
         Payload::Batch(batch) => EntryPayload::Normal(RaftBatch(Arc::clone(batch))),
@@ -58,30 +57,30 @@ pub fn from_entry(entry: &Entry) -> EntryOf<TypeConfig> {
 }
 
 /// Converts a log id from openraft's type.
-pub fn to_log_id(id: LogIdOf<TypeConfig>) -> LogId {
+pub(crate) fn to_log_id(id: LogIdOf<TypeConfig>) -> LogId {
     let LeaderId { term, node_id } = id.leader_id;
     LogId { term: Term(term), node: NodeId(node_id), index: RaftIndex(id.index) }
 }
 
 /// Converts a log id to openraft's type.
-pub fn from_log_id(id: LogId) -> LogIdOf<TypeConfig> {
+pub(crate) fn from_log_id(id: LogId) -> LogIdOf<TypeConfig> {
     openraft::LogId::new(LeaderId { term: id.term.0, node_id: id.node.0 }, id.index.0)
 }
 
 /// Converts a vote from openraft's type.
-pub fn to_vote(vote: VoteOf<TypeConfig>) -> Vote {
+pub(crate) fn to_vote(vote: VoteOf<TypeConfig>) -> Vote {
     let LeaderId { term, node_id } = vote.leader_id;
     Vote { term: Term(term), node: NodeId(node_id), committed: vote.committed }
 }
 
 /// Converts a vote to openraft's type.
-pub fn from_vote(vote: Vote) -> VoteOf<TypeConfig> {
+pub(crate) fn from_vote(vote: Vote) -> VoteOf<TypeConfig> {
     let leader_id = LeaderId { term: vote.term.0, node_id: vote.node.0 };
     openraft::Vote { leader_id, committed: vote.committed }
 }
 
 /// Converts a membership from openraft's type.
-pub fn to_membership(membership: &openraft::Membership<u64, BasicNode>) -> Membership {
+pub(crate) fn to_membership(membership: &openraft::Membership<u64, BasicNode>) -> Membership {
     let voters = membership.get_joint_config().iter();
     let nodes = membership.nodes();
     Membership {
@@ -91,7 +90,7 @@ pub fn to_membership(membership: &openraft::Membership<u64, BasicNode>) -> Membe
 }
 
 /// Converts a membership to openraft's type.
-pub fn from_membership(membership: &Membership) -> openraft::Membership<u64, BasicNode> {
+pub(crate) fn from_membership(membership: &Membership) -> openraft::Membership<u64, BasicNode> {
     let voters = membership.voters.iter();
     let voters = voters.map(|voters| voters.iter().map(|id| id.0).collect()).collect();
     let address = |id| membership.nodes.get(id).map_or("", |address| address);
@@ -101,6 +100,9 @@ pub fn from_membership(membership: &Membership) -> openraft::Membership<u64, Bas
 }
 
 /// Converts a membership, and the entry that set it, to openraft's type.
-pub fn from_stored(at: Option<LogId>, members: &Membership) -> StoredMembershipOf<TypeConfig> {
+pub(crate) fn from_stored(
+    at: Option<LogId>,
+    members: &Membership,
+) -> StoredMembershipOf<TypeConfig> {
     StoredMembership::new(at.map(from_log_id), from_membership(members))
 }

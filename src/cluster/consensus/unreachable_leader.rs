@@ -20,7 +20,7 @@ use tokio::time::{sleep, timeout};
 
 use super::engine::Consensus;
 use super::quorum;
-use crate::cluster::peers::{Request, Response, is_from_expected};
+use crate::peers::{Request, Response, is_from_expected};
 
 /// For how many election timeouts a machine refuses the pre-votes of a leader that it could not reach.
 const INELIGIBLE_ELECTIONS: u32 = 3;

@@ -16,12 +16,11 @@ use std::ops::Deref;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use etcd_base::util::lock::lock;
+use etcd_base::util::pauses::Pauses;
 use etcd_log::RaftIndex;
 use tokio::sync::watch;
 use tokio::time::Instant;
-
-use crate::base::util::lock::lock;
-use crate::base::util::pauses::Pauses;
 
 /// Shorter waits for the disk do not count: the disks of other machines take as long at times.
 const IGNORED_WAIT: Duration = Duration::from_millis(100);
@@ -149,11 +148,11 @@ impl Unsynced {
 
 #[cfg(test)]
 mod tests {
+    use etcd_base::util::timeout;
     use futures_util::FutureExt as _;
     use tokio::time::sleep;
 
     use super::*;
-    use crate::base::util::timeout;
 
     #[test]
     fn wait_ends_when_the_entries_are_on_disk() {

@@ -18,20 +18,19 @@ use tokio::time::Instant;
 
 use super::change::MembershipChange;
 use super::{CHANGE_TIMEOUT, GROUP_INTERVAL, Members, RESPONSE_TIMEOUT, peer_urls};
-use crate::cluster::consensus::HandoverError;
-use crate::cluster::peers::{
+use crate::consensus::HandoverError;
+use crate::peers::{
     CallError, MemberAction, MemberRefusal, PeerRefusal, ProposalError, Request, Response,
 };
-use crate::cluster::reads_and_writes::data_limit::TooLowForVote;
-use crate::cluster::reads_and_writes::proposer::RETRY;
-use crate::cluster::reads_and_writes::{Unavailable, WriteError, authored};
+use crate::reads_and_writes::data_limit::TooLowForVote;
+use crate::reads_and_writes::proposer::RETRY;
+use crate::reads_and_writes::{Unavailable, WriteError, authored};
 
 /// The maximum number of learners that wait for their promotion, as in etcd. Replicas do not count.
 const MAX_LEARNERS: usize = 1;
 
 /// Why an action for a member has failed.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum MemberError {
     /// The leader has refused it.
     #[error(transparent)]
@@ -59,7 +58,7 @@ impl From<Denied> for MemberError {
 impl Members {
     /// Has the leader carry out an action, and waits until its result is applied here. Retries while
     /// there is no leader.
-    pub(crate) async fn act(
+    pub async fn act(
         &self,
         node: NodeId,
         action: &MemberAction,
@@ -143,7 +142,7 @@ impl Members {
     }
 
     /// Carries out an action, as another machine requests.
-    pub(crate) async fn handle_action(
+    pub async fn handle_action(
         &self,
         node: NodeId,
         action: MemberAction,
@@ -286,7 +285,7 @@ impl Members {
 
     /// Hands the leadership to any other voter, if this machine leads and one is ready within `timeout`.
     /// Otherwise the others elect a leader when this one is gone.
-    pub(crate) async fn give_up_leadership(&self, timeout: Duration) {
+    pub async fn give_up_leadership(&self, timeout: Duration) {
         if !self.consensus.leads() || self.consensus.is_alone() {
             return;
         }

@@ -20,14 +20,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use etcd_base::util::lock::lock;
+use etcd_base::util::task;
 use etcd_log::NodeId;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use super::Members;
-use crate::base::util::lock::lock;
-use crate::base::util::task;
-use crate::cluster::peers::{PeerRefusal, Request, Response};
+use crate::peers::{PeerRefusal, Request, Response};
 
 /// How long a machine counts as a member without a new look at the state.
 const MEMBER_EXPIRES_AFTER: Duration = Duration::from_secs(1);
@@ -87,7 +87,7 @@ impl KnownPeers {
 impl Members {
     /// Returns whether to accept messages from a machine now. If not, the members are asked about
     /// it in the background.
-    pub(crate) fn accepts_from(&self, node: NodeId) -> bool {
+    pub fn accepts_from(&self, node: NodeId) -> bool {
         // The lock is never held while the state is read, which may wait for a change.
         let was_member = |within| lock(&self.inner.known_peers).was_member(node, within);
         if was_member(MEMBER_EXPIRES_AFTER) {
@@ -140,7 +140,7 @@ impl Members {
 
     /// Reports whether this machine knows another one as a member. If it leads, it also returns the
     /// address in the log to that machine itself.
-    pub(crate) async fn handle_knows(&self, from: NodeId, node: NodeId) -> Response {
+    pub async fn handle_knows(&self, from: NodeId, node: NodeId) -> Response {
         let is_led = self.consensus.leader().is_some();
         let may_know = from == node && self.confirm_leadership().await;
         let address = if may_know { self.logged_address(node) } else { None };
@@ -150,11 +150,7 @@ impl Members {
     /// Checks the sender of a pre-vote request, which any machine may send, and the address that it
     /// reports. Fails if the machine was removed, or another process of it runs at its known
     /// address.
-    pub(crate) async fn check_candidate(
-        &self,
-        from: NodeId,
-        address: &str,
-    ) -> Result<(), PeerRefusal> {
+    pub async fn check_candidate(&self, from: NodeId, address: &str) -> Result<(), PeerRefusal> {
         if self.is_member(from) {
             if let Some(known) = self.known_duplicate(from, address) {
                 return Err(PeerRefusal::DuplicateMember(known));

@@ -6,13 +6,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_base::util::task;
 use etcd_log::{MemberChange, UserName};
 use etcd_projections::AdvertisedUrls;
 
 use super::peer_urls::{MAX_URL_BYTES, MAX_URLS, can_be_listed};
 use super::{MemberError, Members};
-use crate::base::util::task;
-use crate::cluster::peers::MemberAction;
+use crate::peers::MemberAction;
 
 /// How long an attempt may take.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -22,7 +22,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 
 impl Members {
     /// Sets the URLs of this machine. Call this once, before it registers.
-    pub(crate) fn set_advertised_urls(&self, peers: &[String], clients: &[String]) {
+    pub fn set_advertised_urls(&self, peers: &[String], clients: &[String]) {
         let urls = AdvertisedUrls { peers: several(peers), clients: several(clients) };
         self.inner.advertised.get_or_init(|| urls);
     }

@@ -17,8 +17,8 @@ use tokio::sync::MutexGuard;
 use tokio::time::Instant;
 
 use super::{JoinError, Members};
-use crate::cluster::publishing::recent_commits::Receipt;
-use crate::cluster::reads_and_writes::{Proposer, Unavailable, WriteError};
+use crate::publishing::recent_commits::Receipt;
+use crate::reads_and_writes::{Proposer, Unavailable, WriteError};
 
 /// The exclusive permission to change the members, until a deadline.
 pub(super) struct MembershipChange<'m> {
@@ -35,7 +35,7 @@ pub(super) struct MembershipChange<'m> {
 
 impl Members {
     /// Waits for a change of the members to end, and prevents others until the guard is dropped.
-    pub(crate) async fn lock_changes(&self) -> MutexGuard<'_, ()> {
+    pub async fn lock_changes(&self) -> MutexGuard<'_, ()> {
         self.inner.changing.lock().await
     }
 

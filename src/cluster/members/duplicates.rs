@@ -24,14 +24,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_base::util::lock::lock;
 use etcd_log::NodeId;
 use futures_util::future::join_all;
 
 use super::register::Registration;
 use super::{LEADER_RESPONSE_TIMEOUT, Members};
-use crate::base::util::lock::lock;
-use crate::cluster::consensus::{Exclusion, Role};
-use crate::cluster::peers::{Request, Response};
+use crate::consensus::{Exclusion, Role};
+use crate::peers::{Request, Response};
 
 /// The interval at which a machine checks its registered address.
 const INTERVAL: Duration = Duration::from_millis(200);

@@ -19,15 +19,15 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_base::util::rate_limit::RateLimit;
+use etcd_base::util::task;
 use etcd_log::{MemberRole, NodeId};
+use etcd_storage::directory::founding_file::{Founding, FoundingFile};
 use futures_util::future::join_all;
 
 use super::{GROUP_INTERVAL, Members, RESPONSE_TIMEOUT};
-use crate::base::util::error_chain::ErrorChain;
-use crate::base::util::rate_limit::RateLimit;
-use crate::base::util::task;
-use crate::cluster::peers::{Request, Response};
-use crate::storage::directory::founding_file::{Founding, FoundingFile};
+use crate::peers::{Request, Response};
 
 /// The interval of the log lines while the founder waits.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
@@ -47,18 +47,18 @@ pub(super) struct ListedMachines {
 impl Members {
     /// Returns whether this machine has created a cluster that still lacks a majority of the listed
     /// machines.
-    pub(crate) fn is_founding(&self) -> bool {
+    pub fn is_founding(&self) -> bool {
         self.inner.founding.borrow().is_some()
     }
 
     /// Waits until the cluster has this majority.
-    pub(crate) async fn until_bootstrapped(&self) {
+    pub async fn until_bootstrapped(&self) {
         // The sender lives as long as `self`.
         let _bootstrapped = self.inner.founding.subscribe().wait_for(Option::is_none).await.is_ok();
     }
 
     /// Refuses writes until enough of the listed machines have a vote.
-    pub(crate) fn begin_founding(&self, founding: Founding, file: FoundingFile) {
+    pub fn begin_founding(&self, founding: Founding, file: FoundingFile) {
         let listed = ListedMachines { votes: founding.votes, found: BTreeSet::new() };
         self.inner.founding.send_replace(Some(listed));
         self.proposer.set_founding(true);

@@ -13,12 +13,11 @@ use etcd_projections::Machines;
 
 use super::change::MembershipChange;
 use super::{CHANGE_TIMEOUT, Members, RESPONSE_TIMEOUT, peer_urls};
-use crate::cluster::peers::{PeerRefusal, Response};
-use crate::cluster::reads_and_writes::{Unavailable, WriteError};
+use crate::peers::{PeerRefusal, Response};
+use crate::reads_and_writes::{Unavailable, WriteError};
 
 /// Why a machine may not join.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum JoinError {
     /// Another machine has the same name.
     #[error(
@@ -86,7 +85,7 @@ impl From<Unavailable> for JoinError {
 
 /// Returns the name that another machine has, if that is why the cluster refuses a new one. Between
 /// machines, the reason is only text.
-pub(crate) fn taken_name(refusal: &PeerRefusal) -> Option<&str> {
+pub fn taken_name(refusal: &PeerRefusal) -> Option<&str> {
     let PeerRefusal::Impossible(text) = refusal else { return None };
     let rest = text.strip_prefix("another machine has the name ")?;
     rest.strip_suffix("; remove that machine first, or choose another name")
@@ -104,7 +103,7 @@ impl From<JoinError> for PeerRefusal {
 
 impl Members {
     /// Adds a machine to the cluster, or names the leader, which can.
-    pub(crate) async fn handle_join(
+    pub async fn handle_join(
         &self,
         machine: Machine,
         reads: LogFormat,

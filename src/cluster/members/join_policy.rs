@@ -16,14 +16,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_base::util::printable::Printable;
+use etcd_base::util::task;
 use etcd_log::{Command, Machine, MemberChange, MemberRole, NodeId};
 use etcd_projections::Machines;
 
 use super::{CHANGE_TIMEOUT, JoinError, Members, RESPONSE_TIMEOUT, peer_urls};
-use crate::base::util::printable::Printable;
-use crate::base::util::task;
-use crate::cluster::peers::{Request, Response};
-use crate::cluster::reads_and_writes::WriteError;
+use crate::peers::{Request, Response};
+use crate::reads_and_writes::WriteError;
 
 /// The interval at which a leader compares the log with its flag, and looks for absent founders.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -48,7 +48,7 @@ impl JoinPolicy {
 
     /// Makes the machines at these addresses the other founders. After a restore, the settings may list
     /// others.
-    pub(crate) fn set_founders(&mut self, addresses: &[String], own_url: &str) {
+    pub fn set_founders(&mut self, addresses: &[String], own_url: &str) {
         let scheme = own_url.split_once("://").map_or("http", |(scheme, _)| scheme);
         let urls_of = |address: &String| {
             let has_it =
@@ -62,7 +62,7 @@ impl JoinPolicy {
 
 impl Members {
     /// Sets the policy. Call this once, before the machine serves others.
-    pub(crate) fn set_join_policy(&self, policy: JoinPolicy) {
+    pub fn set_join_policy(&self, policy: JoinPolicy) {
         if let Some(enabled) = self.inner.join_policy.get_or_init(|| policy).flag {
             task::spawn(self.clone().keep_logged(enabled));
         }
@@ -104,7 +104,7 @@ impl Members {
     }
 
     /// Returns a warning if a new cluster with these settings would refuse machines that this one admits.
-    pub(crate) fn join_warning(&self) -> Option<&'static str> {
+    pub fn join_warning(&self) -> Option<&'static str> {
         let is_open = self.join_policy().wants_restriction() && !self.restricts_joins();
         (is_open && self.published.access().is_enabled()).then_some(UNRESTRICTED)
     }

@@ -37,7 +37,7 @@ mod founding;
 mod join;
 mod join_policy;
 mod open_metrics;
-pub(crate) mod peer_urls;
+pub mod peer_urls;
 mod reconcile;
 mod register;
 mod relocation;
@@ -50,18 +50,18 @@ use std::ops::Deref;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
+use etcd_base::util::rate_limit::RateLimit;
+use etcd_base::util::task;
 use etcd_log::{Machine, MemberRole, NodeId};
 use etcd_projections::AdvertisedUrls;
 use futures_util::future::join_all;
 use tokio::sync::{Mutex as AsyncMutex, watch};
 
-use crate::base::util::rate_limit::RateLimit;
-use crate::base::util::task;
-use crate::cluster::consensus::{Consensus, NodeIdentity};
-use crate::cluster::peers::{Peers, Request, Response, Status};
-use crate::cluster::publishing::published::StateReader;
-use crate::cluster::reads_and_writes::data_limit::DataLimits;
-use crate::cluster::reads_and_writes::{Barrier, Proposer, Shutdown};
+use crate::consensus::{Consensus, NodeIdentity};
+use crate::peers::{Peers, Request, Response, Status};
+use crate::publishing::published::StateReader;
+use crate::reads_and_writes::data_limit::DataLimits;
+use crate::reads_and_writes::{Barrier, Proposer, Shutdown};
 use admission::KnownPeers;
 use founding::ListedMachines;
 use register::Registration;
@@ -70,11 +70,11 @@ use stability::Stability;
 
 pub use action::MemberError;
 pub use join::JoinError;
-pub(crate) use join::taken_name;
+pub use join::taken_name;
 pub use join_policy::JoinPolicy;
 pub use open_metrics::MetricsPolicy;
 pub use removal::LeaveError;
-pub(crate) use stability::Reconfiguration;
+pub use stability::Reconfiguration;
 
 /// How long another machine may take to respond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -93,22 +93,22 @@ const GROUP_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The parts of the machine that are needed to manage the members.
 #[derive(Debug)]
-pub(crate) struct MembersContext {
-    pub(crate) identity: NodeIdentity,
+pub struct MembersContext {
+    pub identity: NodeIdentity,
     /// Addresses of other machines, from the command line.
-    pub(crate) hints: Vec<String>,
-    pub(crate) consensus: Consensus,
-    pub(crate) peers: Peers,
-    pub(crate) published: StateReader,
-    pub(crate) proposer: Proposer,
-    pub(crate) barrier: Barrier,
-    pub(crate) data_limits: DataLimits,
-    pub(crate) shutdown: Shutdown,
+    pub hints: Vec<String>,
+    pub consensus: Consensus,
+    pub peers: Peers,
+    pub published: StateReader,
+    pub proposer: Proposer,
+    pub barrier: Barrier,
+    pub data_limits: DataLimits,
+    pub shutdown: Shutdown,
 }
 
 /// The members of the cluster, as this machine knows and changes them. Clones share the state.
 #[derive(Clone, Debug)]
-pub(crate) struct Members {
+pub struct Members {
     inner: Arc<Inner>,
 }
 
@@ -156,7 +156,7 @@ pub struct MemberStatus {
 
 impl Members {
     /// Starts the tasks that keep addresses, the Raft group and the log format current.
-    pub(crate) fn start(context: MembersContext) -> Self {
+    pub fn start(context: MembersContext) -> Self {
         let inner = Inner {
             context,
             join_policy: OnceLock::new(),
@@ -179,7 +179,7 @@ impl Members {
     }
 
     /// Lists the members, and their status.
-    pub(crate) async fn list(&self) -> Vec<MemberStatus> {
+    pub async fn list(&self) -> Vec<MemberStatus> {
         let machines = self.published.machines();
         let asking = machines.iter().map(|machine| async {
             let status = self.ask_status(machine.node).await;
@@ -204,7 +204,7 @@ impl Members {
     }
 
     /// Returns the status of this machine.
-    pub(crate) fn own_status(&self) -> Status {
+    pub fn own_status(&self) -> Status {
         let now = self.published.now();
         Status {
             leads: self.consensus.leads(),
@@ -214,22 +214,22 @@ impl Members {
     }
 
     /// Returns whether this machine is meant to have a vote.
-    pub(crate) fn own_role(&self) -> MemberRole {
+    pub fn own_role(&self) -> MemberRole {
         self.published.machines().role(self.consensus.me())
     }
 
     /// Returns the names of the voters that have been silent recently.
-    pub(crate) fn missing(&self) -> Vec<Arc<str>> {
+    pub fn missing(&self) -> Vec<Arc<str>> {
         self.consensus.missing().into_iter().map(|node| self.name_of(node)).collect()
     }
 
     /// Returns a machine's name, or its id if the name is not known here.
-    pub(crate) fn name_of(&self, node: NodeId) -> Arc<str> {
+    pub fn name_of(&self, node: NodeId) -> Arc<str> {
         self.known_name(node).unwrap_or_else(|| node.to_string().into())
     }
 
     /// Returns a machine's name, if this machine has applied it.
-    pub(crate) fn known_name(&self, node: NodeId) -> Option<Arc<str>> {
+    pub fn known_name(&self, node: NodeId) -> Option<Arc<str>> {
         self.logged(node).map(|machine| machine.name)
     }
 

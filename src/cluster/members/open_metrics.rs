@@ -6,7 +6,7 @@
 use etcd_log::Command;
 
 use super::Members;
-use crate::cluster::reads_and_writes::WriteError;
+use crate::reads_and_writes::WriteError;
 
 /// What the settings of a machine say about access to its metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -19,7 +19,7 @@ pub struct MetricsPolicy {
 
 impl Members {
     /// Sets the policy. Call this once, before the machine registers.
-    pub(crate) fn set_metrics_policy(&self, policy: MetricsPolicy) {
+    pub fn set_metrics_policy(&self, policy: MetricsPolicy) {
         self.inner.metrics_policy.get_or_init(|| policy);
     }
 
@@ -28,13 +28,13 @@ impl Members {
     }
 
     /// Returns whether this machine serves its metrics without a user.
-    pub(crate) fn has_open_metrics(&self) -> bool {
+    pub fn has_open_metrics(&self) -> bool {
         let MetricsPolicy { flag, is_of_etcd } = self.metrics_policy();
         flag.unwrap_or_else(|| is_of_etcd && self.published.now().state.tree().has_open_metrics())
     }
 
     /// Logs who may read the metrics, if etcd's flags decide that. Call this after the machine has registered.
-    pub(crate) fn log_metrics_access(&self) {
+    pub fn log_metrics_access(&self) {
         if self.metrics_policy() != (MetricsPolicy { flag: None, is_of_etcd: true }) {
             return;
         }

@@ -72,7 +72,7 @@ async fn resolve(url: &str) -> Vec<SocketAddr> {
 
 /// Returns the sorted URLs of a member: those that were set for it, or else those that it advertises, or
 /// else the one that it has registered.
-pub(crate) fn of_member(machines: &Machines, node: NodeId) -> Vec<Arc<str>> {
+pub fn of_member(machines: &Machines, node: NodeId) -> Vec<Arc<str>> {
     let lists = machines.settings(node).map(|it| [&it.peer_urls, &it.advertised.peers]);
     let mut urls = match lists.into_iter().flatten().find(|urls| !urls.is_empty()) {
         Some(urls) => urls.clone(),

@@ -14,13 +14,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_base::util::error_chain::ErrorChain;
 use etcd_log::{MemberRole, Membership, NodeId, RaftIndex};
 use etcd_projections::Machines;
 use futures_util::future::join;
 
 use super::{GROUP_INTERVAL, Members, RESPONSE_TIMEOUT};
-use crate::base::util::error_chain::ErrorChain;
-use crate::cluster::consensus::ConsensusError;
+use crate::consensus::ConsensusError;
 
 /// The maximum number of entries that a learner may still lack when it becomes a voter. It receives
 /// them before its vote is needed. On long links, this many for each batch that may be in flight.

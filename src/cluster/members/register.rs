@@ -9,16 +9,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_base::util::lock::lock;
+use etcd_base::util::task;
 use etcd_log::{Command, Index, Machine, NodeId};
 use tokio::time::Instant;
 
 use super::{JoinError, Members};
-use crate::base::util::error_chain::ErrorChain;
-use crate::base::util::lock::lock;
-use crate::base::util::task;
-use crate::cluster::consensus::Exclusion;
-use crate::cluster::peers::{CallError, PeerRefusal, Request};
-use crate::cluster::reads_and_writes::{Proposed, Unavailable};
+use crate::consensus::Exclusion;
+use crate::peers::{CallError, PeerRefusal, Request};
+use crate::reads_and_writes::{Proposed, Unavailable};
 
 /// How long each step of an attempt to register may take.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -53,7 +53,7 @@ impl Members {
     ///
     /// The few bytes that this takes may come from the disk's reserve: otherwise a machine with a
     /// full disk could not even be read from.
-    pub(crate) async fn register(&self) {
+    pub async fn register(&self) {
         task::spawn(self.clone().watch_for_duplicates());
         let mut logged = Instant::now();
         while let Err(error) = self.try_to_register().await {

@@ -30,13 +30,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_base::util::lock::lock;
+use etcd_base::util::task;
 use etcd_log::{Machine, NodeId};
 use tokio::time::Instant;
 
 use super::{CHANGE_TIMEOUT, JoinError, Members, RESPONSE_TIMEOUT};
-use crate::base::util::lock::lock;
-use crate::base::util::task;
-use crate::cluster::peers::{PeerRefusal, Request, Response};
+use crate::peers::{PeerRefusal, Request, Response};
 
 /// How long it is remembered that a machine runs twice. After that, it is checked again.
 const DUPLICATE_EXPIRES_AFTER: Duration = Duration::from_secs(5);
@@ -115,7 +115,7 @@ impl Members {
     }
 
     /// Writes the new address of another machine into the log, as it requests itself.
-    pub(crate) async fn handle_move(
+    pub async fn handle_move(
         &self,
         from: NodeId,
         machine: Machine,

@@ -16,6 +16,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_base::util::task;
 use etcd_log::{Command, MemberChange, MemberRole, NodeId, UserName};
 use etcd_projections::{Denied, Permission, Refusal};
 use futures_util::stream::FuturesUnordered;
@@ -24,9 +25,8 @@ use tokio::time::Instant;
 
 use super::change::MembershipChange;
 use super::{CHANGE_TIMEOUT, GROUP_INTERVAL, LEADER_RESPONSE_TIMEOUT, Members, RESPONSE_TIMEOUT};
-use crate::base::util::task;
-use crate::cluster::peers::{CallError, PeerRefusal, ProposalError, Request, Response};
-use crate::cluster::reads_and_writes::{Unavailable, WriteError, authored};
+use crate::peers::{CallError, PeerRefusal, ProposalError, Request, Response};
+use crate::reads_and_writes::{Unavailable, WriteError, authored};
 
 /// How many times a removed machine is notified.
 const MAX_NOTICES: u32 = 60;
@@ -39,7 +39,6 @@ const MAX_LEADERS: usize = 8;
 
 /// Why a machine was not removed.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum LeaveError {
     /// There is no such machine.
     #[error("there is no machine {0}")]
@@ -85,7 +84,7 @@ impl From<LeaveError> for PeerRefusal {
 
 impl Members {
     /// Removes a machine from the cluster. Any machine may execute this.
-    pub(crate) async fn remove(
+    pub async fn remove(
         &self,
         name: &Arc<str>,
         by: Option<UserName>,
@@ -117,7 +116,7 @@ impl Members {
     }
 
     /// Removes a machine, as another one requests.
-    pub(crate) async fn handle_leave(
+    pub async fn handle_leave(
         &self,
         name: &Arc<str>,
         by: Option<UserName>,
@@ -222,7 +221,7 @@ impl Members {
     }
 
     /// Handles a notice that this machine was removed.
-    pub(crate) async fn handle_removal_notice(&self) -> Result<Response, PeerRefusal> {
+    pub async fn handle_removal_notice(&self) -> Result<Response, PeerRefusal> {
         // A repeated notice is refused while the first one is checked.
         let checking = self.inner.checking_removal.try_lock();
         let _one_at_a_time = checking.map_err(|_| PeerRefusal::NotReady)?;

@@ -7,13 +7,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use etcd_base::util::lock::lock;
+use etcd_base::util::task;
 use etcd_log::{MemberRole, NodeId};
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep_until};
 
 use super::Members;
-use crate::base::util::lock::lock;
-use crate::base::util::task;
 
 /// How long a machine must have responded: the health interval of etcd.
 const STABLE_AFTER: Duration = Duration::from_secs(5);
@@ -23,7 +23,7 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A change of the members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Reconfiguration {
+pub enum Reconfiguration {
     /// A member is added. It counts as a voter that is down.
     Add,
     /// This member is removed.
@@ -63,13 +63,13 @@ impl Stability {
 
 impl Members {
     /// Enables the check, and starts to probe the members.
-    pub(crate) fn require_stability(&self) {
+    pub fn require_stability(&self) {
         *lock(&self.inner.stability) = Some(Stability::default());
         task::spawn(self.clone().probe_regularly());
     }
 
     /// Returns whether a change passes the check, or the check is disabled.
-    pub(crate) async fn is_stable_for(&self, change: Reconfiguration) -> bool {
+    pub async fn is_stable_for(&self, change: Reconfiguration) -> bool {
         let voters = self.consensus.membership().voters.into_iter().flatten().collect();
         let now = Instant::now();
         if lock(&self.inner.stability).as_ref().is_none_or(|it| it.allows(change, voters, now)) {

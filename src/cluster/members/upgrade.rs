@@ -24,8 +24,8 @@ use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use super::{Members, RESPONSE_TIMEOUT};
-use crate::cluster::peers::{CallError, PeerRefusal, Request, Response};
-use crate::cluster::reads_and_writes::{Unavailable, WriteError};
+use crate::peers::{CallError, PeerRefusal, Request, Response};
+use crate::reads_and_writes::{Unavailable, WriteError};
 
 /// The interval at which a leader checks whether all members read a later format.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -79,7 +79,7 @@ impl Members {
 
     /// Waits until the log may contain commands of this format. Fails if a member prevents that, or
     /// there is no leader to write the upgrade.
-    pub(crate) async fn wait_for_format(
+    pub async fn wait_for_format(
         &self,
         format: LogFormat,
         deadline: Instant,
@@ -98,7 +98,7 @@ impl Members {
     }
 
     /// Returns the format that this machine tells the others: the newest that it allows, or already has.
-    pub(crate) fn reported_format(&self) -> LogFormat {
+    pub fn reported_format(&self) -> LogFormat {
         self.identity.allowed_format().max(self.published.format())
     }
 

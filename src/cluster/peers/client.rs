@@ -12,6 +12,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use etcd_base::metrics::Metrics;
+use etcd_base::util::blocking::{LARGE_BYTES, busy};
+use etcd_base::util::lock::lock;
+use etcd_base::util::task;
 use etcd_log::{ClusterId, NodeId};
 use futures_util::FutureExt as _;
 use tokio::io::AsyncReadExt as _;
@@ -29,10 +33,6 @@ use super::refusal::PeerRefusal;
 use super::request::Request;
 use super::response::{LeaderHint, Response};
 use super::transfer::with_timeout;
-use crate::base::metrics::Metrics;
-use crate::base::util::blocking::{LARGE_BYTES, busy};
-use crate::base::util::lock::lock;
-use crate::base::util::task;
 
 /// The maximum number of idle connections to a machine: two for each batch in flight, and a few more.
 const IDLE: usize = 20;
@@ -122,7 +122,7 @@ impl Peers {
     }
 
     /// Sets the time that the links need for any exchange.
-    pub(crate) fn with_min_timeout(self, min_timeout: Duration) -> Self {
+    pub fn with_min_timeout(self, min_timeout: Duration) -> Self {
         Self { min_timeout, ..self }
     }
 
@@ -133,7 +133,7 @@ impl Peers {
     }
 
     /// Returns the metrics of this machine.
-    pub(crate) fn metrics(&self) -> &Metrics {
+    pub fn metrics(&self) -> &Metrics {
         &self.inner.metrics
     }
 
@@ -155,7 +155,7 @@ impl Peers {
     }
 
     /// Records the name of a machine. With TLS, its certificate must be issued for this name.
-    pub fn set_name(&self, node: NodeId, name: &Arc<str>) {
+    pub(crate) fn set_name(&self, node: NodeId, name: &Arc<str>) {
         let before = lock(&self.inner.names).insert(node, Arc::clone(name));
         if before.as_ref() != Some(name) {
             // The idle connections were not checked against the new name.
@@ -384,7 +384,7 @@ impl Peers {
     }
 
     /// Returns whether another process with this machine's identity responds at an address.
-    pub async fn has_duplicate_at(&self, address: &str) -> bool {
+    pub(crate) async fn has_duplicate_at(&self, address: &str) -> bool {
         self.inner.network.look_up(address).await;
         let result = self.ask_at(address, &Request::Process, DUPLICATE_TIMEOUT).await;
         matches!(result, Ok((node, Response::Process { number }))

@@ -12,11 +12,10 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
+use etcd_base::util::lock::lock;
+use etcd_base::util::rate_limit::RateLimit;
 use etcd_log::NodeId;
 use tokio::sync::Notify;
-
-use crate::base::util::lock::lock;
-use crate::base::util::rate_limit::RateLimit;
 
 /// The maximum number of connections that no member has used yet.
 const NON_MEMBERS: usize = 32;

@@ -6,12 +6,12 @@
 use std::collections::BTreeMap;
 
 use chrono::{DateTime, Utc};
+use etcd_base::health::{BackupFacts, Condition, Limit};
+use etcd_base::retention_types::{HistoryLimit, HistoryStatus};
 use etcd_log::Index;
 use serde::{Deserialize, Serialize};
 
 use super::mirror::Recording;
-use crate::base::health::{BackupFacts, Condition, Limit};
-use crate::base::retention_types::{HistoryLimit, HistoryStatus};
 
 /// The details of a machine. The API shows them in the same form.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -45,7 +45,7 @@ pub(crate) fn encode_vote(vote: Option<Vote>) -> Vec<u8> {
     vote.map(|vote| encode(&vote, &[])).unwrap_or_default()
 }
 
-pub(crate) fn decode_vote(payload: &[u8]) -> Option<Vote> {
+pub fn decode_vote(payload: &[u8]) -> Option<Vote> {
     decode(payload).ok().map(|(vote, _)| vote)
 }
 
@@ -130,14 +130,14 @@ fn split_length(bytes: &[u8]) -> Result<(usize, &[u8]), String> {
 
 #[cfg(test)]
 mod tests {
+    use etcd_base::util::fuzz::fuzz;
     use etcd_log::{
         Batch, Command, IdempotentCommand, Index, KeyPath, LogFormat, LogId, LogTime, Machine,
         NodeId, Payload, RaftIndex, Term, Vote,
     };
 
     use super::*;
-    use crate::base::util::fuzz::fuzz;
-    use crate::cluster::peers::{Appended, PeerRefusal};
+    use crate::peers::{Appended, PeerRefusal};
 
     fn entry(index: u64) -> Arc<Entry> {
         let id = LogId { term: Term(1), node: NodeId(1), index: RaftIndex(index) };

@@ -9,7 +9,6 @@ use super::refusal::{PeerRefusal, ProposalError};
 
 /// Why a request got no response.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum CallError {
     /// The request was not sent, or not completely: it has had no effect.
     #[error("cannot reach {to}")]
@@ -39,7 +38,7 @@ pub enum CallError {
 
 impl CallError {
     /// Returns whether the request certainly had no effect, so that a retry is safe.
-    pub fn is_without_effect(&self) -> bool {
+    pub(crate) fn is_without_effect(&self) -> bool {
         match self {
             Self::NotSent { .. } => true,
             Self::Refused { refusal, .. } => {
@@ -72,7 +71,7 @@ impl CallError {
     }
 
     /// Returns whether the request was sent, and timed out.
-    pub fn is_timeout(&self) -> bool {
+    pub(crate) fn is_timeout(&self) -> bool {
         self.lost_by() == Some(io::ErrorKind::TimedOut)
     }
 

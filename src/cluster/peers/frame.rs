@@ -23,13 +23,13 @@ use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
+use etcd_base::util::blocking::{LARGE_BYTES, busy};
 use etcd_log::{ClusterId, NodeId};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::signals::{self, Unsignalled};
 use super::transfer::{PORTION, PROGRESS_BYTES, Transfer, with_timeout};
-use crate::base::util::blocking::{LARGE_BYTES, busy};
 
 /// The first bytes of every frame.
 pub(super) const MAGIC: [u8; 4] = *b"etcd";
@@ -95,7 +95,7 @@ pub(super) struct Envelope {
 
 /// A received frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Frame {
+pub(crate) struct Frame {
     pub(super) kind: FrameKind,
     pub(super) envelope: Envelope,
     pub(super) body: Bytes,
@@ -103,7 +103,6 @@ pub struct Frame {
 
 /// Why a frame cannot be read.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum FrameError {
     /// The connection broke.
     #[error(transparent)]

@@ -7,10 +7,10 @@
 use std::sync::Mutex;
 use std::time::Duration;
 
+use etcd_base::util::lock::lock;
 use tokio::time::Instant;
 
 use super::response::LeaderHint;
-use crate::base::util::lock::lock;
 
 /// The maximum length of a hinted address: the longest host name, and a port.
 pub(super) const HINT_BYTES: usize = 253 + 6;
@@ -52,10 +52,10 @@ impl UnconfirmedHints {
 mod tests {
     use std::sync::Arc;
 
+    use etcd_base::util::timeout;
     use etcd_log::NodeId;
 
     use super::*;
-    use crate::base::util::timeout;
 
     fn hint(number: usize) -> LeaderHint {
         LeaderHint { node: NodeId(2), address: Arc::from(format!("machine{number}:1")) }

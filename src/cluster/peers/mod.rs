@@ -30,7 +30,7 @@ mod request;
 mod response;
 mod server;
 mod signals;
-#[cfg(test)]
+#[cfg(any(test, feature = "test-kits"))]
 pub mod testing;
 mod transfer;
 
@@ -39,17 +39,18 @@ pub(crate) use client::is_from_expected;
 pub use connection_slots::{ConnectionSlot, ConnectionSlots};
 pub use conversation::{Conversation, ResponsePart};
 pub use details::{Details, ErasureStatus, history_lost_with};
+pub use encoding::decode_vote;
+pub(crate) use encoding::encode_vote;
 pub use encoding::{decode_entries, encode_entries, split_entries};
-pub(crate) use encoding::{decode_vote, encode_vote};
 pub use error::CallError;
-pub use frame::{Frame, FrameError, MAX_BYTES, VERSION as PROTOCOL_VERSION};
-pub use mirror::{
-    GapStart, GapStatus, KnownState, LastComparison, MirrorState, MirrorStatus, Recording,
-};
-pub use network::{Connect, Connecting, Sockets, Stream, transfer_time};
+pub use frame::{FrameError, MAX_BYTES, VERSION as PROTOCOL_VERSION};
+pub use mirror::{GapStatus, LastComparison, MirrorState, MirrorStatus, Recording};
+pub(crate) use network::transfer_time;
+pub use network::{Connect, Connecting, Sockets, Stream};
 pub use progress::ProgressTimeout;
-pub(crate) use protocol::SAME_PROTOCOL;
+pub use protocol::SAME_PROTOCOL;
 pub use refusal::{MemberRefusal, PeerRefusal, ProposalError};
 pub use request::{HistoryPart, HistoryRequest, MemberAction, Request, Secret};
-pub use response::{Acknowledgement, Appended, LeaderHint, LogPosition, Response, Status};
+pub(crate) use response::{Acknowledgement, LogPosition, Status};
+pub use response::{Appended, LeaderHint, Response};
 pub use server::{Handler, Incoming, serve, serve_at};

@@ -6,12 +6,11 @@ use std::io;
 use std::pin::Pin;
 use std::time::Duration;
 
+use etcd_base::tls::{ClientTls, ReloadableTls, peer_tls_flags};
+use etcd_base::util::os::{limit_unsent_bytes, set_send_timeout};
 use etcd_follow::dial;
 use futures_util::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite, BufReader};
-
-use crate::base::tls::{ClientTls, ReloadableTls, peer_tls_flags};
-use crate::base::util::os::{limit_unsent_bytes, set_send_timeout};
 
 /// A byte stream between two machines.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -46,7 +45,7 @@ const MAX_UNSENT_BYTES: u32 = 32 << 10;
 const SLOWEST_LINK: u64 = 256 << 10;
 
 /// Returns the time that a transfer of this size takes on a slow link.
-pub fn transfer_time(bytes: usize) -> Duration {
+pub(crate) fn transfer_time(bytes: usize) -> Duration {
     Duration::from_micros(bytes as u64 * 1_000_000 / SLOWEST_LINK)
 }
 

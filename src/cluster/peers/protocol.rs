@@ -17,7 +17,7 @@ use super::frame::{
 };
 
 /// The remedy where machines use different versions.
-pub(crate) const SAME_PROTOCOL: &str =
+pub const SAME_PROTOCOL: &str =
     "stop all machines, and start all of them with the same version of etcd";
 
 /// The version that closes the connection instead of refusing another version.

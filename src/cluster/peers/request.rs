@@ -4,14 +4,13 @@ use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
 
+use etcd_base::tls::Authorities;
+use etcd_base::util::blocking::LONG_COMMAND_BYTES;
 use etcd_log::{
     Command, EventNumber, Index, KeyPath, LogFormat, LogId, LogTime, Machine, MemberChange, NodeId,
     RaftIndex, TokenId, UserName, Vote,
 };
 use serde::{Deserialize, Serialize};
-
-use crate::base::tls::Authorities;
-use crate::base::util::blocking::LONG_COMMAND_BYTES;
 
 /// A request from one machine to another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

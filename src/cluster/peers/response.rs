@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
+use etcd_base::retention_types::Offer;
+use etcd_base::tls::Authorities;
+use etcd_base::tls::issuing::IssuedCertificate;
 use etcd_log::{
     Check, ClusterId, EventNumber, Index, LogFormat, LogId, LogTime, NodeId, RaftIndex, Vote,
 };
 use serde::{Deserialize, Serialize};
 
 use super::details::Details;
-use crate::base::retention_types::Offer;
-use crate::base::tls::Authorities;
-use crate::base::tls::issuing::IssuedCertificate;
 
 /// The response to a request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

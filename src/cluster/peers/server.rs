@@ -5,6 +5,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
+use etcd_base::util::blocking::{LONG_COMMAND_BYTES, busy};
 use etcd_log::{ClusterId, NodeId};
 
 use super::connection_slots::{ConnectionSlot, ConnectionSlots};
@@ -15,7 +16,6 @@ use super::protocol;
 use super::refusal::PeerRefusal;
 use super::request::Request;
 use super::response::Response;
-use crate::base::util::blocking::{LONG_COMMAND_BYTES, busy};
 
 /// How long a connection may be idle before a member has used it.
 const NON_MEMBER_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -68,7 +68,7 @@ impl Incoming<'_> {
     /// # Errors
     ///
     /// If the connection breaks.
-    pub async fn next_piece(&mut self) -> Result<Option<Bytes>, FrameError> {
+    pub(crate) async fn next_piece(&mut self) -> Result<Option<Bytes>, FrameError> {
         match frame::read(&mut self.stream, None, |_| MAX_BYTES).await? {
             Some(Frame { kind: FrameKind::Piece, body, .. }) => Ok(Some(body)),
             Some(Frame { kind: FrameKind::End, .. }) => Ok(None),

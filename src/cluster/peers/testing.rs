@@ -1,4 +1,6 @@
 //! A mock machine for tests: real frames and connections, with responses that the test defines.
+#![allow(dead_code, reason = "some of it is only for the tests of this crate")]
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fmt;
 use std::sync::{Arc, Mutex};
@@ -18,7 +20,7 @@ pub trait Respond: Clone + fmt::Debug + Send + Sync + 'static {
 }
 
 /// The names under which the machine was dialled, one for each connection.
-pub type Dialled = Arc<Mutex<Vec<Option<String>>>>;
+pub(crate) type Dialled = Arc<Mutex<Vec<Option<String>>>>;
 
 /// Returns the `Peers` of machine 1, connected to a mock machine 2.
 pub fn peers_with(responds: impl Respond) -> Peers {
@@ -26,7 +28,7 @@ pub fn peers_with(responds: impl Respond) -> Peers {
 }
 
 /// Returns the `Peers` of machine 1, and the names under which it dials the mock machine 2.
-pub fn peers_and_dialled(responds: impl Respond) -> (Peers, Dialled) {
+pub(crate) fn peers_and_dialled(responds: impl Respond) -> (Peers, Dialled) {
     let dialled = Dialled::default();
     let network = Responding { responds, dialled: Arc::clone(&dialled) };
     let peers = Peers::new(NodeId(1), ClusterId(1), Arc::new(network));

@@ -9,10 +9,9 @@ use std::sync::Mutex;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use etcd_base::util::lock::lock;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Instant;
-
-use crate::base::util::lock::lock;
 
 /// The bytes that count as progress. With fewer, a sender could occupy a connection almost for free.
 pub(super) const PROGRESS_BYTES: usize = 4 << 10;

@@ -17,7 +17,7 @@ pub enum Cursor {
 
 impl Cursor {
     /// Returns whether all events up to a position are before the cursor.
-    pub(crate) fn is_after(self, position: Position) -> bool {
+    pub fn is_after(self, position: Position) -> bool {
         match self {
             Self::Index(index) => index > position.index,
             Self::Number(number) => number > position.event,
@@ -25,7 +25,7 @@ impl Cursor {
     }
 
     /// Returns whether the event is between two positions, if it exists.
-    pub(crate) fn is_within(self, part: &Range<Position>) -> bool {
+    pub fn is_within(self, part: &Range<Position>) -> bool {
         match self {
             Self::Index(index) => part.start.index < index && index <= part.end.index,
             Self::Number(number) => part.start.event < number && number <= part.end.event,

@@ -27,16 +27,15 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use etcd_base::util::clock::Clock;
+use etcd_base::util::lock::lock;
 use etcd_log::LogTime;
+use etcd_storage::directory::clock_file::ClockReading;
 use tokio::sync::Notify;
-
-use crate::base::util::clock::Clock;
-use crate::base::util::lock::lock;
-use crate::storage::directory::clock_file::ClockReading;
 
 /// How far the wall clock may be ahead of its expected time. This is more than a normal adjustment,
 /// and less than the time to live of most keys.
-pub(crate) const MAX_JUMP: Duration = Duration::from_mins(1);
+pub const MAX_JUMP: Duration = Duration::from_mins(1);
 
 /// The clocks agree if they differ by less than this.
 const AGREEMENT: Duration = Duration::from_secs(1);
@@ -55,7 +54,7 @@ pub struct LogClock {
 
 /// The speed of the log clock, compared with real time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Speed {
+pub enum Speed {
     /// It is ahead of the wall clock, and runs a tenth slower.
     Slower,
     /// It shows the time of the wall clock.
@@ -106,13 +105,13 @@ impl LogClock {
     }
 
     /// Sets the log clock back to `time`, but not behind the wall clock or the logged time.
-    pub(crate) fn set_back(&self, time: LogTime) {
+    pub fn set_back(&self, time: LogTime) {
         let set = Some((time.max(self.clock.now()), self.clock.uptime()));
         *lock(&self.state) = ClockState { ahead: set, returned: set, ..ClockState::default() };
     }
 
     /// Returns the time for a new batch, given the last logged time.
-    pub(crate) fn now(&self, logged: LogTime) -> LogTime {
+    pub fn now(&self, logged: LogTime) -> LogTime {
         self.read(logged).log
     }
 
@@ -131,7 +130,7 @@ impl LogClock {
     }
 
     /// Returns the speed of the log clock at its last reading.
-    pub(crate) fn speed(&self) -> Speed {
+    pub fn speed(&self) -> Speed {
         match *lock(&self.state) {
             ClockState { has_jumped: true, .. } => Speed::Faster,
             ClockState { ahead: Some(_), .. } => Speed::Slower,
@@ -140,12 +139,12 @@ impl LogClock {
     }
 
     /// Returns how far the log clock was behind the wall clock at its last reading.
-    pub(crate) fn lag(&self) -> Duration {
+    pub fn lag(&self) -> Duration {
         lock(&self.state).lag
     }
 
     /// Returns the time of the wall clock.
-    pub(crate) fn wall(&self) -> LogTime {
+    pub fn wall(&self) -> LogTime {
         self.clock.now()
     }
 
@@ -155,17 +154,13 @@ impl LogClock {
     }
 
     /// Waits until the wall clock jumps ahead.
-    pub(crate) async fn jumped(&self) {
+    pub async fn jumped(&self) {
         self.jumped.notified().await;
     }
 
     /// Returns the reading that the data directory should hold, given the last logged time: the
     /// stored one while it is accurate, and none if the clocks agree.
-    pub(crate) fn to_store(
-        &self,
-        stored: Option<ClockReading>,
-        logged: LogTime,
-    ) -> Option<ClockReading> {
+    pub fn to_store(&self, stored: Option<ClockReading>, logged: LogTime) -> Option<ClockReading> {
         to_store(stored, self.read(logged), logged)
     }
 

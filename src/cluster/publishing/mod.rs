@@ -10,5 +10,5 @@ pub mod recent_commits;
 pub mod replay;
 #[cfg(test)]
 mod scripts;
-pub(crate) mod summary;
-pub(crate) mod watch_hub;
+pub mod summary;
+pub mod watch_hub;

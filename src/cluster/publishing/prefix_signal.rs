@@ -4,11 +4,10 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
 
+use etcd_base::util::lock::lock;
 use etcd_log::EventNumber;
 use tokio::sync::Notify;
 use tokio::sync::futures::{Notified, OwnedNotified};
-
-use crate::base::util::lock::lock;
 
 /// The number of events to remember for each prefix. A watch normally reads each event at once.
 const MAX_RECENT: usize = 16;

@@ -26,10 +26,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::{ArcSwap, Guard};
+use etcd_base::memory::{Memory, Pool, Reservation};
+use etcd_base::metrics::CommitCounter;
 use etcd_log::{
     Batch, Check, Command, EventNumber, GapCause, Index, LogFormat, LogId, LogTime, MirrorStep,
 };
 use etcd_projections::{Access, CheckpointItem, Diverged, Erasures, Machines, Position, State};
+use etcd_storage::events::{EventWriter, Record};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -37,9 +40,6 @@ use super::filter::Filter;
 use super::recent_commits::{Receipt, RecentCommits, Ticket};
 use super::summary::Summary;
 use super::watch_hub::{Listener, WatchHub};
-use crate::base::memory::{Memory, Pool, Reservation};
-use crate::base::metrics::CommitCounter;
-use crate::storage::events::{EventWriter, Record};
 
 /// A state, and the last entry applied to it.
 #[derive(Clone, Debug)]
@@ -67,7 +67,7 @@ impl StateGuard {
     }
 
     /// Returns the state for a program that embeds a machine, or for a test.
-    pub(crate) fn into_shared(self) -> Arc<Published> {
+    pub fn into_shared(self) -> Arc<Published> {
         self.published
     }
 }
@@ -136,7 +136,7 @@ impl Publisher {
 
     /// Also counts the commits for the metrics.
     #[must_use]
-    pub(crate) fn counting(self, counter: CommitCounter) -> Self {
+    pub fn counting(self, counter: CommitCounter) -> Self {
         Self { counter: Some(counter), ..self }
     }
 
@@ -240,7 +240,7 @@ impl Publisher {
 
     /// Notes that the state differs from the log. Events stored since the last successful check are
     /// wrong as well.
-    pub fn mark_diverged(&self) {
+    pub(crate) fn mark_diverged(&self) {
         if let Some(events) = &self.events {
             events.discard_unverified(self.checked());
         }
@@ -264,7 +264,7 @@ impl StateReader {
     }
 
     /// Returns the summary of the current state. Never waits.
-    pub(crate) fn summary(&self) -> Guard<Arc<Summary>> {
+    pub fn summary(&self) -> Guard<Arc<Summary>> {
         self.summary.load()
     }
 
@@ -274,7 +274,7 @@ impl StateReader {
     }
 
     /// Waits for the memory of a read. Commits that are kept for slow streams make room for it.
-    pub(crate) async fn reserve_read(&self, bytes: usize) -> Reservation {
+    pub async fn reserve_read(&self, bytes: usize) -> Reservation {
         if let Some(reserved) = self.memory.try_reserve(Pool::Reads, bytes) {
             return reserved;
         }
@@ -283,7 +283,7 @@ impl StateReader {
     }
 
     /// Counts a second state, that of a replay or a received checkpoint, which must not wait for readers.
-    pub(crate) fn count_copy(&self) -> Reservation {
+    pub fn count_copy(&self) -> Reservation {
         self.memory.take(Pool::Copies, self.memory.of_replay(&self.now().state))
     }
 
@@ -332,7 +332,7 @@ impl StateReader {
 
     /// Returns the number of the last event that has changed users or permissions. Waits for an entry that is applied
     /// in place, since the caller may have read its events from the event store already.
-    pub fn access_changed(&self) -> EventNumber {
+    pub(crate) fn access_changed(&self) -> EventNumber {
         self.current.borrow().state.access().changed()
     }
 

@@ -7,18 +7,17 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use etcd_base::memory::{Memory, Pool};
+use etcd_base::util::lock::lock;
 use etcd_log::RaftIndex;
 use etcd_projections::{Bookmark, Commit, KeyTree};
-
-use crate::base::memory::{Memory, Pool};
-use crate::base::util::lock::lock;
 
 /// The approximate limit of the commits kept. Those of the last entry are always kept. This is enough
 /// for several round trips to the leader.
 const MAX_BYTES: usize = 256 << 20;
 
 /// The limit while the machine has no memory left, or reads wait for some.
-pub(crate) const MIN_BYTES: usize = 32 << 20;
+pub const MIN_BYTES: usize = 32 << 20;
 
 /// Up to this many entries, one without commands evicts none: their commands may not have read them yet.
 const FEW_ENTRIES: usize = 64;
@@ -37,7 +36,7 @@ pub struct Receipt {
 }
 
 impl Receipt {
-    pub(crate) fn new(commit: Commit, keys_before: Option<KeyTree>) -> Self {
+    pub fn new(commit: Commit, keys_before: Option<KeyTree>) -> Self {
         Self { commit: Arc::new(commit), keys_before: keys_before.map(Arc::new) }
     }
 
@@ -171,7 +170,12 @@ impl Ticket {
     /// Returns the receipts of `count` commands of an entry, after the first `skip`. Returns `None`
     /// if the entry was applied before the ticket was taken, was evicted, or was part of a received
     /// checkpoint.
-    pub fn receipts(&self, entry: RaftIndex, skip: usize, count: usize) -> Option<Vec<Receipt>> {
+    pub(crate) fn receipts(
+        &self,
+        entry: RaftIndex,
+        skip: usize,
+        count: usize,
+    ) -> Option<Vec<Receipt>> {
         // A tick has no commands, and maybe no commit.
         if count == 0 {
             return Some(Vec::new());

@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use etcd_log::{Entry, IoError, LogError};
 use etcd_projections::{Commit, KeyChange, PartialState, RestoreError, State, ValueStore as _};
+use etcd_storage::checkpoint::Contents;
+use etcd_storage::directory::value_file::ValueFile;
 use tokio_stream::{Stream, StreamExt as _};
 
 use super::published::StateReader;
-use crate::storage::checkpoint::Contents;
-use crate::storage::directory::value_file::ValueFile;
 
 /// A state, and the entries that are still to be applied to it.
 pub struct Replay<S> {
@@ -57,7 +57,7 @@ impl SecondState {
     }
 
     /// Applies the next entry.
-    pub(crate) fn apply(&mut self, entry: &Entry) -> Result<Vec<Commit>, ReplayError> {
+    pub fn apply(&mut self, entry: &Entry) -> Result<Vec<Commit>, ReplayError> {
         let commits = self.partial.replay_entry(entry)??;
         let live = self.live.now();
         for event in commits.iter().flat_map(|commit| &commit.changes).map(KeyChange::event) {
@@ -71,7 +71,6 @@ impl SecondState {
 
 /// Why a replay failed.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum ReplayError {
     /// The log cannot be read.
     #[error(transparent)]

@@ -23,8 +23,8 @@
 //! Each script is a test, and its first lines state what its output shows.
 //!
 //! ```text
-//! cargo test --lib cluster::publishing::scripts::published_state::wait
-//! UPDATE_GOLDENFILES=1 cargo test --lib cluster::publishing::scripts
+//! cargo test --lib publishing::scripts::published_state::wait
+//! UPDATE_GOLDENFILES=1 cargo test --lib publishing::scripts
 //! ```
 //!
 //! The second command records all outputs again. Compare the changes with the claims.
@@ -34,6 +34,8 @@ use std::error::Error;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
+use etcd_base::util::lock::lock;
+use etcd_base::util::{scripts_are_tests, timeout};
 use etcd_log::{Batch, Check, Command, Index, InvalidKey, KeyPath, LogId, LogTime, RaftIndex, Ttl};
 use etcd_projections::{Commit, Position, State, TreeChange, TreeEvent, unknown_variant};
 use test_each_file::test_each_path;
@@ -43,8 +45,6 @@ use tokio::task::AbortHandle;
 use super::filter::Filter;
 use super::published::{self, Published, Publisher, StateReader};
 use super::recent_commits::Ticket;
-use crate::base::util::lock::lock;
-use crate::base::util::{scripts_are_tests, timeout};
 
 /// The number of events in the ring.
 const RING: usize = 5;
@@ -62,11 +62,11 @@ fn run(script: &Path) {
 
 #[test]
 fn all_scripts_are_tests() {
-    let dir = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let dir = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."));
     scripts_are_tests::check(
         dir,
         "tests/scripts/published",
-        "cluster::publishing::scripts::published_state",
+        "publishing::scripts::published_state",
     );
 }
 
@@ -197,7 +197,7 @@ impl Runner {
     fn new() -> Self {
         let runtime = Builder::new_current_thread().build().expect("a runtime of one thread");
         let (publisher, reader) =
-            published::channel(State::new(RING), None, crate::base::memory::Memory::default());
+            published::channel(State::new(RING), None, etcd_base::memory::Memory::default());
         Self {
             runtime,
             publisher: Some(publisher),

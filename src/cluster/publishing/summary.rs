@@ -10,26 +10,26 @@ use etcd_projections::{Access, Position, State};
 
 /// The small parts of a state, and some figures about the others.
 #[derive(Debug)]
-pub(crate) struct Summary {
+pub struct Summary {
     /// The last entry applied; none before the first.
-    pub(crate) applied: Option<LogId>,
+    pub applied: Option<LogId>,
     /// The time that this process has spent applying entries.
     pub(crate) apply_time: Duration,
-    pub(crate) position: Position,
-    pub(crate) format: LogFormat,
-    pub(crate) access: Access,
-    pub(crate) is_mirror: bool,
+    pub position: Position,
+    pub format: LogFormat,
+    pub access: Access,
+    pub is_mirror: bool,
     /// Whether the cluster mirrors an etcd that needs credentials, and has no authentication of its own.
-    pub(crate) is_closed_mirror: bool,
-    pub(crate) footprint: u64,
+    pub is_closed_mirror: bool,
+    pub footprint: u64,
     /// The size of all keys and values, as quotas count it.
-    pub(crate) size: u64,
+    pub size: u64,
     /// When the next key or lease expires.
     pub(crate) next_deadline: Option<LogTime>,
     /// A check of this state, for the log.
-    pub(crate) check: Option<Check>,
+    pub check: Option<Check>,
     /// The last position that a check has verified.
-    pub(crate) checked: Option<Position>,
+    pub checked: Option<Position>,
 }
 
 impl Summary {

@@ -18,6 +18,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Waker};
 
+use etcd_base::util::lock::lock;
 use etcd_log::{EventNumber, KeyRange};
 use etcd_projections::{Commit, TreeChange, TreeEvent, is_reserved};
 use tokio::sync::futures::OwnedNotified;
@@ -25,7 +26,6 @@ use tokio::sync::watch;
 
 use super::filter::Filter;
 use super::prefix_signal::PrefixSignal;
-use crate::base::util::lock::lock;
 
 /// The waiting watches, by prefix. Clones share them.
 #[derive(Clone, Debug)]

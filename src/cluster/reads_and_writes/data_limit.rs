@@ -21,6 +21,11 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytesize::ByteSize;
+use etcd_base::health::{Limit, LimitKind};
+use etcd_base::memory::{CHANGE_BYTES, MemoryPlan, Pool};
+use etcd_base::util::blocking::{LARGE_BYTES, busy};
+use etcd_base::util::lock::lock;
+use etcd_base::util::rate_limit::RateLimit;
 use etcd_log::{Command, LogFormat, MirrorStep, NodeId};
 use etcd_projections::{State, deletes_many, deletions};
 use futures_util::future::join_all;
@@ -28,15 +33,10 @@ use futures_util::future::join_all;
 use super::error::WriteError;
 use super::large_command::{self, BATCH_DELETIONS};
 use super::shutdown::Shutdown;
-use crate::base::health::{Limit, LimitKind};
-use crate::base::memory::{CHANGE_BYTES, MemoryPlan, Pool};
-use crate::base::util::blocking::{LARGE_BYTES, busy};
-use crate::base::util::lock::lock;
-use crate::base::util::rate_limit::RateLimit;
-use crate::cluster::consensus::Consensus;
-use crate::cluster::peers::{CallError, PeerRefusal, Peers, Request, Response};
-use crate::cluster::publishing::published::StateReader;
-use crate::cluster::publishing::summary::Summary;
+use crate::consensus::Consensus;
+use crate::peers::{CallError, PeerRefusal, Peers, Request, Response};
+use crate::publishing::published::StateReader;
+use crate::publishing::summary::Summary;
 
 /// The first log format in which all machines know the quotas of others.
 const QUOTAS: LogFormat = LogFormat(10);
@@ -67,7 +67,7 @@ pub struct Limits {
 
 impl Limits {
     /// Returns the limits of a machine with these settings, and logs them.
-    pub(crate) fn of(plan: &MemoryPlan, setting: Option<u64>, quota: Option<u64>) -> Self {
+    pub fn of(plan: &MemoryPlan, setting: Option<u64>, quota: Option<u64>) -> Self {
         let (default, memory) = (plan.share(Pool::Data), ByteSize(plan.total()));
         let footprint = setting.unwrap_or(default);
         tracing::info!("data limit: {}, with {memory} of memory", ByteSize(footprint));
@@ -95,13 +95,13 @@ impl Limits {
 
 /// The data limit of one machine, for the current state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct DataLimit {
+pub struct DataLimit {
     /// The footprint from which writes are refused.
-    pub(crate) bytes: u64,
-    pub(crate) machine: NodeId,
+    pub bytes: u64,
+    pub machine: NodeId,
     /// The footprint and its limit, or the size and its quota if more of that is used.
-    pub(crate) used: u64,
-    pub(crate) max: u64,
+    pub used: u64,
+    pub max: u64,
 }
 
 impl DataLimit {
@@ -123,7 +123,7 @@ pub struct TooLowForVote {
 
 /// The data limits of all machines, as far as this one knows them. Clones share them.
 #[derive(Clone, Debug)]
-pub(crate) struct DataLimits {
+pub struct DataLimits {
     own: Limits,
     consensus: Consensus,
     published: StateReader,
@@ -134,17 +134,17 @@ pub(crate) struct DataLimits {
 
 impl DataLimits {
     /// Begins with the limits of this machine.
-    pub(crate) fn new(own: Limits, consensus: Consensus, published: StateReader) -> Self {
+    pub fn new(own: Limits, consensus: Consensus, published: StateReader) -> Self {
         Self { own, consensus, published, others: Arc::default(), refusal_warning: Arc::default() }
     }
 
     /// Returns the limit of this machine.
-    pub(crate) fn own(&self) -> DataLimit {
+    pub fn own(&self) -> DataLimit {
         self.own.applied_to(&self.published.summary(), self.consensus.me())
     }
 
     /// Returns that limit with the setting behind it, on a machine with this memory.
-    pub(crate) fn binding(&self, plan: &MemoryPlan) -> Limit {
+    pub fn binding(&self, plan: &MemoryPlan) -> Limit {
         let DataLimit { used, max, .. } = self.own();
         let kind = if self.own.quota == Some(max) {
             LimitKind::QuotaBackendBytes
@@ -157,7 +157,7 @@ impl DataLimits {
     }
 
     /// Returns the setting behind the limit of the cluster. This machine has this memory.
-    pub(crate) fn kind_of_lowest(&self, plan: &MemoryPlan) -> LimitKind {
+    pub fn kind_of_lowest(&self, plan: &MemoryPlan) -> LimitKind {
         let state = &self.published.summary();
         let me = self.consensus.me();
         let bytes_of =
@@ -180,7 +180,7 @@ impl DataLimits {
     }
 
     /// Returns the response to another machine. Earlier versions know no quota.
-    pub(crate) fn response(&self) -> Response {
+    pub fn response(&self) -> Response {
         if self.published.format() < QUOTAS {
             return Response::DataLimit { bytes: self.own().bytes, capacity: None, quota: None };
         }
@@ -189,7 +189,7 @@ impl DataLimits {
     }
 
     /// Returns the limits of the voters.
-    pub(crate) fn all(&self) -> impl Iterator<Item = DataLimit> + use<> {
+    pub fn all(&self) -> impl Iterator<Item = DataLimit> + use<> {
         let now = self.published.summary();
         self.of_voters().map(move |(machine, limits)| limits.applied_to(&now, machine))
     }
@@ -205,7 +205,7 @@ impl DataLimits {
     }
 
     /// Returns the limit of the cluster, with the use of the machine that is fullest.
-    pub(crate) fn lowest(&self) -> DataLimit {
+    pub fn lowest(&self) -> DataLimit {
         let lower = |one: DataLimit, other: DataLimit| DataLimit {
             bytes: one.bytes.min(other.bytes),
             ..one.min(other).fuller(one.max(other))
@@ -214,7 +214,7 @@ impl DataLimits {
     }
 
     /// Returns the limit of a machine, if it is known and a vote for that machine would stop the writes that add data.
-    pub(crate) fn too_low_for_vote(&self, machine: NodeId) -> Option<TooLowForVote> {
+    pub fn too_low_for_vote(&self, machine: NodeId) -> Option<TooLowForVote> {
         let limits = if machine == self.consensus.me() {
             Some(self.own)
         } else {
@@ -254,7 +254,7 @@ impl DataLimits {
     }
 
     /// Refuses a command that does not fit into the memory beside the data, or whose changes do not.
-    pub(crate) fn admit(&self, command: &Command) -> Result<(), WriteError> {
+    pub fn admit(&self, command: &Command) -> Result<(), WriteError> {
         if command.size() > LARGE_BYTES
             && let Err(why) = large_command::check(command, self.capacity())
         {
@@ -283,18 +283,18 @@ impl DataLimits {
     }
 
     /// Returns how many changes one command may make in a state.
-    pub(crate) fn max_changes(&self, state: &State) -> usize {
+    pub fn max_changes(&self, state: &State) -> usize {
         let room = self.capacity().saturating_mul(2).saturating_sub(state.footprint());
         usize::try_from(room / CHANGE_BYTES).unwrap_or(usize::MAX).max(BATCH_DELETIONS)
     }
 
     /// Returns whether another machine is known to run a version with a limit.
-    pub(crate) fn is_reported_by(&self, machine: NodeId) -> bool {
+    pub fn is_reported_by(&self, machine: NodeId) -> bool {
         matches!(lock(&self.others).get(&machine), Some(Some(_)))
     }
 
     /// Keeps the limits of the other machines up to date, until this one shuts down.
-    pub(crate) async fn run(self, peers: Peers, mut shutdown: Shutdown) {
+    pub async fn run(self, peers: Peers, mut shutdown: Shutdown) {
         let mut timer = self.consensus.idle_timer();
         for round in 0_u64.. {
             let mut members = self.consensus.membership().nodes;

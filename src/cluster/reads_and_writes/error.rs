@@ -4,12 +4,11 @@ use std::sync::Arc;
 
 use etcd_projections::Denied;
 
-use crate::cluster::consensus::{Consensus, Role};
-use crate::cluster::peers::ProposalError;
+use crate::consensus::{Consensus, Role};
+use crate::peers::ProposalError;
 
 /// Why a valid request was not answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum Unavailable {
     /// This machine knows no leader.
     #[error("no leader")]
@@ -51,7 +50,6 @@ pub enum Unavailable {
 
 /// Why a read failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum ReadError {
     /// The client has no permission.
     #[error(transparent)]
@@ -63,7 +61,6 @@ pub enum ReadError {
 
 /// Why a write was not answered with a commit.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum WriteError {
     /// It was not proposed, and will not be.
     #[error(transparent)]

@@ -4,9 +4,8 @@
 //! flags and less memory, and must still apply whatever it proposes.
 
 use bytesize::ByteSize;
+use etcd_base::memory::{CHANGE_BYTES, COMMAND_COPIES, room_for_write};
 use etcd_log::Command;
-
-use crate::base::memory::{CHANGE_BYTES, COMMAND_COPIES, room_for_write};
 
 /// So many keys and directories can always be deleted at once. A command with more gets a batch of its own.
 pub(super) const BATCH_DELETIONS: usize = 20_000;

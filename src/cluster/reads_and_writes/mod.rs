@@ -1,23 +1,23 @@
 //! This machine's access to the replicated state: proposing commands, the read barrier, views of the
 //! keys, and their errors. It knows neither members nor the past, which both build on it.
 
-pub(crate) mod data_limit;
-pub(crate) mod error;
+pub mod data_limit;
+pub mod error;
 mod large_command;
-pub(crate) mod permit;
-pub(crate) mod precedence;
-pub(crate) mod proposed;
-pub(crate) mod proposer;
-pub(crate) mod read_barrier;
-pub(crate) mod shutdown;
-pub(crate) mod view;
+pub mod permit;
+pub mod precedence;
+pub mod proposed;
+pub mod proposer;
+pub mod read_barrier;
+pub mod shutdown;
+pub mod view;
 
 pub use error::{ReadError, Unavailable, WriteError};
 pub use shutdown::Shutdown;
 pub use view::{ReadPermit, View};
 
-pub(crate) use permit::{Permit, authored};
-pub(crate) use proposed::Proposed;
-pub(crate) use proposer::{Proposer, concerns, is_confirmed};
-pub(crate) use read_barrier::Barrier;
-pub(crate) use view::Views;
+pub use permit::{Permit, authored};
+pub use proposed::Proposed;
+pub use proposer::{Proposer, concerns, is_confirmed};
+pub use read_barrier::Barrier;
+pub use view::Views;

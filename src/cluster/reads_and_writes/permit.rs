@@ -3,12 +3,12 @@
 use etcd_log::{AuthenticatedCommand, Command, EventNumber, KeyPath, KeyRange, UserName};
 use etcd_projections::{Denied, Permission};
 
-use crate::cluster::authentication::Principal;
-use crate::cluster::publishing::published::StateReader;
+use crate::authentication::Principal;
+use crate::publishing::published::StateReader;
 
 /// A permission to continue reading.
 #[derive(Clone, Debug)]
-pub(crate) struct Permit {
+pub struct Permit {
     principal: Principal,
     /// Whether a closed mirror serves the client.
     is_trusted: bool,
@@ -19,7 +19,7 @@ pub(crate) struct Permit {
 
 impl Permit {
     /// Checks a permission against the current state.
-    pub(crate) fn of(
+    pub fn of(
         principal: &Principal,
         is_trusted: bool,
         published: &StateReader,
@@ -37,17 +37,17 @@ impl Permit {
     }
 
     /// Returns the range to which the read is limited, if the permission is for one.
-    pub(crate) fn range(&self) -> Option<&KeyRange> {
+    pub fn range(&self) -> Option<&KeyRange> {
         if let Permission::ReadRange(range) = &self.required { Some(range) } else { None }
     }
 
     /// Returns whether a key is outside that range. A reader of the directory around it must omit the key.
-    pub(crate) fn excludes(&self, key: &KeyPath) -> bool {
+    pub fn excludes(&self, key: &KeyPath) -> bool {
         self.range().is_some_and(|range| !range.holds(key))
     }
 
     /// Checks the permission again if any permission has changed.
-    pub(crate) fn check(&mut self, published: &StateReader) -> Result<(), Denied> {
+    pub fn check(&mut self, published: &StateReader) -> Result<(), Denied> {
         if published.access_changed() != self.checked_at {
             let access = published.access();
             self.principal.permit(&access, &self.required)?;
@@ -59,7 +59,7 @@ impl Permit {
 
 /// Refuses a client that is not trusted while the cluster is a closed mirror. Without authentication, it would have
 /// every permission.
-pub(crate) fn require_open(is_trusted: bool, published: &StateReader) -> Result<(), Denied> {
+pub fn require_open(is_trusted: bool, published: &StateReader) -> Result<(), Denied> {
     if !is_trusted && published.summary().is_closed_mirror {
         return Err(Denied { by: None, wanted: Permission::Read(KeyPath::root()) });
     }
@@ -67,7 +67,7 @@ pub(crate) fn require_open(is_trusted: bool, published: &StateReader) -> Result<
 }
 
 /// Adds the user to a command.
-pub(crate) fn authored(by: Option<UserName>, command: Command) -> Command {
+pub fn authored(by: Option<UserName>, command: Command) -> Command {
     match by {
         Some(user) => Command::By(AuthenticatedCommand { user, command: Box::new(command) }),
         None => command,

@@ -7,8 +7,7 @@
 //! lead, leases then stop counting down until there is space, but keys with a TTL still expire.
 
 use etcd_log::{Command, LeaseChange, Txn, TxnStep};
-
-use crate::storage::directory::disk_space::DiskSpace;
+use etcd_storage::directory::disk_space::DiskSpace;
 
 /// The precedence of a command, the lowest first. One that has any may use half of the reserve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -32,17 +31,17 @@ impl Precedence {
 }
 
 /// Returns whether a command extends a lease.
-pub(crate) fn keeps_alive(command: &Command) -> bool {
+pub fn keeps_alive(command: &Command) -> bool {
     matches!(command.inner(), Command::Lease { change: LeaseChange::KeepAlive, .. })
 }
 
 /// Returns whether the disk of a leader has space for a command.
-pub(crate) fn has_space(disk: &DiskSpace, command: &Command) -> bool {
+pub fn has_space(disk: &DiskSpace, command: &Command) -> bool {
     !disk.is_low() || (Precedence::of(command) > Precedence::None && disk.has_half_reserve())
 }
 
 /// Returns whether a command extends a lease or the TTL of a key.
-pub(crate) fn is_renewal(command: &Command) -> bool {
+pub fn is_renewal(command: &Command) -> bool {
     keeps_alive(command) || matches!(command.inner(), Command::Refresh { .. })
 }
 

@@ -6,15 +6,15 @@ use tokio::time::Instant;
 
 /// When a client's request entered the queue, and when it entered a batch.
 #[derive(Debug, Default)]
-pub(crate) struct Proposed(OnceLock<(Instant, Instant)>);
+pub struct Proposed(OnceLock<(Instant, Instant)>);
 
 impl Proposed {
     /// Notes both. If a request has several commands, the first one counts.
-    pub(crate) fn note(&self, queued: Instant, taken: Instant) {
+    pub fn note(&self, queued: Instant, taken: Instant) {
         let _known = self.0.set((queued, taken));
     }
 
-    pub(crate) fn at(&self) -> Option<(Instant, Instant)> {
+    pub fn at(&self) -> Option<(Instant, Instant)> {
         self.0.get().copied()
     }
 }

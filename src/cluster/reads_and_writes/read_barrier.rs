@@ -12,22 +12,22 @@
 
 use std::time::Duration;
 
+use etcd_base::util::task;
 use etcd_log::{LogId, NodeId, RaftIndex, Term, Vote};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 use super::error::{Unavailable, unavailable};
 use super::proposer::RETRY;
-use crate::base::util::task;
-use crate::cluster::consensus::{Consensus, Role};
-use crate::cluster::peers::{Peers, Request, Response, encode_vote};
-use crate::cluster::publishing::published::{Published, StateReader};
+use crate::consensus::{Consensus, Role};
+use crate::peers::{Peers, Request, Response, encode_vote};
+use crate::publishing::published::{Published, StateReader};
 
 /// The maximum number of waiting reads. Further ones wait for a slot.
 const QUEUE: usize = 16 << 10;
 
 /// How long a round may take on short links, without connecting. Its reads have timeouts of their own.
-pub(crate) const ROUND_TIMEOUT: Duration = Duration::from_secs(1);
+pub const ROUND_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// From this duration on, a round counts as slow, as in etcd.
 const SLOW_ROUND: Duration = Duration::from_millis(500);
@@ -38,14 +38,14 @@ type Passed = Result<Option<RaftIndex>, Unavailable>;
 /// Asks the leader in rounds, each for all requests that wait when it begins. Requests that arrive
 /// meanwhile wait for the next one.
 #[derive(Clone, Debug)]
-pub(crate) struct Rounds<T> {
+pub struct Rounds<T> {
     queue: mpsc::Sender<oneshot::Sender<Result<T, Unavailable>>>,
     consensus: Consensus,
 }
 
 impl<T: Copy + Send + 'static> Rounds<T> {
     /// Starts the task that asks the leader. Each round has to end by a timeout of its own.
-    pub(crate) fn start<R>(consensus: Consensus, round: impl Fn() -> R + Send + 'static) -> Self
+    pub fn start<R>(consensus: Consensus, round: impl Fn() -> R + Send + 'static) -> Self
     where
         R: Future<Output = Result<T, Unavailable>> + Send + 'static,
     {
@@ -64,14 +64,14 @@ impl<T: Copy + Send + 'static> Rounds<T> {
     }
 
     /// Returns the result of the next round.
-    pub(crate) async fn next(&self) -> Result<T, Unavailable> {
+    pub async fn next(&self) -> Result<T, Unavailable> {
         let (sender, result) = oneshot::channel();
         self.queue.send(sender).await.map_err(|_| Unavailable::NoLeader)?;
         result.await.unwrap_or(Err(Unavailable::NoLeader))
     }
 
     /// Returns the result of the next round that succeeds.
-    pub(crate) async fn succeed(&self, deadline: Instant) -> Result<T, Unavailable> {
+    pub async fn succeed(&self, deadline: Instant) -> Result<T, Unavailable> {
         let trying = async {
             loop {
                 match self.next().await {
@@ -87,15 +87,15 @@ impl<T: Copy + Send + 'static> Rounds<T> {
 
 /// The entrance of the barrier.
 #[derive(Clone, Debug)]
-pub(crate) struct Barrier {
-    pub(crate) rounds: Rounds<Option<RaftIndex>>,
+pub struct Barrier {
+    pub rounds: Rounds<Option<RaftIndex>>,
     consensus: Consensus,
     published: StateReader,
 }
 
 impl Barrier {
     /// Starts the barrier's task.
-    pub(crate) fn start(consensus: Consensus, peers: Peers, published: StateReader) -> Self {
+    pub fn start(consensus: Consensus, peers: Peers, published: StateReader) -> Self {
         let asked = consensus.clone();
         let round = move || round(asked.clone(), peers.clone());
         Self { rounds: Rounds::start(consensus.clone(), round), consensus, published }
@@ -103,7 +103,7 @@ impl Barrier {
 
     /// Waits until the published state contains every write that was answered before this call.
     /// Retries until `timeout` has passed.
-    pub(crate) async fn pass(&self, timeout: Duration) -> Result<(), Unavailable> {
+    pub async fn pass(&self, timeout: Duration) -> Result<(), Unavailable> {
         // An attempt takes at most two rounds, and each may have to connect. It usually succeeds at
         // once, and setting a timer would be a good part of its cost.
         let deadline = Instant::now() + timeout;
@@ -116,7 +116,7 @@ impl Barrier {
     }
 
     /// As [`Self::pass`], for a timeout that no client has set: it is longer on long links.
-    pub(crate) async fn confirm(&self, timeout: Duration) -> Result<(), Unavailable> {
+    pub async fn confirm(&self, timeout: Duration) -> Result<(), Unavailable> {
         self.pass(self.consensus.timing.for_links(timeout)).await
     }
 
@@ -126,7 +126,7 @@ impl Barrier {
     ///
     /// There may be committed entries that are not applied yet. So this is for reads of clients, and
     /// not for decisions about the group.
-    pub(crate) fn is_state_current(&self) -> bool {
+    pub fn is_state_current(&self) -> bool {
         let alone = self.consensus.leads_alone();
         alone.is_some_and(|alone| has_reached(self.published.applied(), alone))
     }

@@ -7,7 +7,7 @@ use tokio::sync::watch;
 /// Signals that the machine is shutting down.
 #[derive(Clone, Debug)]
 pub struct Shutdown {
-    pub(crate) shutdown: watch::Receiver<bool>,
+    pub shutdown: watch::Receiver<bool>,
 }
 
 impl From<watch::Receiver<bool>> for Shutdown {
@@ -29,12 +29,12 @@ impl Shutdown {
     }
 
     /// Waits for this time. Returns `false` at once if the machine shuts down.
-    pub(crate) async fn sleep(&mut self, time: Duration) -> bool {
+    pub async fn sleep(&mut self, time: Duration) -> bool {
         self.allows(tokio::time::sleep(time)).await
     }
 
     /// Waits for a timer. Returns `false` at once if the machine shuts down.
-    pub(crate) async fn allows(&mut self, timer: impl Future<Output = ()>) -> bool {
+    pub async fn allows(&mut self, timer: impl Future<Output = ()>) -> bool {
         tokio::select! {
             () = timer => true,
             () = self.begun() => false,

@@ -14,15 +14,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_base::memory::{Hold, Pool};
 use etcd_log::{LogId, LogTime};
 use etcd_projections::{KeyTree, Position, State};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout_at};
 
 use super::error::Unavailable;
-use crate::base::memory::{Hold, Pool};
-use crate::cluster::publishing::log_clock::LogClock;
-use crate::cluster::publishing::published::{Published, StateReader};
+use crate::publishing::log_clock::LogClock;
+use crate::publishing::published::{Published, StateReader};
 
 /// The maximum number of lasting views, and of responses from history.
 const MAX_LASTING: usize = 16;
@@ -52,7 +52,7 @@ pub struct ReadPermit {
 
 impl ReadPermit {
     /// Lets another response begin, and keeps the memory.
-    pub(crate) fn into_hold(self) -> Hold {
+    pub fn into_hold(self) -> Hold {
         self.hold
     }
 }
@@ -65,24 +65,24 @@ impl View {
     }
 
     /// Replaces the keys, and keeps the permit.
-    pub(crate) fn with(self, tree: KeyTree) -> Self {
+    pub fn with(self, tree: KeyTree) -> Self {
         Self { tree, ..self }
     }
 
     /// Returns the memory of the reader.
-    pub(crate) fn hold(&self) -> Hold {
+    pub fn hold(&self) -> Hold {
         self.permit.as_ref().map(|permit| permit.hold.clone()).unwrap_or_default()
     }
 
     /// Drops the keys, except for values of this size, and keeps the permit.
-    pub(crate) fn into_permit(self, value_bytes: usize) -> Option<ReadPermit> {
+    pub fn into_permit(self, value_bytes: usize) -> Option<ReadPermit> {
         self.permit.inspect(|permit| permit.hold.keep_only(value_bytes))
     }
 }
 
 /// Makes views of the published state. Clones share the permits.
 #[derive(Clone, Debug)]
-pub(crate) struct Views {
+pub struct Views {
     published: StateReader,
     clock: LogClock,
     permits: Arc<Semaphore>,
@@ -90,12 +90,12 @@ pub(crate) struct Views {
 
 impl Views {
     /// Makes the source of views with permits of its own.
-    pub(crate) fn new(published: StateReader, clock: LogClock) -> Self {
+    pub fn new(published: StateReader, clock: LogClock) -> Self {
         Self { published, clock, permits: Arc::new(Semaphore::new(MAX_LASTING)) }
     }
 
     /// Returns a brief view of a state.
-    pub(crate) fn brief(&self, published: &Published) -> View {
+    pub fn brief(&self, published: &Published) -> View {
         self.view(published, None)
     }
 
@@ -105,16 +105,12 @@ impl Views {
     /// # Errors
     ///
     /// If no permit is free within `timeout`, or no memory.
-    pub(crate) async fn lasting(&self, timeout: Duration) -> Result<View, Unavailable> {
+    pub async fn lasting(&self, timeout: Duration) -> Result<View, Unavailable> {
         self.lasting_with(Hold::BASE_BYTES as u64, timeout).await
     }
 
     /// As [`Self::lasting`], for a reader that needs this much memory.
-    pub(crate) async fn lasting_with(
-        &self,
-        bytes: u64,
-        timeout: Duration,
-    ) -> Result<View, Unavailable> {
+    pub async fn lasting_with(&self, bytes: u64, timeout: Duration) -> Result<View, Unavailable> {
         let (until, memory) = (Instant::now() + timeout, self.published.memory());
         let slot = self.slot(until);
         let reserved = async {
@@ -135,7 +131,7 @@ impl Views {
     }
 
     /// As [`Self::lasting`], for a reader that must not wait for memory, and so has an allowance.
-    pub(crate) async fn lasting_with_allowance(
+    pub async fn lasting_with_allowance(
         &self,
         allowance: u64,
         timeout: Duration,

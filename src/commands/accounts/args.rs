@@ -4,18 +4,18 @@ use std::error::Error;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use etcd_base::util::printable::Printable;
 use etcd_log::{Right, RoleName, TokenId, UserName};
 use hyper::Method;
 
 use super::{Change, role_path, user_path};
-use crate::base::util::printable::Printable;
-use crate::commands::accounts;
-use crate::commands::flags::cluster_arg::ClusterArg;
-use crate::commands::flags::key_arg::ExactArg;
-use crate::commands::flags::trust_args::{ask, first_line};
-use crate::commands::flags::values::parse_life;
-use crate::commands::shared::output::wait;
-use crate::commands::shared::{KeyName, TrustError};
+use crate::accounts;
+use crate::flags::cluster_arg::ClusterArg;
+use crate::flags::key_arg::ExactArg;
+use crate::flags::trust_args::{ask, first_line};
+use crate::flags::values::parse_life;
+use crate::shared::output::wait;
+use crate::shared::{KeyName, TrustError};
 
 /// The default target of these commands.
 const DEFAULT_TARGET: &str = "\

@@ -5,6 +5,7 @@ pub(crate) mod args;
 use std::io::{self, Write};
 
 use bytes::Bytes;
+use etcd_base::util::printable::Printable;
 use etcd_follow::{Client, Method, Request, StatusCode};
 use etcd_log::{KeyPath, KeyRange, Right, RoleName, UserName};
 use etcd_projections::{Account, RoleValue, TokenValue, UserValue, account_of};
@@ -12,14 +13,12 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use super::keys::check_write;
-use crate::base::util::printable::Printable;
-use crate::commands::shared::client::{RequestError, ask};
-use crate::commands::shared::key_name::{KeyName, warn_of_star};
-use crate::commands::shared::table;
+use crate::shared::client::{RequestError, ask};
+use crate::shared::key_name::{KeyName, warn_of_star};
+use crate::shared::table;
 
 /// The reason why a command about accounts fails.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum AccountError {
     /// The request failed.
     #[error(transparent)]
@@ -37,7 +36,7 @@ pub enum AccountError {
 
 /// A change of users, roles, tokens or authentication.
 #[derive(Clone, Debug)]
-pub struct Change {
+pub(crate) struct Change {
     /// The HTTP method.
     pub method: Method,
     /// The path after `/v1/auth`.
@@ -50,25 +49,25 @@ pub struct Change {
 
 impl Change {
     /// Creates a change without fields.
-    pub fn new(method: Method, path: String, done: String) -> Self {
+    pub(crate) fn new(method: Method, path: String, done: String) -> Self {
         Self { method, path, fields: Vec::new(), done }
     }
 
     /// Adds fields.
     #[must_use]
-    pub fn with(mut self, fields: impl IntoIterator<Item = (&'static str, String)>) -> Self {
+    pub(crate) fn with(mut self, fields: impl IntoIterator<Item = (&'static str, String)>) -> Self {
         self.fields.extend(fields);
         self
     }
 }
 
 /// Returns the path of a user, for a [`Change`].
-pub fn user_path(name: &UserName) -> String {
+pub(crate) fn user_path(name: &UserName) -> String {
     format!("/users/{}", name.escaped())
 }
 
 /// Returns the path of a role, for a [`Change`].
-pub fn role_path(name: &RoleName) -> String {
+pub(crate) fn role_path(name: &RoleName) -> String {
     format!("/roles/{}", name.escaped())
 }
 
@@ -103,7 +102,7 @@ pub(super) struct CreatedToken {
 /// # Errors
 ///
 /// If the request fails or is rejected.
-pub async fn change(
+pub(crate) async fn change(
     client: &mut Client,
     change: Change,
     out: &mut impl Write,
@@ -118,7 +117,7 @@ pub async fn change(
 /// # Errors
 ///
 /// As [`change`].
-pub async fn change_grant(
+pub(crate) async fn change_grant(
     client: &mut Client,
     grant: Change,
     name: &KeyName,
@@ -139,7 +138,7 @@ pub async fn change_grant(
 /// # Errors
 ///
 /// As [`change`].
-pub async fn add_token(
+pub(crate) async fn add_token(
     client: &mut Client,
     change: Change,
     out: &mut impl Write,
@@ -175,7 +174,10 @@ pub(super) fn parse_lines<T: DeserializeOwned>(body: &[u8]) -> Result<Vec<T>, Ac
 /// # Errors
 ///
 /// If the request fails or the output cannot be written.
-pub async fn list_users(client: &mut Client, out: &mut impl Write) -> Result<(), AccountError> {
+pub(crate) async fn list_users(
+    client: &mut Client,
+    out: &mut impl Write,
+) -> Result<(), AccountError> {
     let rows = lines(client, "users").await?.into_iter().map(|line| {
         let UserValue { has_password, roles } = line.value.parse().unwrap_or_default();
         let roles: Vec<_> = roles.iter().map(RoleName::as_str).collect();
@@ -190,7 +192,10 @@ pub async fn list_users(client: &mut Client, out: &mut impl Write) -> Result<(),
 /// # Errors
 ///
 /// As [`list_users`].
-pub async fn list_roles(client: &mut Client, out: &mut impl Write) -> Result<(), AccountError> {
+pub(crate) async fn list_roles(
+    client: &mut Client,
+    out: &mut impl Write,
+) -> Result<(), AccountError> {
     let mut rows = Vec::new();
     for line in lines(client, "roles").await? {
         let RoleValue(grants) = line.value.parse().unwrap_or_default();
@@ -242,7 +247,10 @@ fn shown(grants: &[(KeyRange, Right)]) -> Vec<(&'static str, String)> {
 /// # Errors
 ///
 /// As [`list_users`].
-pub async fn list_tokens(client: &mut Client, out: &mut impl Write) -> Result<(), AccountError> {
+pub(crate) async fn list_tokens(
+    client: &mut Client,
+    out: &mut impl Write,
+) -> Result<(), AccountError> {
     let rows = lines(client, "tokens").await?.into_iter().map(|line| {
         let of = match line.value.parse() {
             Ok(TokenValue(etcd_log::TokenOf::User(user))) => user.to_string(),

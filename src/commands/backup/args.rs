@@ -6,14 +6,14 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use etcd_base::util::text_file;
 use etcd_log::{IoError, Retain};
+use etcd_storage::backup::{BackupUrl, Identities, Recipient};
 
 use super::BackupCommandError;
-use crate::base::util::text_file;
-use crate::commands::backup;
-use crate::commands::flags::values::{parse_interval, parse_life, secret};
-use crate::commands::shared::output::{is_closed_pipe, wait};
-use crate::storage::backup::{BackupUrl, Identities, Recipient};
+use crate::backup;
+use crate::flags::values::{parse_interval, parse_life, secret};
+use crate::shared::output::{is_closed_pipe, wait};
 
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\

@@ -2,20 +2,20 @@
 
 use std::io::Write;
 
+use etcd_base::util::error_chain::ErrorChain;
 use etcd_log::Index;
 use etcd_projections::State;
+use etcd_storage::backup::{
+    BackupError, BackupUrl, Cleaning, Identities, Relation, Series, StoredSeries,
+};
+use etcd_storage::erasure_pass::Pace;
 
 use super::found::Found;
 use super::histories::History;
 use super::replay::Replay;
 use super::{BackupCommandError, private_dir};
-use crate::base::util::error_chain::ErrorChain;
-use crate::commands::log::ToolError;
-use crate::commands::shared::scratch_dir::{is_interrupted, wait_if_interrupted};
-use crate::storage::backup::{
-    BackupError, BackupUrl, Cleaning, Identities, Relation, Series, StoredSeries,
-};
-use crate::storage::erasure_pass::Pace;
+use crate::log::ToolError;
+use crate::shared::scratch_dir::{is_interrupted, wait_if_interrupted};
 
 /// The state that knows of all erasures, and its series.
 struct Newest {

@@ -6,14 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytesize::ByteSize;
+use etcd_base::util::rate_limit::RateLimit;
 use etcd_log::Index;
-
-use super::BackupCommandError;
-use crate::base::util::rate_limit::RateLimit;
-use crate::commands::log::ToolError;
-use crate::storage::backup::{
+use etcd_storage::backup::{
     BackupError, BackupStore, BackupUrl, Identities, Listing, Series, StoredSeries,
 };
+
+use super::BackupCommandError;
+use crate::log::ToolError;
 
 /// How often a series that keeps changing is read.
 const MAX_ATTEMPTS: usize = 3;
@@ -24,10 +24,10 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 /// A series that has files.
 #[derive(Clone)]
 pub(crate) struct Found {
-    pub(crate) cluster: String,
-    pub(crate) machine: String,
+    pub cluster: String,
+    pub machine: String,
     pub(crate) series: StoredSeries,
-    pub(crate) listing: Listing,
+    pub listing: Listing,
     /// The command after which it should have every state, if that is recorded.
     pub(crate) expected_reach: Option<Index>,
 }

@@ -6,23 +6,23 @@
 use std::cmp::Reverse;
 
 use etcd_log::Index;
+use etcd_storage::backup::{BackupError, Mark, Series};
 
 use super::found::Found;
-use crate::storage::backup::{BackupError, Mark, Series};
 
 /// Series of which each is a prefix of the first, as far as that can be told.
 pub(crate) struct History {
     /// The longest first. Among equals, the one that begins first.
     pub(crate) series: Vec<Found>,
     /// The last command that can be read in them.
-    pub(crate) end: Option<End>,
+    pub end: Option<End>,
 }
 
 /// The last command that can be read in a series.
 #[derive(Clone, Copy)]
 pub(crate) struct End {
-    pub(crate) index: Index,
-    pub(crate) mark: Mark,
+    pub index: Index,
+    pub mark: Mark,
 }
 
 impl History {

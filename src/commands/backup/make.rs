@@ -6,23 +6,23 @@ use std::path::Path;
 use std::time::Duration;
 
 use etcd_follow::{Method, Request};
+use etcd_storage::backup::{BackupSource, BackupStatus, BackupTask, BackupUrl, Recipient};
+use etcd_storage::checkpoint::CheckpointStore;
+use etcd_storage::directory::data_dir::{DataDir, identity_of};
 
 use super::{BackupCommandError, private_dir};
-use crate::commands::accounts::ask_for;
-use crate::commands::log::{Opened, ToolError};
-use crate::commands::shared::client::admin_client;
-use crate::commands::shared::scratch_dir::ScratchDir;
-use crate::commands::shared::starting;
-use crate::storage::backup::{BackupSource, BackupStatus, BackupTask, BackupUrl, Recipient};
-use crate::storage::checkpoint::CheckpointStore;
-use crate::storage::directory::data_dir::{DataDir, identity_of};
+use crate::accounts::ask_for;
+use crate::log::{Opened, ToolError};
+use crate::shared::client::admin_client;
+use crate::shared::scratch_dir::ScratchDir;
+use crate::shared::starting;
 
 /// Backs up the log of a machine, running or stopped.
 ///
 /// # Errors
 ///
 /// If there is no machine, its log cannot be read, or the destination fails.
-pub async fn back_up(
+pub(crate) async fn back_up(
     dir: &Path,
     to: &BackupUrl,
     recipient: Option<Recipient>,

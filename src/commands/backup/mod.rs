@@ -14,25 +14,24 @@ use std::time::SystemTime;
 
 use bytesize::ByteSize;
 use chrono::{DateTime, SecondsFormat, Utc};
+use etcd_storage::backup::{BackupError, BackupUrl, Identities};
+use etcd_storage::directory::data_dir::DataDirError;
 
 use super::accounts::AccountError;
 use super::log::ToolError;
-use crate::commands::shared::scratch_dir::ScratchDir;
-use crate::commands::shared::starting::NotRunning;
-use crate::commands::shared::table;
-use crate::storage::backup::{BackupError, BackupUrl, Identities};
-use crate::storage::directory::data_dir::DataDirError;
+use crate::shared::scratch_dir::ScratchDir;
+use crate::shared::starting::NotRunning;
+use crate::shared::table;
 
 pub use erase::erase_all;
 pub(super) use found::{Found, is_damage};
 pub(super) use histories::History;
-pub use make::back_up;
+pub(crate) use make::back_up;
 pub(super) use replay::{IntactPart, Replay};
-pub use verify::verify_all;
+pub(crate) use verify::verify_all;
 
 /// The reason why a backup command fails.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum BackupCommandError {
     /// The log cannot be read, or the destination fails.
     #[error(transparent)]
@@ -77,7 +76,7 @@ pub enum BackupCommandError {
 /// # Errors
 ///
 /// If there are none, or they cannot be read.
-pub fn list(from: &BackupUrl, out: &mut dyn Write) -> Result<(), BackupCommandError> {
+pub(crate) fn list(from: &BackupUrl, out: &mut dyn Write) -> Result<(), BackupCommandError> {
     let all = Found::all(from, &Identities::default(), &env::temp_dir())?;
     let rows = all.into_iter().map(|Found { cluster, machine, listing, .. }| {
         let last = listing.last();

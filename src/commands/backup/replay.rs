@@ -2,31 +2,31 @@
 
 use std::cmp::Ordering;
 
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_base::util::point_in_time::{Bound, Fixed, PointInTime};
 use etcd_log::{Index, LogId, Membership, Payload};
 use etcd_projections::State;
+use etcd_storage::backup::{BackupError, Base, Parts, Run, StoredSeries};
+use etcd_storage::checkpoint::{Checkpoint, CheckpointStore};
 
 use super::found::{Found, is_damage};
-use crate::base::util::error_chain::ErrorChain;
-use crate::base::util::point_in_time::{Bound, Fixed, PointInTime};
-use crate::commands::log::{Read, ToolError, Walk, bound_of};
-use crate::storage::backup::{BackupError, Base, Parts, Run, StoredSeries};
-use crate::storage::checkpoint::{Checkpoint, CheckpointStore};
+use crate::log::{Read, ToolError, Walk, bound_of};
 
 /// A replay in progress.
 pub(crate) struct Replay {
     pub(crate) walk: Walk,
     /// The last entry that was applied.
-    pub(crate) applied: Option<LogId>,
+    pub applied: Option<LogId>,
     /// What was applied of it, unless it is in the base.
-    pub(crate) payload: Option<Payload>,
+    pub payload: Option<Payload>,
     membership: (Option<LogId>, Membership),
 }
 
 /// As much of a series as can be replayed.
 pub(crate) struct IntactPart {
-    pub(crate) state: State,
+    pub state: State,
     /// The last command that was applied without a fault.
-    pub(crate) last: Index,
+    pub last: Index,
     /// Why that is not the last one of the series.
     pub(crate) damage: Option<ToolError>,
 }

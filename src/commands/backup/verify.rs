@@ -2,23 +2,23 @@
 
 use std::io::Write;
 
+use etcd_base::util::error_chain::ErrorChain;
 use etcd_log::RaftIndex;
+use etcd_storage::backup::{BackupError, BackupUrl, Base, Identities, Run};
+use etcd_storage::checkpoint::CheckpointFile;
 
 use super::found::{Found, is_damage};
 use super::replay::{Replay, lacks_start, read_base};
 use super::{BackupCommandError, private_dir};
-use crate::base::util::error_chain::ErrorChain;
-use crate::commands::log::{CheckpointCount, ToolError, Verification, compare_checkpoint};
-use crate::commands::shared::scratch_dir::wait_if_interrupted;
-use crate::storage::backup::{BackupError, BackupUrl, Base, Identities, Run};
-use crate::storage::checkpoint::CheckpointFile;
+use crate::log::{CheckpointCount, ToolError, Verification, compare_checkpoint};
+use crate::shared::scratch_dir::wait_if_interrupted;
 
 /// Verifies all backups at a URL. It has one of their files at a time.
 ///
 /// # Errors
 ///
 /// If a backup is damaged, or cannot be read. The others are verified too.
-pub fn verify_all(
+pub(crate) fn verify_all(
     from: &BackupUrl,
     identities: &Identities,
     out: &mut dyn Write,

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use etcd_base::util::path_encoding::ENCODED;
 use etcd_follow::{Method, Request, Response};
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use memchr::memmem;
@@ -23,7 +24,6 @@ use serde_json::{Value, json};
 use super::mark::{MARK_BYTES, Mark};
 use super::plan::{Api, Plan};
 use super::random::Random;
-use crate::base::util::path_encoding::ENCODED;
 
 /// The timeout for a response. It is longer than that of a machine, whose own error arrives then.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -221,7 +221,7 @@ mod tests {
     use etcd_log::KeyPath;
 
     use super::*;
-    use crate::commands::bench::Workload;
+    use crate::bench::Workload;
 
     fn plan(api: Api) -> Plan {
         Plan {

@@ -11,10 +11,10 @@ use clap::{Args, Subcommand, ValueEnum, value_parser};
 use etcd_log::KeyPath;
 
 use super::{Api, Format, Look, Plan, Workload};
-use crate::commands::bench;
-use crate::commands::flags::cluster_arg::ClusterArg;
-use crate::commands::flags::values::{parse_key, parse_limit, parse_size, parse_timeout};
-use crate::commands::keys::args::{run, style};
+use crate::bench;
+use crate::flags::cluster_arg::ClusterArg;
+use crate::flags::values::{parse_key, parse_limit, parse_size, parse_timeout};
+use crate::keys::args::{run, style};
 
 /// Examples, and how to read the results.
 pub(crate) const HELP: &str = "\

@@ -31,9 +31,9 @@ const EIGHTHS: [char; 8] = [' ', '▏', '▎', '▍', '▌', '▋', '▊', '▉'
 
 /// How text is shown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Look {
+pub(crate) struct Look {
     /// Whether to use colours.
-    pub colour: bool,
+    pub(crate) colour: bool,
     /// Whether to draw bars with block characters, as terminals can show them.
     pub blocks: bool,
 }

@@ -8,8 +8,8 @@ use etcd_follow::{Client, ClientError, Response};
 use super::api::{self, CONDITION_FAILED, LOCK, Operation, Requests};
 use super::counters::Fault;
 use super::plan::{Api, Plan, Workload};
-use crate::commands::keys::KeyError;
-use crate::commands::shared::sentence::sentence;
+use crate::keys::KeyError;
+use crate::shared::sentence::sentence;
 
 /// How much longer than the run the lease of locks in etcd 3 lives, in seconds.
 const LEASE_SPARE: u64 = 60;

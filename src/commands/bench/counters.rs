@@ -5,13 +5,13 @@ use std::error::Error as _;
 use std::fmt;
 use std::time::Duration;
 
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_base::util::printable::Printable;
 use etcd_follow::Response;
 
 use super::histogram::Histogram;
-use crate::base::util::error_chain::ErrorChain;
-use crate::base::util::printable::Printable;
-use crate::commands::keys::KeyError;
-use crate::commands::shared::sentence::sentence;
+use crate::keys::KeyError;
+use crate::shared::sentence::sentence;
 
 /// What is measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -12,7 +12,7 @@ use super::plan::Plan;
 use super::progress::Progress;
 use super::worker::Worker;
 use super::workers::Workers;
-use crate::commands::keys::KeyError;
+use crate::keys::KeyError;
 
 /// The maximum number of connections. More do not make it faster.
 const MAX_WORKERS: usize = 64;

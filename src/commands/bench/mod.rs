@@ -34,7 +34,7 @@ mod watch;
 mod worker;
 mod workers;
 
-pub use chart::Look;
-pub use plan::{Api, Plan, Workload};
-pub use report::Format;
-pub use run::run;
+pub(crate) use chart::Look;
+pub(crate) use plan::{Api, Plan, Workload};
+pub(crate) use report::Format;
+pub(crate) use run::run;

@@ -7,7 +7,7 @@ use etcd_log::KeyPath;
 
 /// The HTTP API of the machines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Api {
+pub(crate) enum Api {
     /// The API of this program.
     V1,
     /// The API of etcd 2.
@@ -18,7 +18,7 @@ pub enum Api {
 
 /// What the clients do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Workload {
+pub(crate) enum Workload {
     /// They write random keys.
     Put,
     /// They read random keys.
@@ -39,7 +39,7 @@ pub enum Workload {
 
 /// The settings of a run.
 #[derive(Clone, Debug)]
-pub struct Plan {
+pub(crate) struct Plan {
     /// What the clients do.
     pub workload: Workload,
     /// The API of the machines.
@@ -61,11 +61,11 @@ pub struct Plan {
     /// The length of a value.
     pub value_bytes: usize,
     /// Whether a machine may serve reads from its own state.
-    pub is_stale: bool,
+    pub(crate) is_stale: bool,
     /// Whether to use the keys of an earlier run.
-    pub has_keys: bool,
+    pub(crate) has_keys: bool,
     /// Whether to remove the keys afterwards.
-    pub cleans: bool,
+    pub(crate) cleans: bool,
     /// A random number, so that the locks of several runs have different owners.
     pub id: u32,
 }

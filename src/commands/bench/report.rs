@@ -11,8 +11,8 @@ use serde::Serialize;
 use super::chart::{Look, millis, steps, write_chart};
 use super::counters::{Counters, FaultCount, FaultKind, Measure};
 use super::plan::{Plan, Workload};
-use crate::commands::keys::KeyError;
-use crate::commands::shared::sentence::sentence;
+use crate::keys::KeyError;
+use crate::shared::sentence::sentence;
 
 /// The titles of the table.
 const COLUMNS: &str =
@@ -20,7 +20,7 @@ const COLUMNS: &str =
 
 /// The format of the results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Format {
+pub(crate) enum Format {
     /// Text for people.
     Text(Look),
     /// One JSON object.

@@ -18,7 +18,7 @@ use super::random_keys::use_random_keys;
 use super::report::{Format, Report, per_second};
 use super::watch::{Events, watch, write};
 use super::workers::Workers;
-use crate::commands::keys::KeyError;
+use crate::keys::KeyError;
 
 /// The measures of requests, without the events and the attempts that follow from them.
 const REQUESTS: [Measure; 3] = [Measure::Read, Measure::Write, Measure::Lock];
@@ -30,7 +30,7 @@ const REQUESTS: [Measure; 3] = [Measure::Read, Measure::Write, Measure::Lock];
 ///
 /// If no machine can be reached, at the beginning or at the end; if no request succeeds; if another
 /// client holds the lock; or if the output cannot be written.
-pub async fn run(plan: Plan, format: Format, out: &mut dyn Write) -> Result<(), KeyError> {
+pub(crate) async fn run(plan: Plan, format: Format, out: &mut dyn Write) -> Result<(), KeyError> {
     // If this fails, connections do, and the report says why.
     let _raised = rlimit::increase_nofile_limit(u64::MAX);
     let plan = Arc::new(plan);

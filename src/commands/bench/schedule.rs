@@ -3,10 +3,9 @@
 use std::io;
 use std::time::Duration;
 
+use etcd_base::util::os::Timer;
 use tokio::sync::watch;
 use tokio::time::Instant;
-
-use crate::base::util::os::Timer;
 
 /// The maximum number of different latencies of requests that were not sent. With more, a run with
 /// a rate that is far too high would take long to end.

@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use etcd_base::util::lock::lock;
 use etcd_follow::{Client, Lines};
 use tokio::sync::Barrier;
 use tokio::time::{Instant, sleep};
@@ -11,7 +12,6 @@ use super::api::{self, CONDITION_FAILED, Operation, Requests};
 use super::counters::{Counters, Fault, FaultKind, Measure};
 use super::plan::{Api, Plan};
 use super::schedule::{Schedule, Stop};
-use crate::base::util::lock::lock;
 
 /// The pause after a failure of a machine.
 const PAUSE: Duration = Duration::from_millis(100);

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread;
 use std::time::Duration;
 
+use etcd_base::util::lock::lock;
 use tokio::runtime::Builder;
 use tokio::signal::ctrl_c;
 use tokio::sync::{Barrier, mpsc, watch};
@@ -16,8 +17,7 @@ use super::counters::Counters;
 use super::plan::Plan;
 use super::schedule::Stop;
 use super::worker::{Worker, WorkerContext};
-use crate::base::util::lock::lock;
-use crate::commands::keys::KeyError;
+use crate::keys::KeyError;
 
 /// The interval between reports.
 const TICK: Duration = Duration::from_millis(200);

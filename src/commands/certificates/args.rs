@@ -6,12 +6,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use etcd_base::tls::CertFolder;
 
 use super::{CertificateError, Holder};
-use crate::base::tls::CertFolder;
-use crate::commands::certificates;
-use crate::commands::flags::values::{parse_name, parse_own_host};
-use crate::commands::shared::output::is_closed_pipe;
+use crate::certificates;
+use crate::flags::values::{parse_name, parse_own_host};
+use crate::shared::output::is_closed_pipe;
 
 #[derive(Debug, Subcommand)]
 #[command(after_help = "Set up TLS for a machine and a client:\n  \

@@ -6,13 +6,12 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
-use crate::base::tls::issuing::{CertificateAuthority, IssueError};
-use crate::base::tls::{CertError, CertFolder, written};
+use etcd_base::tls::issuing::{CertificateAuthority, IssueError};
+use etcd_base::tls::{CertError, CertFolder, written};
 
 /// The reason why a certificate command fails.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum CertificateError {
+pub(crate) enum CertificateError {
     /// The certificate exists already.
     #[error("{0}; use --renew to replace it")]
     Exists(CertError),
@@ -32,7 +31,7 @@ pub enum CertificateError {
 
 /// The holder of a certificate.
 #[derive(Clone, Debug)]
-pub enum Holder {
+pub(crate) enum Holder {
     /// A machine.
     Machine {
         /// The machine's name.
@@ -52,7 +51,7 @@ pub enum Holder {
 /// # Errors
 ///
 /// If there is one already, or it cannot be written.
-pub fn init(folder: &CertFolder, out: &mut dyn Write) -> Result<(), CertificateError> {
+pub(crate) fn init(folder: &CertFolder, out: &mut dyn Write) -> Result<(), CertificateError> {
     folder.create_authority().map_err(CertificateError::Folder)?;
     let (certificate, key) = folder.authority_paths();
     writeln!(out, "{}  CA certificate: machines and clients need it", certificate.display())?;
@@ -65,7 +64,7 @@ pub fn init(folder: &CertFolder, out: &mut dyn Write) -> Result<(), CertificateE
 /// # Errors
 ///
 /// If there is no CA, or one of the files exists and `renew` is not set.
-pub fn issue(
+pub(crate) fn issue(
     folder: &CertFolder,
     holder: &Holder,
     life: Duration,
@@ -91,7 +90,7 @@ pub fn issue(
 /// # Errors
 ///
 /// If there is no CA, or no such certificate.
-pub fn revoke(
+pub(crate) fn revoke(
     folder: &CertFolder,
     name: &str,
     out: &mut dyn Write,

@@ -5,14 +5,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Seek};
 
+use etcd_base::v3_messages::RangePermission;
 use etcd_log::{KeyRange, Right, UserName};
+use etcd_machine::etcd_client::{CallError, Endpoint};
+use etcd_storage::etcd_files::snapshot::SnapshotReader;
 
 use super::report::Level::Difference;
 use super::report::{Fact, Report, Subject, shown};
-use crate::base::v3_messages::RangePermission;
-use crate::commands::restore::take_over::accounts_of;
-use crate::machine::etcd_client::{CallError, Endpoint};
-use crate::storage::etcd_files::snapshot::SnapshotReader;
+use crate::restore::take_over::accounts_of;
 
 /// Users or roles by their names, each with what it was granted, in words.
 type Grants = BTreeMap<Vec<u8>, BTreeSet<String>>;

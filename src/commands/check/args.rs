@@ -7,21 +7,21 @@ use std::path::{PathBuf, absolute};
 use clap::builder::Resettable;
 use clap::error::ErrorKind;
 use clap::{ArgGroup, Args, FromArgMatches as _};
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_machine::etcd_client::{Connection, Login};
+use etcd_server::process::Options;
 
 use super::connect::anchor_sockets;
 use super::{Check, Invocation, Level, Process, Report, Subject};
-use crate::base::util::error_chain::ErrorChain;
-use crate::commands::flags::environment;
-use crate::commands::flags::home_dir::PathResolver;
-use crate::commands::flags::trust_args::{CONNECTION, TrustArgs, first_line, may_have_password};
-use crate::commands::keys::CommandStatus;
-use crate::commands::serve::ServeArgs;
-use crate::commands::serve::settings::{MergedSettings, merge};
-use crate::commands::serve::tls_args::current_flag;
-use crate::commands::shared::TrustError;
-use crate::commands::shared::output::wait;
-use crate::machine::etcd_client::{Connection, Login};
-use crate::server::process::Options;
+use crate::flags::environment;
+use crate::flags::home_dir::PathResolver;
+use crate::flags::trust_args::{CONNECTION, TrustArgs, first_line, may_have_password};
+use crate::keys::CommandStatus;
+use crate::serve::ServeArgs;
+use crate::serve::settings::{MergedSettings, merge};
+use crate::serve::tls_args::current_flag;
+use crate::shared::TrustError;
+use crate::shared::output::wait;
 
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("what").required(true).multiple(true))]

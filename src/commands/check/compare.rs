@@ -8,15 +8,15 @@ use std::io;
 use std::path::Path;
 
 use etcd_log::Ttl;
+use etcd_machine::etcd_client::{CallError, Endpoint};
+use etcd_storage::etcd_files::snapshot::KeyRecord;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::accounts::Accounts;
 use super::report::Level::{Difference, Warning};
 use super::report::{Fact, Report, Subject, shown};
-use crate::commands::restore::take_over;
-use crate::machine::etcd_client::{CallError, Endpoint};
-use crate::storage::etcd_files::snapshot::KeyRecord;
+use crate::restore::take_over;
 
 /// So many leases are asked for at once.
 const CONCURRENT_CALLS: usize = 32;

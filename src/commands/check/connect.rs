@@ -7,13 +7,14 @@ use std::io;
 use std::net::Ipv4Addr;
 use std::path::{PathBuf, absolute};
 
+use etcd_base::tls::{ClientTls, HAS_AWS_LC, TlsFileError, objection_to_client};
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_base::v3_messages::Member;
+use etcd_machine::etcd_client::{CallError, Connection, Endpoint, code, socket_of};
+use etcd_server::api::{ETCD_PORT, ListenAddress};
+use etcd_server::process::Options;
+
 use super::report::{Fact, Level, Report, Subject};
-use crate::base::tls::{ClientTls, TlsFileError, objection_to_client};
-use crate::base::util::error_chain::ErrorChain;
-use crate::base::v3_messages::Member;
-use crate::machine::etcd_client::{CallError, Connection, Endpoint, code, socket_of};
-use crate::server::api::{ETCD_PORT, ListenAddress};
-use crate::server::process::Options;
 
 /// The certificate that etcd makes for `--auto-tls`, in its data directory.
 const AUTO_CERTIFICATE: &str = "fixtures/client/cert.pem";
@@ -61,7 +62,7 @@ pub(super) async fn open(
     if failures.is_empty() {
         failures.push("the settings name no usable endpoint".to_owned());
     }
-    let remedy = if options.is_some_and(|it| it.tls.auto) && !cfg!(feature = "aws-lc-rs") {
+    let remedy = if options.is_some_and(|it| it.tls.auto) && !HAS_AWS_LC {
         "with --auto-tls, the member has a key of P-521, which needs a build with --features aws-lc-rs"
     } else {
         "name a running member that has a vote with -u, and for TLS, --ca-file, --cert-file and --key-file"

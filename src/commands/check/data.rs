@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::iter::successors;
 
 use etcd_log::{KeyPath, Txn};
+use etcd_machine::etcd_client::{CallError, Endpoint};
 use etcd_projections::is_reserved;
+use etcd_storage::etcd_files::names::{AccountKind, check_name};
 
 use super::report::Level::{Obstacle, Warning};
 use super::report::Subject::{Accounts, Keys, Leases, Members};
 use super::report::{Fact, Report, shown};
-use crate::commands::restore::take_over::{lease_footprint, try_keys};
-use crate::machine::etcd_client::{CallError, Endpoint};
-use crate::storage::etcd_files::names::{AccountKind, check_name};
+use crate::restore::take_over::{lease_footprint, try_keys};
 
 /// A range that has all keys of the system.
 const SYSTEM_KEYS: (&[u8], &[u8]) = (b"/_etcd", b"/_etcd0");

@@ -5,16 +5,17 @@ use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
+use etcd_base::tls::{TlsFileError, objection_to_client};
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_base::util::files::paths_in;
+use etcd_base::v3_messages::Member;
+use etcd_server::process::{Options, client_tls, peer_tls};
+use etcd_storage::directory::data_dir::identity_of;
+
 use super::report::Level::{Obstacle, Unchecked, Warning};
 use super::report::Subject::{Certificates, Directory, Members};
 use super::report::{Fact, Report};
 use super::source::{DATABASE, Process};
-use crate::base::tls::{TlsFileError, objection_to_client};
-use crate::base::util::error_chain::ErrorChain;
-use crate::base::util::files::paths_in;
-use crate::base::v3_messages::Member;
-use crate::server::process::{Options, client_tls, peer_tls};
-use crate::storage::directory::data_dir::identity_of;
 
 /// Loads the certificates as a start does, and verifies those of clients as their port would. A member that
 /// `is_alone` needs no valid one for peers.

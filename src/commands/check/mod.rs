@@ -26,8 +26,9 @@ mod variables;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::machine::etcd_client::Connection;
-use crate::server::process::Options;
+use etcd_machine::etcd_client::Connection;
+use etcd_server::process::Options;
+
 use compare::Expected;
 use connect::report_failure;
 use report::Fact;
@@ -43,10 +44,10 @@ pub(crate) struct InvalidSnapshot(PathBuf, #[source] io::Error);
 /// A member of a cluster, and how to reach it.
 pub(crate) struct Check {
     /// What this store makes of its settings, without those that it refuses.
-    pub(crate) options: Option<Options>,
+    pub options: Option<Options>,
     /// Whether they have its addresses and certificates for clients.
     pub(crate) has_client_port: bool,
-    pub(crate) process: Option<Process>,
+    pub process: Option<Process>,
     pub(crate) connection: Connection,
 }
 

@@ -6,14 +6,13 @@ use std::io::{self, Write};
 use std::sync::{Arc, Mutex};
 
 use bytesize::ByteSize;
+use etcd_base::util::lock::lock;
+use etcd_base::util::printable::Printable;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 use tracing::field::Field;
 use tracing::{Event, Subscriber};
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt as _};
-
-use crate::base::util::lock::lock;
-use crate::base::util::printable::Printable;
 
 /// So many findings of one level and subject are listed. The rest is counted.
 const MAX_LISTED: usize = 100;

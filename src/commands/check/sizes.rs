@@ -4,18 +4,18 @@ use std::fs;
 use std::path::Path;
 
 use bytesize::ByteSize;
+use etcd_base::health::Usage;
+use etcd_base::memory::{Memory, MemoryPlan, limit_of_process};
+use etcd_base::util::files::paths_in;
+use etcd_cluster::reads_and_writes::data_limit::Limits;
+use etcd_server::process::Options;
+use etcd_storage::directory::file_system::measure_file_system;
 
 use super::data::DataSize;
 use super::report::Level::{Obstacle, Unchecked, Warning};
 use super::report::Subject::Sizes;
 use super::report::{Fact, Report};
 use super::source::Process;
-use crate::base::health::Usage;
-use crate::base::memory::{Memory, MemoryPlan, limit_of_process};
-use crate::base::util::files::paths_in;
-use crate::cluster::reads_and_writes::data_limit::Limits;
-use crate::server::process::Options;
-use crate::storage::directory::file_system::measure_file_system;
 
 /// The volume that `docs/operate/disk.md` asks for, without history: so many times the data, and so many bytes.
 const DISK_FACTOR: u64 = 6;

@@ -6,9 +6,10 @@ use std::io;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
+use etcd_base::util::files::paths_in;
+use etcd_base::util::text_file;
+
 use super::variables;
-use crate::base::util::files::paths_in;
-use crate::base::util::text_file;
 
 /// The database of etcd, in its data directory.
 pub(super) const DATABASE: &str = "member/snap/db";
@@ -36,8 +37,8 @@ pub(crate) enum SourceError {
 #[derive(Debug)]
 pub(crate) struct Invocation {
     /// The command line, with the program.
-    pub(crate) line: Vec<OsString>,
-    pub(crate) environment: Vec<(OsString, OsString)>,
+    pub line: Vec<OsString>,
+    pub environment: Vec<(OsString, OsString)>,
 }
 
 impl Invocation {

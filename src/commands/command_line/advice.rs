@@ -15,15 +15,14 @@
 use std::io;
 use std::path::Path;
 
+use etcd_base::health::remedy::REPLACE;
+use etcd_cluster::members::taken_name;
 use etcd_log::LogError;
-
-use crate::base::health::remedy::REPLACE;
-use crate::cluster::members::taken_name;
-use crate::machine::join::JoinRefused;
-use crate::server::process::ServeError;
-use crate::storage::checkpoint::CheckpointError;
-use crate::storage::directory::data_dir::DataDirError;
-use crate::storage::directory::recovery::RecoveryError;
+use etcd_machine::join::JoinRefused;
+use etcd_server::process::ServeError;
+use etcd_storage::checkpoint::CheckpointError;
+use etcd_storage::directory::data_dir::DataDirError;
+use etcd_storage::directory::recovery::RecoveryError;
 
 /// How to keep the data of an etcd 3.
 const TAKE_OVER: &str = "; to keep its keys, run etcdctl snapshot save on the previous cluster, stop it, move this directory away, run etcd restore SNAPSHOT -d DIR --name NAME --initial-cluster MEMBERS on each member, and start again";

@@ -179,7 +179,7 @@ mod tests {
     use clap::CommandFactory as _;
 
     use super::*;
-    use crate::commands::command_line::Cli;
+    use crate::command_line::Cli;
 
     #[test]
     fn every_command_is_in_one_group() {

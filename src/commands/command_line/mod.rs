@@ -15,50 +15,51 @@ use std::ffi::OsString;
 
 use clap::error::ErrorKind;
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use etcd_base::util::error_chain;
+use etcd_base::util::printable::Printable;
 use etcd_log::LogError;
 
-use crate::base::util::error_chain;
-use crate::base::util::printable::Printable;
-use crate::commands::accounts::args::{AuthCommand, RoleCommand, TokenCommand, UserCommand};
-use crate::commands::backup::args::BackupCommand;
-use crate::commands::bench::args::BenchCommand;
-use crate::commands::certificates::args::CertCommand;
-use crate::commands::check::args::CheckArgs;
-use crate::commands::erase::args::{EraseArgs, RetainArgs};
-pub use crate::commands::etcdctl::foreign_commands::{FOREIGN_COMMANDS, ForeignCommand};
-use crate::commands::etcdctl::{self, foreign_commands, foreign_flags};
-use crate::commands::flags::home_dir::PathResolver;
-use crate::commands::flags::{connection, environment, when};
-use crate::commands::import::ImportError;
-use crate::commands::import::args::ImportArgs;
-use crate::commands::joining::args::{CaCommand, JoinTokenArgs};
-use crate::commands::keys::args::KeyCommand;
-use crate::commands::keys::{CommandStatus, KeyError};
-use crate::commands::log::ToolError;
-use crate::commands::log::args::{LogCommand, log_arg};
-use crate::commands::machines::args::MachineCommand;
-use crate::commands::mirror::args::MirrorCommand;
-use crate::commands::pages::PagesCommand;
-use crate::commands::quotas::args::QuotaCommand;
-use crate::commands::recover::args::RecoverArgs;
-use crate::commands::restore::args::RestoreArgs;
-use crate::commands::serve::ServeArgs;
-use crate::commands::serve::at_start::AT_START;
-use crate::commands::serve::etcd_settings::Contradiction;
-use crate::commands::serve::settings::{MergedSettings, SettingError, is_tool, merge};
-use crate::commands::serve::tls_args::current_flag;
-use crate::commands::shared::TrustError;
-use crate::commands::shared::advised::Advised;
-use crate::commands::shared::output::start_logging;
-use crate::commands::snapshot::args::SnapshotArgs;
-use crate::commands::status::Unhealthy;
-use crate::commands::status::args::StatusArgs;
-use crate::commands::top::args::TopArgs;
-use crate::commands::{bench, top};
-use crate::server::process::{self, ServeError};
-use crate::storage::checkpoint::CheckpointError;
-use crate::storage::directory::data_dir::DataDirError;
-use crate::storage::directory::recovery::RecoveryError;
+use crate::accounts::args::{AuthCommand, RoleCommand, TokenCommand, UserCommand};
+use crate::backup::args::BackupCommand;
+use crate::bench::args::BenchCommand;
+use crate::certificates::args::CertCommand;
+use crate::check::args::CheckArgs;
+use crate::erase::args::{EraseArgs, RetainArgs};
+pub use crate::etcdctl::foreign_commands::FOREIGN_COMMANDS;
+use etcd_server::process::{self, ServeError};
+use etcd_storage::checkpoint::CheckpointError;
+use etcd_storage::directory::data_dir::DataDirError;
+use etcd_storage::directory::recovery::RecoveryError;
+
+use crate::etcdctl::{self, foreign_commands, foreign_flags};
+use crate::flags::home_dir::PathResolver;
+use crate::flags::{connection, environment, when};
+use crate::import::ImportError;
+use crate::import::args::ImportArgs;
+use crate::joining::args::{CaCommand, JoinTokenArgs};
+use crate::keys::args::KeyCommand;
+use crate::keys::{CommandStatus, KeyError};
+use crate::log::ToolError;
+use crate::log::args::{LogCommand, log_arg};
+use crate::machines::args::MachineCommand;
+use crate::mirror::args::MirrorCommand;
+use crate::pages::PagesCommand;
+use crate::quotas::args::QuotaCommand;
+use crate::recover::args::RecoverArgs;
+use crate::restore::args::RestoreArgs;
+use crate::serve::ServeArgs;
+use crate::serve::at_start::AT_START;
+use crate::serve::etcd_settings::Contradiction;
+use crate::serve::settings::{MergedSettings, SettingError, is_tool, merge};
+use crate::serve::tls_args::current_flag;
+use crate::shared::TrustError;
+use crate::shared::advised::Advised;
+use crate::shared::output::start_logging;
+use crate::snapshot::args::SnapshotArgs;
+use crate::status::Unhealthy;
+use crate::status::args::StatusArgs;
+use crate::top::args::TopArgs;
+use crate::{bench, top};
 use proxies::{NoProxy, refuse_proxy};
 
 /// The flags that only print something, and so work despite invalid settings.
@@ -97,7 +98,7 @@ const INFORMING_FLAGS: [&str; 5] = ["-h", "--help", "--help-all", "-V", "--versi
 )]
 pub struct Cli {
     #[command(flatten)]
-    pub(crate) serve: ServeArgs,
+    pub serve: ServeArgs,
     #[command(subcommand)]
     command: Option<Command>,
     /// Warnings about the arguments and the environment.

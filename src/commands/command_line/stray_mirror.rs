@@ -6,13 +6,13 @@ use std::ffi::OsString;
 use std::path::Path;
 
 use clap::{Command, FromArgMatches as _};
+use etcd_server::process::is_ordinary_store;
+use etcd_storage::directory::data_dir::identity_of;
 
 use super::Cli;
-use crate::commands::flags::environment::Variable;
-use crate::commands::serve::ServeArgs;
-use crate::commands::serve::settings::{MergedSettings, merge};
-use crate::server::process::is_ordinary_store;
-use crate::storage::directory::data_dir::identity_of;
+use crate::flags::environment::Variable;
+use crate::serve::ServeArgs;
+use crate::serve::settings::{MergedSettings, merge};
 
 /// Returns the settings without the variables of a mirror, if these settings name a stopped store. Returns `None` if a
 /// flag or a file asks for the mirror too, or it exists already.

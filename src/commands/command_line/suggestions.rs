@@ -15,7 +15,7 @@ use std::ffi::OsString;
 use clap::Command;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
-use crate::commands::etcdctl::foreign_flags::without_global_flags;
+use crate::etcdctl::foreign_flags::without_global_flags;
 
 /// The commands and flags that delete or overwrite data, or change who has access, with their aliases.
 const DESTRUCTIVE: &[&str] = &[

@@ -6,9 +6,9 @@ use clap::{CommandFactory as _, Parser as _, Subcommand as _};
 use itertools::Itertools as _;
 
 use super::Cli;
-use crate::commands::flags::environment;
-use crate::commands::keys::args::KeyCommand;
-use crate::commands::serve::settings::{MergedSettings, merge};
+use crate::flags::environment;
+use crate::keys::args::KeyCommand;
+use crate::serve::settings::{MergedSettings, merge};
 
 /// Returns the merged line, and then the errors. `FILE` stands for the path of a file with a text.
 fn merged(line: &str, variables: &str, file: &str) -> String {

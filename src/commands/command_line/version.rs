@@ -5,11 +5,10 @@
 use std::fmt::Write as _;
 use std::sync::LazyLock;
 
+use etcd_cluster::peers::PROTOCOL_VERSION;
 use etcd_log::{LogFormat, SEALED_FILE_FORMAT, SEGMENT_FORMAT, UNCHAINED_FILE_FORMAT};
-
-use crate::cluster::peers::PROTOCOL_VERSION;
-use crate::storage::directory::identity;
-use crate::storage::{checkpoint, events};
+use etcd_storage::directory::identity;
+use etcd_storage::{checkpoint, events};
 
 pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
 

@@ -4,17 +4,17 @@ use std::error::Error;
 
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
+use etcd_base::util::point_in_time::{PointInTime, span_of};
 use etcd_log::KeyPath;
 
 use super::Erasing;
-use crate::base::util::point_in_time::{PointInTime, span_of};
-use crate::commands::erase;
-use crate::commands::flags::cluster_arg::ClusterArg;
-use crate::commands::flags::key_arg::ExactArg;
-use crate::commands::flags::when::WhenParser;
-use crate::commands::keys::KeyError;
-use crate::commands::shared::output::wait;
-use crate::commands::shared::warn_of_clock_gap;
+use crate::erase;
+use crate::flags::cluster_arg::ClusterArg;
+use crate::flags::key_arg::ExactArg;
+use crate::flags::when::WhenParser;
+use crate::keys::KeyError;
+use crate::shared::output::wait;
+use crate::shared::warn_of_clock_gap;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\

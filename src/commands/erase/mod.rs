@@ -7,17 +7,17 @@ pub(crate) mod args;
 use std::io::Write;
 use std::time::Duration;
 
+use etcd_base::util::point_in_time::PointInTime;
+use etcd_base::util::printable::Printable;
 use etcd_follow::{Client, Method, Request};
 use etcd_log::{Index, KeyPath};
 use serde::Deserialize;
 
 use super::accounts::{AccountError, ask_for, parse_lines};
 use super::keys::{Reading, meant_literal};
-use crate::base::util::point_in_time::PointInTime;
-use crate::base::util::printable::Printable;
-use crate::commands::shared::client::RequestError;
-use crate::commands::shared::key_name::{KeyName, warn_of_star};
-use crate::commands::shared::table;
+use crate::shared::client::RequestError;
+use crate::shared::key_name::{KeyName, warn_of_star};
+use crate::shared::table;
 
 /// How long a dry run may search the history, and how long the count before an erasure may, in seconds.
 const DRY_RUN_SECONDS: u64 = 300;
@@ -25,11 +25,11 @@ const COUNT_SECONDS: u64 = 2;
 
 /// What to erase.
 #[derive(Clone, Debug)]
-pub struct Erasing {
+pub(crate) struct Erasing {
     /// The key, or the beginning of the keys.
     pub key: KeyPath,
     /// Which of the two.
-    pub is_prefix: bool,
+    pub(crate) is_prefix: bool,
     /// The point in time from which the values stay; `None` for now.
     pub before: Option<PointInTime>,
 }
@@ -63,7 +63,7 @@ impl Erasing {
     /// # Errors
     ///
     /// If the request fails or is refused.
-    pub async fn dry_run(
+    pub(crate) async fn dry_run(
         &self,
         client: &mut Client,
         out: &mut impl Write,
@@ -81,7 +81,11 @@ impl Erasing {
     /// # Errors
     ///
     /// As [`Self::dry_run`].
-    pub async fn run(&self, client: &mut Client, out: &mut impl Write) -> Result<(), AccountError> {
+    pub(crate) async fn run(
+        &self,
+        client: &mut Client,
+        out: &mut impl Write,
+    ) -> Result<(), AccountError> {
         // A long history must not delay the erasure.
         let found = self.count(client, COUNT_SECONDS).await.ok();
         let erased: Vec<ErasedLine> = parse_lines(&ask_for(client, self.request()).await?)?;
@@ -150,7 +154,7 @@ impl ErasableLine {
 /// # Errors
 ///
 /// If no machine responds, or the credentials are wrong.
-pub async fn mistaken_key(
+pub(crate) async fn mistaken_key(
     client: &mut Client,
     name: &KeyName,
 ) -> Result<Option<KeyPath>, AccountError> {
@@ -162,7 +166,7 @@ pub async fn mistaken_key(
 /// # Errors
 ///
 /// If the request fails or is refused.
-pub async fn retain(
+pub(crate) async fn retain(
     client: &mut Client,
     prefix: &KeyPath,
     seconds: Option<u64>,
@@ -190,7 +194,10 @@ pub async fn retain(
 /// # Errors
 ///
 /// As [`retain`].
-pub async fn list_retention(client: &mut Client, out: &mut impl Write) -> Result<(), AccountError> {
+pub(crate) async fn list_retention(
+    client: &mut Client,
+    out: &mut impl Write,
+) -> Result<(), AccountError> {
     let lines = parse_lines(&ask_for(client, Request::new(Method::GET, "/v1/retention")).await?)?;
     warn_without_compaction(&lines);
     let rows = lines.into_iter().map(|RetentionLine { prefix, seconds, erased, .. }| {

@@ -13,7 +13,7 @@ use clap::Command;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
 use super::{definition, global_flags};
-use crate::commands::flags::scanner::{Scanner, split_flag};
+use crate::flags::scanner::{Scanner, split_flag};
 
 /// A flag of etcdctl that this program lacks.
 #[derive(Clone, Copy, Debug)]

@@ -20,10 +20,10 @@ use std::os::unix::ffi::OsStrExt as _;
 
 use clap::{Arg, ArgAction, Command};
 
-use crate::commands::flags::connection::Given;
-use crate::commands::flags::scanner::{Scanner, split_flag};
-use crate::commands::shared::advised::Advised;
-use crate::commands::shared::reached_no_machine;
+use crate::flags::connection::Given;
+use crate::flags::scanner::{Scanner, split_flag};
+use crate::shared::advised::Advised;
+use crate::shared::reached_no_machine;
 
 /// The flag that uses the variables. It takes no value.
 const USE_VARIABLES: &str = "--etcdctl-env";

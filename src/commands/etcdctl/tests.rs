@@ -3,7 +3,7 @@
 use clap::CommandFactory as _;
 
 use super::*;
-use crate::commands::command_line::{Cli, runs_machine};
+use crate::command_line::{Cli, runs_machine};
 
 fn words(line: &str) -> Vec<OsString> {
     ["etcd"].into_iter().chain(line.split(' ')).map(OsString::from).collect()

@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use clap::builder::{StringValueParser, TypedValueParser as _};
 use etcd_follow::Client;
+use etcd_storage::directory::lock::is_in_use;
 
 use super::environment::{self, is_of_environment};
 use super::trust_args::{CONNECTION, TrustArgs};
 use super::values::with_client_port;
-use crate::commands::shared::{TrustError, admin_client, admin_socket_url, has_machine};
-use crate::storage::directory::lock::is_in_use;
+use crate::shared::{TrustError, admin_client, admin_socket_url, has_machine};
 
 /// The address of a machine in the cluster.
 #[derive(Debug, Args)]

@@ -23,7 +23,7 @@ use clap::parser::ValueSource;
 use clap::{Arg, Command};
 
 use super::environment::{DATA_DIR, Variable};
-use crate::commands::serve::settings::SettingError;
+use crate::serve::settings::SettingError;
 
 /// The long names of the flags that have a variable, besides that of the data directory.
 const FLAGS: [&str; 7] =

@@ -36,11 +36,11 @@ const PROTOCOLS: [&str; 3] = ["tcp://", "udp://", "sctp://"];
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Variable {
     /// The name of the variable.
-    pub(crate) name: String,
+    pub name: String,
     /// The long name of the flag with this name.
-    pub(crate) flag: String,
+    pub flag: String,
     /// The value, which is not empty.
-    pub(crate) value: OsString,
+    pub value: OsString,
 }
 
 /// Returns the variables that may set flags, ordered by name. Empty ones are ignored.

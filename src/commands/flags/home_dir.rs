@@ -17,9 +17,8 @@ use std::sync::{Arc, Mutex};
 
 use clap::builder::{PathBufValueParser, TypedValueParser as _};
 use clap::{Arg, Command};
-
-use crate::base::util::lock::lock;
-use crate::storage::backup::BackupUrl;
+use etcd_base::util::lock::lock;
+use etcd_storage::backup::BackupUrl;
 
 /// The first parts of a path that stand for the home directory.
 const HOME: [&str; 3] = ["~", "$HOME", "${HOME}"];

@@ -3,7 +3,7 @@
 use clap::Args;
 use clap::error::ErrorKind;
 
-use crate::commands::shared::KeyName;
+use crate::shared::KeyName;
 
 /// How the key of a command is read.
 #[derive(Clone, Copy, Debug, Args)]
@@ -36,7 +36,7 @@ pub(crate) struct PrefixArg {
     /// Select all keys that begin with KEY, as it
     /// is written: session: finds session:123
     #[arg(long, verbatim_doc_comment)]
-    pub(crate) prefix: bool,
+    pub prefix: bool,
     #[command(flatten)]
     exact: ExactArg,
 }

@@ -26,11 +26,11 @@ pub(crate) struct Scanner<'a> {
 
 /// A word, with those after it that are its values.
 pub(crate) struct Argument<'a> {
-    pub(crate) kind: Kind<'a>,
+    pub kind: Kind<'a>,
     /// The position of its first word on the line.
-    pub(crate) place: usize,
+    pub place: usize,
     /// There is at least one.
-    pub(crate) words: &'a [OsString],
+    pub words: &'a [OsString],
 }
 
 /// What an argument is.
@@ -49,9 +49,9 @@ pub(crate) enum Kind<'a> {
 pub(crate) struct Flag<'a> {
     pub(crate) definition: &'a Arg,
     /// Its name or alias as on the line, with the dashes.
-    pub(crate) written: String,
+    pub written: String,
     /// Its first value, from the same word or from the next one.
-    pub(crate) value: Option<&'a OsStr>,
+    pub value: Option<&'a OsStr>,
 }
 
 impl<'a> Scanner<'a> {

@@ -1,9 +1,9 @@
 //! The flag `--show-secrets` of the commands that decode values.
 
 use clap::Args;
+use etcd_base::decode::Secrets;
 
-use crate::base::decode::Secrets;
-use crate::commands::log::OutputStyle;
+use crate::log::OutputStyle;
 
 /// Whether Secrets are masked.
 #[derive(Clone, Copy, Debug, Args)]

@@ -5,7 +5,7 @@ use std::error::Error;
 use clap::Args;
 use etcd_follow::Client;
 
-use crate::commands::shared::advised::Advised;
+use crate::shared::advised::Advised;
 
 /// Whether a command needs a majority.
 #[derive(Clone, Copy, Debug, Args)]

@@ -4,12 +4,12 @@ use std::io::{self, BufRead as _, IsTerminal as _};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use etcd_base::tls::ClientTls;
+use etcd_base::util::text_file::text;
 use etcd_follow::Client;
 use percent_encoding::percent_decode_str;
 
-use crate::base::tls::ClientTls;
-use crate::base::util::text_file::text;
-use crate::commands::shared::{TrustError, client_of};
+use crate::shared::{TrustError, client_of};
 
 /// The heading of these flags in the help.
 pub(crate) const CONNECTION: &str = "Connection";
@@ -20,11 +20,11 @@ pub(crate) struct TrustArgs {
     /// Accept a machine's certificate from this CA
     #[arg(long = "ca-file", alias = "cacert", value_name = "FILE")]
     #[arg(help_heading = CONNECTION)]
-    pub(crate) authority: Option<PathBuf>,
+    pub authority: Option<PathBuf>,
     /// Authenticate with this certificate
     #[arg(long = "cert-file", alias = "cert", value_name = "FILE")]
     #[arg(requires_all = ["authority", "own_key"], help_heading = CONNECTION)]
-    pub(crate) certificate: Option<PathBuf>,
+    pub certificate: Option<PathBuf>,
     /// Private key of --cert-file
     #[arg(long = "key-file", value_name = "FILE", requires = "certificate")]
     #[arg(help_heading = CONNECTION)]

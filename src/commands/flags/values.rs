@@ -11,9 +11,8 @@ use bytesize::ByteSize;
 use clap::builder::TypedValueParser;
 use clap::error::ErrorKind;
 use clap::{Arg, Command};
+use etcd_base::util::point_in_time::span_of;
 use etcd_log::KeyPath;
-
-use crate::base::util::point_in_time::span_of;
 
 /// The maximum length of a host name (RFC 1035, section 2.3.4).
 const HOST_BYTES: usize = 253;

@@ -26,10 +26,10 @@ use chrono::{
 };
 use clap::builder::{StringValueParser, TypedValueParser};
 use clap::{Arg, Command};
+use etcd_base::util::point_in_time::{PointInTime, StartPoint};
 use etcd_log::{LogTime, Revision};
 
 use super::scanner::{Flag, Scanner};
-use crate::base::util::point_in_time::{PointInTime, StartPoint};
 
 /// The reason why a text is not a point in time.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]

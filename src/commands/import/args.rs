@@ -6,13 +6,13 @@ use std::num::NonZeroU64;
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
+use etcd_base::util::task;
 use etcd_log::KeyPath;
 
 use super::{Format, Import, ImportError, import};
-use crate::base::util::task;
-use crate::commands::flags::cluster_arg::ClusterArg;
-use crate::commands::flags::values::parse_key;
-use crate::commands::shared::output::is_closed_pipe;
+use crate::flags::cluster_arg::ClusterArg;
+use crate::flags::values::parse_key;
+use crate::shared::output::is_closed_pipe;
 
 /// The formats of exports, as the command line names them.
 #[derive(Clone, Copy, Debug, ValueEnum)]

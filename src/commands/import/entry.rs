@@ -3,13 +3,11 @@
 use std::fmt;
 
 use chrono::{DateTime, SecondsFormat, Utc};
+use etcd_base::util::printable::Printable;
 use etcd_log::KeyPath;
-
-use crate::base::util::printable::Printable;
 
 /// The format of an export.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Format {
     /// Lines of `key<TAB>value`, in which the value is everything after the first tab.
     Lines,

@@ -13,12 +13,12 @@
 use std::io::{self, BufRead, Seek};
 
 use chrono::{DateTime, Utc};
+use etcd_base::util::text_file::without_mark;
+use etcd_storage::etcd_files::snapshot::is_snapshot;
 use memchr::memmem;
 
 use super::entry::{Entry, Format};
 use super::{json, lines, listing, snapshot, table};
-use crate::base::util::text_file::without_mark;
-use crate::storage::etcd_files::snapshot::is_snapshot;
 
 /// Receives the entries of an export, in their order.
 pub(super) type Each<'a> = &'a mut dyn FnMut(Entry) -> Result<(), Closed>;
@@ -108,8 +108,9 @@ fn is_json(start: &[u8]) -> bool {
 
 #[cfg(test)]
 pub(super) mod tests {
+    use etcd_base::util::fuzz::fuzz;
+
     use super::*;
-    use crate::base::util::fuzz::fuzz;
 
     /// The lines `PLACE KEY=VALUE`, with the lifetime, or `PLACE KEY: REASON`.
     pub(in super::super) fn shown(text: &[u8], format: Option<Format>) -> Result<String, String> {

@@ -11,6 +11,7 @@
 use std::io::BufRead;
 
 use chrono::{DateTime, Utc};
+use etcd_base::util::printable::Printable;
 use etcd_log::{KeyPath, decode_value, unescape_key};
 use etcd_projections::is_reserved;
 use serde::Deserialize;
@@ -18,7 +19,6 @@ use serde::Deserialize;
 use super::entry::{Content, Entry, Format, InputPosition, SkipReason};
 use super::export::{Each, ReadError};
 use super::lines::next_line;
-use crate::base::util::printable::Printable;
 
 /// Why a listing with directories is refused: the keys below them are missing.
 const NOT_RECURSIVE: &str =

@@ -32,9 +32,9 @@ use etcd_follow::Client;
 use etcd_log::KeyPath;
 use tokio::sync::mpsc;
 
-use crate::commands::keys::KeyError;
+use crate::keys::KeyError;
 use check::Checker;
-pub use entry::Format;
+pub(crate) use entry::Format;
 use entry::{Entry, SkipReason};
 use export::{Closed, ReadError};
 use input::Input;
@@ -64,14 +64,13 @@ pub struct Import {
     /// Whether to take keys as they are written. Those of a listing always are.
     pub exact: bool,
     /// Whether to accept an empty input, and an export whose values are all empty.
-    pub allow_empty: bool,
+    pub(crate) allow_empty: bool,
     /// The lifetime of keys with a lease, in seconds. Without it, they are not imported.
-    pub lease_ttl: Option<NonZeroU64>,
+    pub(crate) lease_ttl: Option<NonZeroU64>,
 }
 
 /// The reason why an import fails.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum ImportError {
     /// The export cannot be read to its end.
     #[error("cannot read {}", name_of(file))]

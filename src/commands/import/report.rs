@@ -2,11 +2,11 @@
 
 use std::io::{self, Write};
 
+use etcd_base::util::printable::Printable;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use super::entry::{InputPosition, SkipReason};
 use super::writer::ImportWrite;
-use crate::base::util::printable::Printable;
 
 /// How much of a key is shown. A line without a tab can be long.
 const KEY_CHARS: usize = 200;

@@ -3,10 +3,10 @@
 use std::io::{self, Read, Seek};
 
 use chrono::{DateTime, TimeDelta, Utc};
+use etcd_storage::etcd_files::snapshot::{SnapshotKey, read_snapshot};
 
 use super::entry::{Content, Entry, Format, InputPosition};
 use super::export::Each;
-use crate::storage::etcd_files::snapshot::{SnapshotKey, read_snapshot};
 
 /// Passes each key to `each`. One with a lease gets its whole lifetime from `now` on, as in a restored etcd.
 pub(super) fn read(input: impl Read + Seek, now: DateTime<Utc>, each: Each<'_>) -> io::Result<()> {

@@ -21,7 +21,7 @@ use super::check::Write;
 use super::entry::{InputPosition, SkipReason};
 use super::report::Report;
 use super::{ImportError, MAX_VALUE_BYTES};
-use crate::commands::keys::{KeyError, gateway};
+use crate::keys::{KeyError, gateway};
 
 /// The number of writes at a time.
 const CLIENTS: usize = 16;

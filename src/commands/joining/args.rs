@@ -4,10 +4,10 @@ use std::error::Error;
 
 use clap::{Args, Subcommand};
 
-use crate::commands::flags::values::parse_life;
-use crate::commands::joining;
-use crate::commands::recover::args::{DirArg, RunningDirArg};
-use crate::commands::shared::output::wait;
+use crate::flags::values::parse_life;
+use crate::joining;
+use crate::recover::args::{DirArg, RunningDirArg};
+use crate::shared::output::wait;
 
 /// For how long a new machine is let in.
 #[derive(Debug, Args)]

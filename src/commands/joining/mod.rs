@@ -5,20 +5,19 @@ pub(crate) mod args;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
+use etcd_base::tls::{Authorities, CertError, ClusterSecret, authorities_of, client_folder};
+use etcd_cluster::authentication::JoinToken;
 use etcd_follow::{Method, Request};
 use etcd_log::TokenId;
+use etcd_storage::directory::data_dir::{DataDirError, identity_of};
 
 use super::accounts::{AccountError, CreatedToken, ask_for};
-use crate::base::tls::{Authorities, CertError, ClusterSecret, authorities_of, client_folder};
-use crate::cluster::authentication::JoinToken;
-use crate::commands::shared::client::admin_client;
-use crate::commands::shared::starting::{self, NotRunning};
-use crate::storage::directory::data_dir::{DataDirError, identity_of};
+use crate::shared::client::admin_client;
+use crate::shared::starting::{self, NotRunning};
 
 /// The reason why a join token or a new CA cannot be created.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum JoiningError {
+pub(crate) enum JoiningError {
     /// No machine is running in the directory.
     #[error(transparent)]
     NoMachine(#[from] NotRunning),
@@ -50,7 +49,11 @@ pub enum JoiningError {
 /// # Errors
 ///
 /// If no machine runs in the directory, or it does not use automatic certificates.
-pub async fn add_token(dir: &Path, ttl: u64, out: &mut impl Write) -> Result<(), JoiningError> {
+pub(crate) async fn add_token(
+    dir: &Path,
+    ttl: u64,
+    out: &mut impl Write,
+) -> Result<(), JoiningError> {
     // The identity and the certificates exist once the machine accepts connections.
     starting::wait(dir).await?;
     let identity = identity_of(dir)?.ok_or_else(|| NotRunning::Stopped(dir.to_owned()))?;
@@ -69,7 +72,7 @@ pub async fn add_token(dir: &Path, ttl: u64, out: &mut impl Write) -> Result<(),
 /// # Errors
 ///
 /// If the system provides no randomness.
-pub fn create_secret(out: &mut impl Write) -> Result<(), JoiningError> {
+pub(crate) fn create_secret(out: &mut impl Write) -> Result<(), JoiningError> {
     print_secret(&ClusterSecret::of(Authorities::generate()?, None)?, out)
 }
 
@@ -78,7 +81,7 @@ pub fn create_secret(out: &mut impl Write) -> Result<(), JoiningError> {
 /// # Errors
 ///
 /// If there is no machine, or it does not use automatic certificates.
-pub fn export_secret(dir: &Path, out: &mut impl Write) -> Result<(), JoiningError> {
+pub(crate) fn export_secret(dir: &Path, out: &mut impl Write) -> Result<(), JoiningError> {
     identity_of(dir)?.ok_or_else(|| DataDirError::Empty(dir.to_owned()))?;
     let peers = authorities_of(dir)?.ok_or_else(|| JoiningError::NotOwn(dir.to_owned()))?;
     print_secret(&ClusterSecret::of(peers, client_folder(dir).issued_authority()?)?, out)
@@ -93,7 +96,7 @@ fn print_secret(secret: &ClusterSecret, out: &mut impl Write) -> Result<(), Join
 /// # Errors
 ///
 /// If no machine runs in the directory, or not all machines accept the new CA.
-pub async fn rotate(dir: &Path, out: &mut impl Write) -> Result<(), JoiningError> {
+pub(crate) async fn rotate(dir: &Path, out: &mut impl Write) -> Result<(), JoiningError> {
     let request = Request::new(Method::POST, "/v1/auth/authority");
     let machines = ask_for(&mut admin_client(dir), request).await?;
     let machines: Vec<String> = serde_json::from_slice(&machines).map_err(AccountError::from)?;

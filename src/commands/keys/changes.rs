@@ -4,11 +4,10 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use etcd_base::util::lock_holder::names_holder;
 use etcd_log::{Index, KeyPath};
 use etcd_projections::{Change, Event, unknown_variant};
 use xxhash_rust::xxh3::xxh3_64;
-
-use crate::base::util::lock_holder::names_holder;
 
 /// The number of waiting changes, and the bytes of their values, from which on no further events are
 /// read until the command has ended.

@@ -3,23 +3,22 @@
 
 use std::io;
 
+use etcd_base::tls::TlsFileError;
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_base::util::point_in_time::PointInTime;
+use etcd_base::util::printable::Printable;
 use etcd_follow::{ClientError, Response, StatusCode};
 use etcd_log::KeyPath;
+use etcd_machine::operations::PlanId;
 
-use crate::base::tls::TlsFileError;
-use crate::base::util::error_chain::ErrorChain;
-use crate::base::util::point_in_time::PointInTime;
-use crate::base::util::printable::Printable;
-use crate::commands::log::ToolError;
-use crate::commands::shared::client::{NotReached, RequestError};
-use crate::machine::operations::PlanId;
+use crate::log::ToolError;
+use crate::shared::client::{NotReached, RequestError};
 
 /// What to do if there is no machine at the given or the default address.
 const CHECK_OR_CHOOSE: &str = "check that it runs, or choose others with -u HOST:PORT";
 
 /// The reason why a command for keys fails.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum KeyError {
     /// The key does not exist.
     #[error("{} does not exist; list the keys beside it with {}", Printable(.0), listing_beside(.0))]
@@ -160,7 +159,7 @@ fn slash_hint(key: &KeyPath) -> &'static str {
 /// A command that was run has ended with this status, which is passed on without a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the command has ended with status {0}")]
-pub struct CommandStatus(pub u8);
+pub(crate) struct CommandStatus(pub u8);
 
 impl CommandStatus {
     /// Returns the status as an error, unless it is 0.
@@ -168,7 +167,7 @@ impl CommandStatus {
     /// # Errors
     ///
     /// If the status is not 0.
-    pub fn check(status: u8) -> Result<(), Box<dyn std::error::Error>> {
+    pub(crate) fn check(status: u8) -> Result<(), Box<dyn std::error::Error>> {
         if status == 0 { Ok(()) } else { Err(Self(status).into()) }
     }
 }

@@ -19,6 +19,10 @@ use std::process::{ExitStatus, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_base::util::os::unnamed_file;
+use etcd_base::util::printable::Printable;
+use etcd_base::util::scope::Scope;
 use etcd_follow::{Client, Events, Lines, Start};
 use etcd_log::{EventNumber, Index, KeyPath, decode_value};
 use etcd_projections::Event;
@@ -30,11 +34,7 @@ use super::changes::{Changes, KeyChange};
 use super::error::KeyError;
 use super::process::{Running, Signals, command, status_after};
 use super::read::is_hidden;
-use crate::base::util::error_chain::ErrorChain;
-use crate::base::util::os::unnamed_file;
-use crate::base::util::printable::Printable;
-use crate::base::util::scope::Scope;
-use crate::commands::shared::client::{follower, lines, read_request};
+use crate::shared::client::{follower, lines, read_request};
 
 /// The maximum number of keys, and of bytes in their values, that a command is run for at the start.
 const MAX_AT_START: (usize, usize) = (100_000, 256 << 20);
@@ -68,7 +68,11 @@ struct Updates<'a> {
 ///
 /// If no machine responds at the start, if the cluster rejects the request, or if the command cannot
 /// be started.
-pub async fn exec(client: &mut Client, scope: &Scope, words: &[OsString]) -> Result<u8, KeyError> {
+pub(crate) async fn exec(
+    client: &mut Client,
+    scope: &Scope,
+    words: &[OsString],
+) -> Result<u8, KeyError> {
     let mut signals = Signals::receive()?;
     let mut updates = Updates { client, scope, events: None, has_begun: false };
     let mut changes = Changes::default();

@@ -12,7 +12,7 @@ use etcd_follow::{Client, ClientError, Method, Request, Response};
 use etcd_log::{KeyPath, KeyRange};
 use serde_json::{Value, json};
 
-use crate::commands::shared::client::LONG_TIMEOUT;
+use crate::shared::client::LONG_TIMEOUT;
 
 /// The JSON of a response, or a refusal with its reason as the body.
 pub(super) type Called = Result<Value, Response>;

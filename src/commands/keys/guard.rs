@@ -42,9 +42,10 @@ use self::channel::{Channel, Order, Report, Start};
 use self::job::Identity;
 use self::program::ARGUMENT;
 pub use self::program::{is_guard, run_guard};
+use etcd_base::util::os::own_program;
+
 use super::error::KeyError;
 use super::process::spawn;
-use crate::base::util::os::own_program;
 
 /// A command for a guard to run.
 #[derive(Clone, Copy, Debug)]

@@ -28,6 +28,9 @@ use std::ffi::OsString;
 use std::pin::pin;
 use std::time::Duration;
 
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_base::util::lock_holder::holder;
+use etcd_base::util::printable::Printable;
 use etcd_follow::{Client, ClientError, Method, Request, Response, StatusCode};
 use etcd_log::{KeyPath, LeaseId};
 use tokio::sync::watch;
@@ -37,9 +40,6 @@ use self::acquire::acquire;
 use super::error::KeyError;
 use super::guard::{Guard, Guarded, Outcome};
 use super::process::{Signals, status_after};
-use crate::base::util::error_chain::ErrorChain;
-use crate::base::util::lock_holder::holder;
-use crate::base::util::printable::Printable;
 
 /// The maximum TTL that is relied upon, in seconds: a year. A clock cannot count every number.
 const MAX_TTL: u64 = 365 * 24 * 3600;
@@ -52,7 +52,7 @@ const NOT_RENEWED: &str = "it could not be renewed in time";
 
 /// A lock, and the command that needs it.
 #[derive(Clone, Debug)]
-pub struct Lock {
+pub(crate) struct Lock {
     /// The key.
     pub key: KeyPath,
     /// The name as the user has written it. Clients of etcd v3 tell `x` from `/x`.
@@ -122,7 +122,7 @@ struct Held<'a> {
 ///
 /// If the lock is held by another client, if it is lost, if no machine responds, or if the command
 /// cannot be started.
-pub async fn lock(client: &mut Client, lock: &Lock) -> Result<u8, KeyError> {
+pub(crate) async fn lock(client: &mut Client, lock: &Lock) -> Result<u8, KeyError> {
     let claim = Claim { lock, value: holder(), lease: Cell::new(None) };
     let mut signals = Signals::receive()?;
     let acquired = tokio::select! {

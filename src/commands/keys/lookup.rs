@@ -8,17 +8,17 @@
 
 use std::time::Duration;
 
+use etcd_base::util::point_in_time::PointInTime;
+use etcd_base::util::printable::Printable;
+use etcd_base::util::scope::Scope;
+use etcd_cluster::peers::GapStatus;
 use etcd_follow::{Client, ClientError, Method, Request, Response, StatusCode};
 use etcd_log::KeyPath;
 use serde::Deserialize;
 
 use super::gateway;
-use crate::base::util::point_in_time::PointInTime;
-use crate::base::util::printable::Printable;
-use crate::base::util::scope::Scope;
-use crate::cluster::peers::GapStatus;
-use crate::commands::shared::client::{lines, read_request};
-use crate::commands::shared::key_name::{KeyName, warn_of_keys_outside_root};
+use crate::shared::client::{lines, read_request};
+use crate::shared::key_name::{KeyName, warn_of_keys_outside_root};
 
 /// The `timeout=` of a search in the history, in seconds. It must not delay a write for long.
 const HISTORY_SECONDS: u64 = 3;
@@ -34,7 +34,7 @@ const OUTSIDE_ROOT: [(&str, &str); 2] = [("\0", "/"), ("0", "\0")];
 
 /// What a command reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reading {
+pub(crate) enum Reading {
     /// The keys at a point in time; `None` for now.
     State(Option<PointInTime>),
     /// Their changes since a point in time; `None` for all changes, or only new ones.
@@ -46,7 +46,7 @@ pub enum Reading {
 /// # Errors
 ///
 /// If no machine responds, or the credentials are wrong.
-pub async fn key_to_read(
+pub(crate) async fn key_to_read(
     client: &mut Client,
     name: &KeyName,
     reading: Reading,
@@ -72,7 +72,7 @@ pub async fn key_to_read(
 /// # Errors
 ///
 /// As there.
-pub async fn scope_to_read(
+pub(crate) async fn scope_to_read(
     client: &mut Client,
     name: &KeyName,
     reading: Reading,
@@ -95,7 +95,7 @@ pub(super) async fn check_unused_prefix(client: &mut Client, prefix: &KeyPath) {
 
 /// Waits until the cluster has reached a point in time, also while no machine responds. Other errors are left to
 /// the request that follows.
-pub async fn wait_until_reached(client: &mut Client, scope: &Scope, at: PointInTime) {
+pub(crate) async fn wait_until_reached(client: &mut Client, scope: &Scope, at: PointInTime) {
     let request = read_request("/v1/history", scope).query("recursive", true).query("limit", 1);
     let request = request.query("from", at).query("to", at);
     loop {
@@ -113,7 +113,7 @@ pub async fn wait_until_reached(client: &mut Client, scope: &Scope, at: PointInT
 /// # Errors
 ///
 /// As [`key_to_read`].
-pub async fn meant_literal(
+pub(crate) async fn meant_literal(
     client: &mut Client,
     name: &KeyName,
     reading: Reading,
@@ -133,7 +133,7 @@ pub async fn meant_literal(
 /// # Errors
 ///
 /// As [`key_to_read`].
-pub async fn check_write(
+pub(crate) async fn check_write(
     client: &mut Client,
     name: &KeyName,
     at: Option<PointInTime>,
@@ -153,7 +153,7 @@ pub async fn check_write(
 /// # Errors
 ///
 /// As [`key_to_read`].
-pub async fn never_existed(client: &mut Client, key: &KeyPath) -> Result<bool, ClientError> {
+pub(crate) async fn never_existed(client: &mut Client, key: &KeyPath) -> Result<bool, ClientError> {
     if key.is_top() || key.is_root() {
         return Ok(false);
     }

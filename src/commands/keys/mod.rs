@@ -25,16 +25,16 @@ mod revert;
 mod sync;
 mod write;
 
-pub use error::{CommandStatus, KeyError};
-pub use exec::exec;
+pub(crate) use error::{CommandStatus, KeyError};
+pub(crate) use exec::exec;
 pub use guard::{is_guard, run_guard};
-pub use lock::{Lock, lock};
-pub use lookup::{
+pub(crate) use lock::{Lock, lock};
+pub(crate) use lookup::{
     Reading, check_write, key_to_read, meant_literal, never_existed, scope_to_read,
     wait_until_reached,
 };
-pub use read::{Format, ListQuery, get, get_all, history, list};
-pub use register::{Registration, register};
-pub use revert::{Consent, UndoCommand, WriteTo, preview_revert, revert};
-pub use sync::sync;
-pub use write::{Condition, Report, delete, delete_prefix, refresh, set};
+pub(crate) use read::{Format, ListQuery, get, get_all, history, list};
+pub(crate) use register::{Registration, register};
+pub(crate) use revert::{Consent, UndoCommand, WriteTo, preview_revert, revert};
+pub(crate) use sync::sync;
+pub(crate) use write::{Condition, Report, delete, delete_prefix, refresh, set};

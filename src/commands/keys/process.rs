@@ -9,11 +9,11 @@ use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::process::{Child, Command, ExitStatus};
 use std::task::Poll;
 
+use etcd_base::util::os::is_signal_ignored;
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use tokio::signal::unix::{self, SignalKind, signal};
 
 use super::error::KeyError;
-use crate::base::util::os::is_signal_ignored;
 
 /// A running command. Dropping it kills the command.
 #[derive(Debug)]

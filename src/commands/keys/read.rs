@@ -3,26 +3,25 @@
 
 use std::io::{self, Write};
 
+use etcd_base::decode::{Decoded, MAX_OUTPUT_BYTES, Secrets};
+use etcd_base::util::point_in_time::PointInTime;
+use etcd_base::util::printable::{Printable, is_printable};
+use etcd_base::util::scope::Scope;
 use etcd_follow::{Client, ClientError, Lines, Method, Request, StatusCode};
 use etcd_log::{Index, KeyPath, LogTime, Value, decode_value};
 use etcd_projections::{TreeEntry, is_reserved};
+use etcd_server::api::v1::json;
 use serde::Deserialize;
 
 use super::error::KeyError;
 use super::lookup::check_unused_prefix;
-use crate::base::decode::{Decoded, MAX_OUTPUT_BYTES, Secrets};
-use crate::base::util::point_in_time::PointInTime;
-use crate::base::util::printable::{Printable, is_printable};
-use crate::base::util::scope::Scope;
-use crate::commands::log::{HistoryQuery, remote, write_json_lines};
-use crate::commands::shared::client::{lines, read_request};
-use crate::commands::shared::sentence::sentence;
-use crate::server::api::v1::json;
+use crate::log::{HistoryQuery, remote, write_json_lines};
+use crate::shared::client::{lines, read_request};
+use crate::shared::sentence::sentence;
 
 /// The format of a value or a listing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Format {
+pub(crate) enum Format {
     /// The value and a newline. Characters that a terminal interprets are escaped.
     Terminal,
     /// The value and a newline.
@@ -37,9 +36,9 @@ pub enum Format {
 
 /// What to list.
 #[derive(Clone, Debug)]
-pub struct ListQuery {
+pub(crate) struct ListQuery {
     /// The directory or the prefix; the directory above the root for all keys.
-    pub scope: Scope,
+    pub(crate) scope: Scope,
     /// Whether to list all keys below it, not only its children. A prefix is always listed so.
     pub recursive: bool,
     /// Whether to print the values after the keys.
@@ -65,7 +64,7 @@ struct ListedKey {
 /// # Errors
 ///
 /// If the key does not exist, if no machine responds, or if the output cannot be written.
-pub async fn get(
+pub(crate) async fn get(
     client: &mut Client,
     key: &KeyPath,
     at: Option<PointInTime>,
@@ -91,7 +90,7 @@ pub async fn get(
 /// # Errors
 ///
 /// As [`get`]; a prefix may have no keys.
-pub async fn get_all(
+pub(crate) async fn get_all(
     client: &mut Client,
     scope: &Scope,
     at: Option<PointInTime>,
@@ -137,7 +136,7 @@ fn write_value(encoded: Option<String>, format: Format, out: &mut dyn Write) -> 
 /// # Errors
 ///
 /// As [`get`].
-pub async fn list(
+pub(crate) async fn list(
     client: &mut Client,
     query: &ListQuery,
     out: &mut dyn Write,
@@ -219,7 +218,7 @@ async fn list_below_value(
 /// # Errors
 ///
 /// If a key other than a prefix has no history at all, if no machine responds, or if the output cannot be written.
-pub async fn history(
+pub(crate) async fn history(
     client: &mut Client,
     query: &HistoryQuery,
     out: &mut dyn Write,

@@ -21,6 +21,8 @@ use std::pin::Pin;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_base::util::printable::Printable;
 use etcd_follow::Client;
 use etcd_log::{KeyPath, encode_value};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -29,8 +31,6 @@ use super::error::KeyError;
 use super::guard::{Guard, Guarded, Outcome};
 use super::process::{Running, Signals, status_after};
 use super::write::{Condition, Report, delete, put, refresh_request};
-use crate::base::util::error_chain::ErrorChain;
-use crate::base::util::printable::Printable;
 
 /// The longest interval between renewals, so that a key with a long TTL is soon set again, too.
 const MAX_INTERVAL: Duration = Duration::from_mins(1);
@@ -47,7 +47,7 @@ const READY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A key, and the command for whose lifetime it exists.
 #[derive(Clone, Debug)]
-pub struct Registration {
+pub(crate) struct Registration {
     /// The key.
     pub key: KeyPath,
     /// The value.
@@ -66,7 +66,10 @@ pub struct Registration {
 /// # Errors
 ///
 /// If the key cannot be set at first, or if the command cannot be started.
-pub async fn register(client: &mut Client, registration: &Registration) -> Result<u8, KeyError> {
+pub(crate) async fn register(
+    client: &mut Client,
+    registration: &Registration,
+) -> Result<u8, KeyError> {
     let mut signals = Signals::receive()?;
     if let Some(check) = &registration.ready {
         return registration.run_checked(client, check, &mut signals).await;

@@ -16,6 +16,9 @@ use std::ffi::{OsStr, OsString};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_base::util::printable::Printable;
+use etcd_base::util::scope::Scope;
 use etcd_follow::{Client, Events, Start};
 use etcd_log::EventNumber;
 use etcd_projections::Change;
@@ -27,10 +30,7 @@ use super::error::KeyError;
 use super::exec::ended;
 use super::process::{Running, Signals, command, status_after};
 use super::read::is_hidden;
-use crate::base::util::error_chain::ErrorChain;
-use crate::base::util::printable::Printable;
-use crate::base::util::scope::Scope;
-use crate::commands::shared::client::{follower, read_request};
+use crate::shared::client::{follower, read_request};
 
 /// The time without a change after which a burst has ended.
 const QUIET_TIME: Duration = Duration::from_millis(100);
@@ -54,7 +54,11 @@ const POSITION_PAUSE: Duration = Duration::from_secs(1);
 ///
 /// If no machine responds at the start, if the cluster rejects the request, or if the command cannot
 /// be started.
-pub async fn sync(client: &mut Client, scope: &Scope, words: &[OsString]) -> Result<u8, KeyError> {
+pub(crate) async fn sync(
+    client: &mut Client,
+    scope: &Scope,
+    words: &[OsString],
+) -> Result<u8, KeyError> {
     let mut signals = Signals::receive()?;
     let changed = Notify::new();
     let mut following = Box::pin(follow(client, scope, &changed));

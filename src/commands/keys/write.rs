@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::io::Write;
 
+use etcd_base::util::printable::Printable;
 use etcd_follow::{Client, Method, Request, Response};
 use etcd_log::{KeyPath, KeyRange, decode_value, encode_value};
 use serde::Deserialize;
@@ -10,16 +11,14 @@ use serde::Deserialize;
 use super::error::KeyError;
 use super::gateway;
 use super::lookup::check_unused_prefix;
-use crate::base::util::printable::Printable;
-use crate::commands::log::write_json_lines;
+use crate::log::write_json_lines;
 
 /// The maximum size of a form. Percent-encoding makes a value up to three times as long.
 const FORM_BYTES: usize = 1 << 20;
 
 /// The condition of a write.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Condition {
+pub(crate) enum Condition {
     /// The write always takes effect.
     None,
     /// The key does not exist.
@@ -30,8 +29,7 @@ pub enum Condition {
 
 /// What to print after a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Report {
+pub(crate) enum Report {
     /// Nothing.
     Nothing,
     /// A sentence, for people.
@@ -51,7 +49,7 @@ struct Changed {
 /// # Errors
 ///
 /// If the condition does not hold, if the cluster rejects the write, or if no machine responds.
-pub async fn set(
+pub(crate) async fn set(
     client: &mut Client,
     key: &KeyPath,
     value: Vec<u8>,
@@ -107,7 +105,7 @@ fn as_text(value: &[u8]) -> Option<&str> {
 /// # Errors
 ///
 /// As [`set`], or if the key does not exist.
-pub async fn refresh(
+pub(crate) async fn refresh(
     client: &mut Client,
     key: &KeyPath,
     (ttl, previous): (u64, Option<&str>),
@@ -134,7 +132,7 @@ pub(super) fn refresh_request(key: &KeyPath, ttl: u64, previous: Option<&str>) -
 /// # Errors
 ///
 /// As [`set`].
-pub async fn delete(
+pub(crate) async fn delete(
     client: &mut Client,
     key: &KeyPath,
     recursive: bool,
@@ -165,7 +163,7 @@ const NO_GATEWAY: &str =
 /// # Errors
 ///
 /// If the cluster rejects the write, or if no machine responds.
-pub async fn delete_prefix(
+pub(crate) async fn delete_prefix(
     client: &mut Client,
     prefix: &KeyPath,
     (report, out): (Report, &mut dyn Write),

@@ -8,8 +8,7 @@ use etcd_projections::{TreeChange, TreeEvent, unknown_variant};
 
 /// The action of a command or an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[expect(missing_docs, reason = "each is named after its command")]
-pub enum Action {
+pub(crate) enum Action {
     Set,
     Create,
     TestAndSet,
@@ -155,7 +154,7 @@ impl Action {
     }
 
     /// Returns whether this action can be recognised from an event alone.
-    pub fn is_of_events(self) -> bool {
+    pub(crate) fn is_of_events(self) -> bool {
         matches!(self, Self::Set | Self::Delete | Self::Expire)
     }
 }

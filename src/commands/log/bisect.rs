@@ -11,6 +11,7 @@
 use std::fmt::Display;
 use std::io::Write;
 
+use etcd_base::util::printable::Printable;
 use etcd_log::{KeyPath, Payload};
 use etcd_projections::{KeyTree, Position, TreeChange, TreeEvent, unknown_variant};
 use serde::Serialize;
@@ -23,11 +24,10 @@ use super::source::OpenedLog;
 use super::style::OutputStyle;
 use super::text::write_json;
 use super::walk::Walk;
-use crate::base::util::printable::Printable;
 
 /// The condition to search for.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Condition {
+pub(crate) enum Condition {
     /// A key has a value.
     Holds {
         /// The key.
@@ -63,7 +63,7 @@ struct BisectResult {
 ///
 /// If the condition never holds or held from the beginning, if the log cannot be read, or if the
 /// output cannot be written.
-pub fn bisect(
+pub(crate) fn bisect(
     from: &LogPath,
     condition: &Condition,
     (json, style): (bool, OutputStyle),

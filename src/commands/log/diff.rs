@@ -12,7 +12,12 @@
 use std::collections::HashSet;
 use std::io::Write;
 
+use etcd_base::util::point_in_time::{Bound, PointInTime};
+use etcd_base::util::printable::Printable;
+use etcd_base::util::scope::Scope;
+use etcd_machine::past::NetChange;
 use etcd_projections::{KeyChange, TreeChange};
+use etcd_server::api::v1::json;
 
 use super::ToolError;
 use super::log_path::LogPath;
@@ -24,21 +29,16 @@ use super::style::OutputStyle;
 use super::text::write_lines;
 use super::value_change::ValueChange;
 use super::walk::Walk;
-use crate::base::util::point_in_time::{Bound, PointInTime};
-use crate::base::util::printable::Printable;
-use crate::base::util::scope::Scope;
-use crate::machine::past::NetChange;
-use crate::server::api::v1::json;
 
 /// The arguments of `diff`.
 #[derive(Clone, Debug)]
-pub struct DiffQuery {
+pub(crate) struct DiffQuery {
     /// The earlier point in time.
     pub from: PointInTime,
     /// The later point in time; `None` for the end of the log.
     pub to: Option<PointInTime>,
     /// The keys to compare.
-    pub scope: Scope,
+    pub(crate) scope: Scope,
     /// Whether to print JSON lines, in the format of the API, instead of text.
     pub json: bool,
     /// The style of text.
@@ -51,7 +51,7 @@ pub struct DiffQuery {
 ///
 /// If the log cannot be read, if it does not contain both points in time in this order, or if the
 /// output cannot be written.
-pub fn diff(log: &LogPath, query: &DiffQuery, out: &mut dyn Write) -> Result<(), ToolError> {
+pub(crate) fn diff(log: &LogPath, query: &DiffQuery, out: &mut dyn Write) -> Result<(), ToolError> {
     let source = OpenedLog::open(log)?;
     let (from, to) = (source.bound(query.from)?, span::up_to(&source, query.to)?);
     let mut walk = source.walk(1)?.shown(Progress::of("diff", &source));

@@ -15,7 +15,9 @@
 
 use std::io::Write;
 
+use etcd_base::util::point_in_time::Bound;
 use etcd_log::{Digest, Index};
+use etcd_storage::checkpoint::CheckpointFile;
 use serde::Serialize;
 
 use super::ToolError;
@@ -27,8 +29,6 @@ use super::source::OpenedLog;
 use super::style::OutputStyle;
 use super::text::write_json;
 use super::walk::Walk;
-use crate::base::util::point_in_time::Bound;
-use crate::storage::checkpoint::CheckpointFile;
 
 /// The point at which two histories diverge.
 #[derive(Debug, Serialize)]
@@ -57,7 +57,7 @@ struct Divergence {
 ///
 /// If a log cannot be read, if one ends before the other begins, or if the output cannot be
 /// written.
-pub fn first_difference(
+pub(crate) fn first_difference(
     logs: [&LogPath; 2],
     (json, style): (bool, OutputStyle),
     out: &mut dyn Write,

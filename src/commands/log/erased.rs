@@ -1,13 +1,13 @@
 //! Replays without erased values. An erasure hides its values at once, but the files keep them until a machine has cleaned
 //! them.
 
+use etcd_base::util::point_in_time::Bound;
 use etcd_log::{Index, Payload};
 use etcd_projections::{Redaction, Survey};
 
 use super::ToolError;
 use super::source::OpenedLog;
 use super::walk::Walk;
-use crate::base::util::point_in_time::Bound;
 
 /// Returns the replay that `start` makes, without the values that later erasures cover. Finding those takes another replay,
 /// so `start` may be called twice.

@@ -10,6 +10,8 @@
 
 use std::io::Write;
 
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_base::util::point_in_time::{Bound, PointInTime};
 use etcd_log::recording::first_state::{StateItem, write_state};
 use etcd_log::{
     Batch, Command, Digest, End, Index, LogTime, Part, Payload, RecordedBatch, RecordedEnd,
@@ -25,21 +27,19 @@ use super::progress::Progress;
 use super::source::OpenedLog;
 use super::span::{self, Span};
 use super::walk::{Read, Walk};
-use crate::base::util::error_chain::ErrorChain;
-use crate::base::util::point_in_time::{Bound, PointInTime};
-use crate::commands::shared::clock_gap::EarlyTimes;
+use crate::shared::clock_gap::EarlyTimes;
 
 /// The arguments of `export`.
 #[derive(Clone, Copy, Debug)]
-pub struct Export {
+pub(crate) struct Export {
     /// The start of the part; `None` for the oldest command.
     pub from: Option<PointInTime>,
     /// Its end; `None` for the end of the log.
     pub to: Option<PointInTime>,
     /// Whether a part that has a start begins with the state before it.
-    pub with_state: bool,
+    pub(crate) with_state: bool,
     /// Whether to include the hashes of passwords and tokens.
-    pub with_secrets: bool,
+    pub(crate) with_secrets: bool,
 }
 
 /// Returns a batch without password and token hashes. No password or token matches the result.
@@ -56,7 +56,7 @@ fn without_secrets(batch: &Batch) -> Batch {
 /// If the log cannot be read, contains no command in this range or contradicts itself, if it does
 /// not contain both points in time in this order, or if the output cannot be written. The output
 /// then lacks the end marker.
-pub fn export(log: &LogPath, export: Export, out: &mut dyn Write) -> Result<(), ToolError> {
+pub(crate) fn export(log: &LogPath, export: Export, out: &mut dyn Write) -> Result<(), ToolError> {
     let Export { from, to, with_state, with_secrets } = export;
     let source = OpenedLog::open(log)?;
     let has_beginning = source.has_beginning()?;

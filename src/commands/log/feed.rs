@@ -4,11 +4,14 @@
 
 use std::io::{self, Write};
 
+use etcd_base::util::point_in_time::{Bound, PointInTime, StartPoint};
+use etcd_base::util::scope::Scope;
 use etcd_follow::{Client, LiveFeedError};
 use etcd_log::KeyPath;
 use etcd_projections::{
     Bookmark, BookmarkSearch, Commit, Delivery, KeyState, ModelError, Position, ReadModel,
 };
+use etcd_server::api::v1::feed_lines;
 
 use super::erased::hide_erased;
 use super::log_path::LogPath;
@@ -16,15 +19,12 @@ use super::mirror_gaps::MirrorGaps;
 use super::source::OpenedLog;
 use super::walk::Walk;
 use super::{ToolError, remote};
-use crate::base::util::point_in_time::{Bound, PointInTime, StartPoint};
-use crate::base::util::scope::Scope;
-use crate::commands::shared::client::follower;
-use crate::commands::shared::clock_gap::warn_of_clock_gap;
-use crate::server::api::v1::feed_lines;
+use crate::shared::client::follower;
+use crate::shared::clock_gap::warn_of_clock_gap;
 
 /// The arguments of `feed`.
 #[derive(Clone, Debug)]
-pub struct FeedQuery {
+pub(crate) struct FeedQuery {
     /// The bookmark after which to resume. With the default, the feed begins at `start`.
     pub after: Bookmark,
     /// Where a feed without a bookmark begins.
@@ -44,7 +44,11 @@ impl FeedQuery {
 /// # Errors
 ///
 /// If the log cannot be read or does not contain the bookmark or the start, or the output cannot be written.
-pub fn feed(from: &LogPath, query: &FeedQuery, out: &mut dyn Write) -> Result<(), ToolError> {
+pub(crate) fn feed(
+    from: &LogPath,
+    query: &FeedQuery,
+    out: &mut dyn Write,
+) -> Result<(), ToolError> {
     let source = OpenedLog::open(from)?;
     let mut lines = FeedWriter::new(query, false, out);
     let mut delivery = Delivery::to(&lines);
@@ -81,7 +85,7 @@ pub fn feed(from: &LogPath, query: &FeedQuery, out: &mut dyn Write) -> Result<()
 /// # Errors
 ///
 /// If no machine has the bookmark or the start, the user is not `root`, or the output cannot be written.
-pub async fn feed_of_cluster(
+pub(crate) async fn feed_of_cluster(
     mut client: Client,
     query: &FeedQuery,
     follows: bool,

@@ -10,8 +10,11 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use etcd_base::util::point_in_time::{Bound, PointInTime};
+use etcd_base::util::printable::Printable;
 use etcd_log::{Batch, Check, Command, Index, Payload};
 use etcd_projections::Position;
+use etcd_storage::directory::data_dir::Identity;
 
 use super::ToolError;
 use super::log_path::LogPath;
@@ -19,17 +22,14 @@ use super::mirror_gaps::MirrorGaps;
 use super::progress::Progress;
 use super::source::OpenedLog;
 use super::walk::{Read, Walk};
-use crate::base::util::point_in_time::{Bound, PointInTime};
-use crate::base::util::printable::Printable;
-use crate::commands::shared::new_cluster::{LogWriter, NewCluster, NewMachine, report_founder};
-use crate::storage::directory::data_dir::Identity;
+use crate::shared::new_cluster::{LogWriter, NewCluster, NewMachine, report_founder};
 
 /// The name of the new machine if the log has none.
 const DEFAULT_NAME: &str = "forked";
 
 /// The arguments of a fork.
 #[derive(Clone, Debug)]
-pub struct Fork {
+pub(crate) struct Fork {
     /// The original log.
     pub from: LogPath,
     /// The point in time at which its history ends.
@@ -46,7 +46,7 @@ pub struct Fork {
 ///
 /// If the log cannot be read, lacks its beginning or does not contain the point in time, or if the
 /// directory is in use or not empty. The directory is then left unchanged.
-pub fn fork(fork: &Fork, out: &mut dyn Write) -> Result<(), ToolError> {
+pub(crate) fn fork(fork: &Fork, out: &mut dyn Write) -> Result<(), ToolError> {
     let machine = NewMachine::create(&fork.into, DEFAULT_NAME)?;
     let (identity, Position { index, time, .. }) = fork_into(machine, fork)?;
     writeln!(out, "forked after index {index}, at {time}")?;

@@ -4,8 +4,13 @@ use std::collections::VecDeque;
 use std::io::Write;
 use std::sync::Arc;
 
+use etcd_base::util::key_pattern::KeyPattern;
+use etcd_base::util::point_in_time::PointInTime;
+use etcd_base::util::scope::Scope;
 use etcd_log::{Payload, UserName};
 use etcd_projections::{KeyChange, TreeEvent};
+use etcd_server::api::v1::json::{self, EventDetail};
+use etcd_storage::events::{Origin, Record};
 
 use super::ToolError;
 use super::log_path::LogPath;
@@ -14,24 +19,19 @@ use super::source::OpenedLog;
 use super::span::Span;
 use super::style::OutputStyle;
 use super::text::{write_decoded_event, write_event, write_lines};
-use crate::base::util::key_pattern::KeyPattern;
-use crate::base::util::point_in_time::PointInTime;
-use crate::base::util::scope::Scope;
-use crate::server::api::v1::json::{self, EventDetail};
-use crate::storage::events::{Origin, Record};
 
 /// The arguments of `history`.
 #[derive(Clone, Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag of the command")]
-pub struct HistoryQuery {
+pub(crate) struct HistoryQuery {
     /// The key or the prefix.
-    pub scope: Scope,
+    pub(crate) scope: Scope,
     /// Whether to include all keys of the scope, and not only its own.
     pub recursive: bool,
     /// Patterns of the keys to print; none for all.
-    pub patterns: Vec<KeyPattern>,
+    pub(crate) patterns: Vec<KeyPattern>,
     /// Whether a machine is asked for revisions and field managers.
-    pub detail: bool,
+    pub(crate) detail: bool,
     /// The start of the range.
     pub from: Option<PointInTime>,
     /// The end of the range. An index includes the expiries that follow its command.
@@ -94,7 +94,7 @@ impl HistoryQuery {
 ///
 /// If the log cannot be read, if it does not contain the points in time in this order, or if the
 /// output cannot be written.
-pub fn history(
+pub(crate) fn history(
     from: &LogPath,
     query: &HistoryQuery,
     out: &mut dyn Write,

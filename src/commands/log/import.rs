@@ -14,6 +14,7 @@ use std::io::Write;
 use std::path::Path;
 use std::sync::Arc;
 
+use etcd_base::util::point_in_time::{Bound, PointInTime};
 use etcd_projections::{Position, State};
 
 use super::ToolError;
@@ -22,8 +23,7 @@ use super::log_path::LogPath;
 use super::recorded;
 use super::source::OpenedLog;
 use super::walk::{Read, Walk};
-use crate::base::util::point_in_time::{Bound, PointInTime};
-use crate::commands::shared::new_cluster::{NewCluster, NewMachine, report_founder};
+use crate::shared::new_cluster::{NewCluster, NewMachine, report_founder};
 
 /// The arguments of an import.
 #[derive(Clone, Debug)]

@@ -60,12 +60,12 @@ impl LogPath {
     }
 
     /// Sets whether the batches of an exported log may have been edited.
-    pub fn edited(self, is_edited: bool) -> Self {
+    pub(crate) fn edited(self, is_edited: bool) -> Self {
         Self { is_edited, ..self }
     }
 
     /// Returns whether there seems to be a log, by the names in a directory or the first line of a file.
-    pub fn seems_to_exist(&self) -> bool {
+    pub(crate) fn seems_to_exist(&self) -> bool {
         if self.is_pipe() {
             // A look would consume it. These are the names that shells give to pipes.
             return [STDIN, "/dev/stdin", "/dev/fd", "/proc/self/fd"]

@@ -9,14 +9,14 @@ use super::ToolError;
 use super::log_path::LogPath;
 use super::progress::Progress;
 use super::source::OpenedLog;
-use crate::commands::shared::key_name::{KeyName, warn_of_keys_outside_root};
+use crate::shared::key_name::{KeyName, warn_of_keys_outside_root};
 
 /// Returns the key that a command uses, and logs it if that is not the expected one.
 ///
 /// # Errors
 ///
 /// If the log cannot be opened.
-pub fn key_to_read(log: &LogPath, name: &KeyName) -> Result<KeyPath, ToolError> {
+pub(crate) fn key_to_read(log: &LogPath, name: &KeyName) -> Result<KeyPath, ToolError> {
     let key = name.key();
     if name.literals().is_empty() && !key.is_root() {
         return Ok(key.clone());
@@ -40,7 +40,7 @@ pub fn key_to_read(log: &LogPath, name: &KeyName) -> Result<KeyPath, ToolError> 
 /// # Errors
 ///
 /// If the log cannot be opened.
-pub fn never_existed(log: &LogPath, key: &KeyPath) -> Result<bool, ToolError> {
+pub(crate) fn never_existed(log: &LogPath, key: &KeyPath) -> Result<bool, ToolError> {
     Ok(survey(log, &[key])?.0 == [false])
 }
 

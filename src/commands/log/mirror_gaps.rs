@@ -2,15 +2,15 @@
 //!
 //! A state knows neither later gaps nor the end of an open one, so they are read at the end of the log.
 
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_base::util::point_in_time::PointInTime;
+use etcd_machine::past::{KnownGaps, PastError};
 use etcd_projections::{KeyTree, Position, State};
+use etcd_server::api::v1::gap_text::read_in_gap;
 
 use super::ToolError;
 use super::source::OpenedLog;
-use crate::base::util::error_chain::ErrorChain;
-use crate::base::util::point_in_time::PointInTime;
-use crate::commands::shared::sentence::sentence;
-use crate::machine::past::{KnownGaps, PastError};
-use crate::server::api::v1::gap_text::read_in_gap;
+use crate::shared::sentence::sentence;
 
 /// The last state of a mirror's log, or any state of another log.
 pub(crate) struct MirrorGaps(State);

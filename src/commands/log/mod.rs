@@ -28,7 +28,7 @@ mod progress;
 mod projection;
 mod proposers;
 mod recorded;
-pub mod remote;
+pub(crate) mod remote;
 mod replay;
 mod revision;
 mod serve;
@@ -46,50 +46,49 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use etcd_base::util::point_in_time::PointInTime;
 use etcd_log::{Index, IoError, LogError, RecordingError};
 use etcd_projections::{Bookmark, RestoreError};
+use etcd_storage::checkpoint::CheckpointError;
+use etcd_storage::directory::data_dir::DataDirError;
+use etcd_storage::directory::recovery::RecoveryError;
 
-use crate::base::util::point_in_time::PointInTime;
-use crate::commands::shared::{RequestError, TrustError};
-use crate::storage::checkpoint::CheckpointError;
-use crate::storage::directory::data_dir::DataDirError;
-use crate::storage::directory::recovery::RecoveryError;
+use crate::shared::{RequestError, TrustError};
 
-pub use action::Action;
-pub use bisect::{Condition, bisect};
-pub use diff::{DiffQuery, diff};
-pub use divergence::first_difference;
-pub use export::{Export, export};
-pub use feed::{FeedQuery, feed, feed_of_cluster};
-pub use fork::{Fork, fork};
-pub use history::{HistoryQuery, history};
+pub(crate) use action::Action;
+pub(crate) use bisect::{Condition, bisect};
+pub(crate) use diff::{DiffQuery, diff};
+pub(crate) use divergence::first_difference;
+pub(crate) use export::{Export, export};
+pub(crate) use feed::{FeedQuery, feed, feed_of_cluster};
+pub(crate) use fork::{Fork, fork};
+pub(crate) use history::{HistoryQuery, history};
 pub use import::{Import, import};
 pub use log_path::LogPath;
-pub use lookup::{key_to_read, never_existed};
+pub(crate) use lookup::{key_to_read, never_existed};
 pub(super) use mirror_gaps::MirrorGaps;
 pub(super) use opened::Opened;
-pub use projection::{Projection, print};
-pub use remote::Following;
+pub(crate) use projection::{Projection, print};
+pub(crate) use remote::Following;
 pub(super) use remote::write_net_change;
 pub use replay::replay;
 pub(super) use replay::{StateAt, newest_state, state_at};
 pub(super) use revision::bound_of;
-pub use serve::{SERVED_EVENTS, serve};
-pub use show::{Selection, show};
-pub use stats::stats;
-pub use style::OutputStyle;
+pub(crate) use serve::{SERVED_EVENTS, serve};
+pub(crate) use show::{Selection, show};
+pub(crate) use stats::stats;
+pub(crate) use style::OutputStyle;
 pub(super) use text::write_lines as write_json_lines;
-pub use verify::verify;
+pub(crate) use verify::verify;
 pub(super) use verify::{CheckpointCount, Verification, compare_checkpoint};
 pub(super) use walk::{Read, Walk};
 
 /// The reason why a command that reads or writes a log fails.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum ToolError {
     /// A backup cannot be read.
     #[error(transparent)]
-    Backup(#[from] crate::storage::backup::BackupError),
+    Backup(#[from] etcd_storage::backup::BackupError),
     /// The logged times do not tell which commands precede a time.
     #[error(
         "cannot find that time: a clock was ahead, and logged {logged} after command {last}; name an index up to {}, or {} if only the dates of the files are wrong", newest.0, last.0

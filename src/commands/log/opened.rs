@@ -11,11 +11,11 @@ use std::time::{Duration, Instant};
 
 use etcd_log::{IoError, LogError, LogId, LogReader, RaftIndex, Recovered};
 use etcd_projections::State;
+use etcd_storage::checkpoint::{self, Checkpoint, CheckpointFile, CheckpointStore};
+use etcd_storage::directory::data_dir::{DataDir, DataDirError, identity_of};
 
 use super::ToolError;
 use super::walk::{Read, Reads, Walk};
-use crate::storage::checkpoint::{self, Checkpoint, CheckpointFile, CheckpointStore};
-use crate::storage::directory::data_dir::{DataDir, DataDirError, identity_of};
 
 /// How long to wait until a running machine has recorded that its last entries are committed. In a
 /// cluster it does so with the next write, or after a second.
@@ -26,7 +26,7 @@ const PAUSE: Duration = Duration::from_millis(250);
 
 /// A log, as it was when it was opened.
 pub(crate) struct Opened {
-    pub(crate) log: LogReader,
+    pub log: LogReader,
     pub(super) recovered: Recovered,
     /// The entries that are known to be committed.
     pub(crate) settled: Range<RaftIndex>,

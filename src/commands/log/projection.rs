@@ -2,20 +2,20 @@
 
 use std::io::Write;
 
+use etcd_base::util::printable::Printable;
 use etcd_log::{KeyPath, LogTime};
 use etcd_projections::{KeyTree, State, TreeEntry};
+use etcd_server::api::v1::json;
+use etcd_storage::events::Origin;
 use serde::Serialize;
 
 use super::ToolError;
 use super::style::OutputStyle;
 use super::text;
-use crate::base::util::printable::Printable;
-use crate::server::api::v1::json;
-use crate::storage::events::Origin;
 
 /// A projection of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum Projection {
+pub(crate) enum Projection {
     /// The keys and their values.
     Tree,
     /// The latest events, oldest first.
@@ -37,7 +37,7 @@ impl Projection {
     /// # Errors
     ///
     /// If the output cannot be written.
-    pub fn write_text(
+    pub(crate) fn write_text(
         self,
         state: &State,
         style: OutputStyle,
@@ -61,7 +61,7 @@ impl Projection {
     /// # Errors
     ///
     /// If the output cannot be written.
-    pub fn write_json(self, state: &State, out: &mut dyn Write) -> Result<(), ToolError> {
+    pub(crate) fn write_json(self, state: &State, out: &mut dyn Write) -> Result<(), ToolError> {
         match self {
             Self::Tree => {
                 let position = state.position();
@@ -90,7 +90,7 @@ impl Projection {
 /// # Errors
 ///
 /// If the output cannot be written.
-pub fn print(state: &State, out: &mut dyn Write) -> Result<(), ToolError> {
+pub(crate) fn print(state: &State, out: &mut dyn Write) -> Result<(), ToolError> {
     print_tree(state.tree(), out)?;
     print_span_of_ring(state, out)?;
     print_deadlines(state, out)?;

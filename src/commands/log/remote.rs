@@ -16,9 +16,13 @@
 use std::io::Write;
 use std::sync::Once;
 
+use etcd_base::util::scope::Scope;
+use etcd_cluster::peers::GapStatus;
 use etcd_follow::{Client, ClientError, FollowError, Lines, Method, Request, Start, read_event};
 use etcd_log::{ClusterId, Erased, EventNumber, Index, KeyPath, Value};
+use etcd_machine::past::NetChange;
 use etcd_projections::{TreeChange, TreeEvent};
+use etcd_storage::events::Origin;
 use serde::Deserialize;
 use tokio_stream::StreamExt as _;
 
@@ -28,18 +32,12 @@ use super::diff::{DiffQuery, write_change};
 use super::history::HistoryQuery;
 use super::show::Selection;
 use super::text::write_lines;
-use crate::base::util::scope::Scope;
-use crate::cluster::peers::GapStatus;
-use crate::commands::shared::client::{
-    SERVER_TIMEOUT_SECONDS, ask, follower, lines, read_request, streamed,
-};
-use crate::commands::shared::sentence::sentence;
-use crate::machine::past::NetChange;
-use crate::storage::events::Origin;
+use crate::shared::client::{SERVER_TIMEOUT_SECONDS, ask, follower, lines, read_request, streamed};
+use crate::shared::sentence::sentence;
 
 /// Whether to follow new events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Following {
+pub(crate) enum Following {
     /// Show past events only.
     No,
     /// Show past events, then follow new ones.
@@ -53,7 +51,7 @@ pub enum Following {
 /// # Errors
 ///
 /// If a request fails, if the history is not retained, or if the output cannot be written.
-pub async fn show(
+pub(crate) async fn show(
     client: &mut Client,
     selection: &Selection,
     following: Following,
@@ -136,7 +134,7 @@ async fn newest(client: &mut Client, scope: &Scope) -> Result<(EventNumber, Clus
 /// # Errors
 ///
 /// If not.
-pub async fn check(client: &mut Client, scope: &Scope) -> Result<(), ToolError> {
+pub(crate) async fn check(client: &mut Client, scope: &Scope) -> Result<(), ToolError> {
     newest(client, scope).await.map(drop)
 }
 
@@ -145,7 +143,7 @@ pub async fn check(client: &mut Client, scope: &Scope) -> Result<(), ToolError> 
 /// # Errors
 ///
 /// If a request fails, if the history is not retained, or if the output cannot be written.
-pub async fn history(
+pub(crate) async fn history(
     client: &mut Client,
     query: &HistoryQuery,
     out: &mut dyn Write,
@@ -197,7 +195,7 @@ fn warn_of_deleted_history(oldest: Option<Index>) {
 /// # Errors
 ///
 /// If a request fails, if the history is not retained, or if the output cannot be written.
-pub async fn diff(
+pub(crate) async fn diff(
     client: &mut Client,
     query: &DiffQuery,
     out: &mut dyn Write,
@@ -356,13 +354,13 @@ fn broken(line: &[u8]) -> ToolError {
 
 #[cfg(test)]
 mod tests {
+    use etcd_base::util::point_in_time::PointInTime;
+    use etcd_base::util::timeout;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     use tokio::net::TcpListener;
 
     use super::*;
-    use crate::base::util::point_in_time::PointInTime;
-    use crate::base::util::timeout;
-    use crate::commands::shared::client::LONG_TIMEOUT;
+    use crate::shared::client::LONG_TIMEOUT;
 
     /// Starts a machine whose responses depend on the path.
     async fn machine(response: impl Fn(&str) -> String + Send + 'static) -> String {

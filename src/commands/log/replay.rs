@@ -1,6 +1,8 @@
 //! `etcd log replay`: rebuilds the state from the log.
 
+use etcd_base::util::point_in_time::{Bound, PointInTime};
 use etcd_log::LogTime;
+use etcd_machine::past::LaterFacts;
 use etcd_projections::State;
 
 use super::ToolError;
@@ -9,8 +11,6 @@ use super::mirror_gaps::MirrorGaps;
 use super::progress::Progress;
 use super::source::OpenedLog;
 use super::span::report_last;
-use crate::base::util::point_in_time::{Bound, PointInTime};
-use crate::machine::past::LaterFacts;
 
 /// Replays a log up to a point in time, with a ring of `ring` events.
 ///
@@ -41,9 +41,9 @@ pub fn replay(from: &LogPath, to: Option<PointInTime>, ring: usize) -> Result<St
 
 /// The state at a point in time.
 pub(crate) struct StateAt {
-    pub(crate) state: State,
+    pub state: State,
     /// The time for which expiries are computed.
-    pub(crate) time: LogTime,
+    pub time: LogTime,
     pub(crate) later_facts: LaterFacts,
     /// Whether that is from the end of the log, and not from before damage.
     pub(crate) knows_end: bool,

@@ -3,12 +3,12 @@
 //! A replay stops after a command or at a time. So it cannot stop at a revision that an expiry has made
 //! if further keys changed at the same logged time.
 
+use etcd_base::util::point_in_time::{Bound, PointInTime};
 use etcd_log::Revision;
+use etcd_machine::past::end_of_listing;
 
 use super::ToolError;
 use super::walk::Walk;
-use crate::base::util::point_in_time::{Bound, PointInTime};
-use crate::machine::past::end_of_listing;
 
 /// Returns where a replay stops to have the keys of a revision.
 pub(crate) fn bound_of(revision: Revision, mut walk: Walk) -> Result<Bound, ToolError> {

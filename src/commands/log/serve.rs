@@ -7,28 +7,28 @@ use std::io::Write;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
+use etcd_base::util::accept::accept;
+use etcd_base::util::rate_limit::RateLimit;
+use etcd_base::util::task;
 use etcd_projections::{Position, State};
+use etcd_server::api::v1::frozen;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::net::TcpListener;
 
 use super::ToolError;
-use crate::base::util::accept::accept;
-use crate::base::util::rate_limit::RateLimit;
-use crate::base::util::task;
-use crate::server::api::v1::frozen;
 
 /// The capacity of the ring of a served state, from which all watches are answered. Only
 /// [`WatchRing::MAX_BYTES`](etcd_projections::WatchRing::MAX_BYTES) bounds it.
-pub const SERVED_EVENTS: usize = usize::MAX;
+pub(crate) const SERVED_EVENTS: usize = usize::MAX;
 
 /// Serves a state on a local port until the process ends. Port 0 stands for any free one.
 ///
 /// # Errors
 ///
 /// If the port is not available, or the output cannot be written.
-pub async fn serve(state: State, port: u16, out: &mut dyn Write) -> Result<(), ToolError> {
+pub(crate) async fn serve(state: State, port: u16, out: &mut dyn Write) -> Result<(), ToolError> {
     let requested = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     let failed = |source| ToolError::Listen { address: requested, source };
     let listener = TcpListener::bind(requested).await.map_err(failed)?;

@@ -5,6 +5,9 @@ use std::collections::BTreeSet;
 use std::io::Write;
 use std::net::IpAddr;
 
+use etcd_base::util::clock::Clock;
+use etcd_base::util::point_in_time::PointInTime;
+use etcd_base::util::scope::Scope;
 use etcd_log::{
     Batch, Command, KeyPath, LogId, LogTime, Machine, NodeId, Payload, Restore, Stage,
     StagedRestore, Subject, UserName,
@@ -13,6 +16,7 @@ use etcd_projections::{
     Account, Commit, Position, Refusal, Success, TreeChange, TreeEvent, lease_key, machine_key,
     member_key, quota_key,
 };
+use etcd_storage::events::{Origin, Record};
 use serde::Serialize;
 
 use super::ToolError;
@@ -25,20 +29,16 @@ use super::span::{Span, report_last};
 use super::style::OutputStyle;
 use super::text::{CommandText, EventText, ResultText, write_json};
 use super::walk::{AppliedEntry, Walk};
-use crate::base::util::clock::Clock;
-use crate::base::util::point_in_time::PointInTime;
-use crate::base::util::scope::Scope;
-use crate::storage::events::{Origin, Record};
 
 /// The arguments of `show`.
 #[derive(Clone, Debug, Default)]
-pub struct Selection {
+pub(crate) struct Selection {
     /// The start of the range.
     pub from: Option<PointInTime>,
     /// The end of the range. An index includes the expiries that follow its command.
     pub to: Option<PointInTime>,
     /// Show only these keys.
-    pub scope: Option<Scope>,
+    pub(crate) scope: Option<Scope>,
     /// Show only these actions; all, if the list is empty.
     pub actions: Vec<Action>,
     /// Show only the commands of this user.
@@ -95,7 +95,11 @@ impl Selection {
 ///
 /// If the log cannot be read, if it does not contain the points in time in their order, if a
 /// proposer is selected but not recorded in the log, or if the output cannot be written.
-pub fn show(from: &LogPath, selection: &Selection, out: &mut dyn Write) -> Result<(), ToolError> {
+pub(crate) fn show(
+    from: &LogPath,
+    selection: &Selection,
+    out: &mut dyn Write,
+) -> Result<(), ToolError> {
     let source = OpenedLog::open(from)?;
     let is_live = source.is_live();
     let selection = &if is_live { selection.relative_to_now() } else { selection.clone() };

@@ -11,8 +11,11 @@
 
 use std::path::Path;
 
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_base::util::point_in_time::{Bound, Fixed, PointInTime};
 use etcd_log::{End, Index, LogTime, Payload, RaftIndex};
 use etcd_projections::State;
+use etcd_storage::checkpoint::{Checkpoint, CheckpointFile, leads_into, read_position};
 
 use super::ToolError;
 use super::log_path::LogPath;
@@ -20,9 +23,6 @@ use super::opened::Opened;
 use super::recorded::{self, Recorded};
 use super::revision::bound_of;
 use super::walk::{Read, Reads, Walk};
-use crate::base::util::error_chain::ErrorChain;
-use crate::base::util::point_in_time::{Bound, Fixed, PointInTime};
-use crate::storage::checkpoint::{Checkpoint, CheckpointFile, leads_into, read_position};
 
 /// An opened log.
 pub(super) enum OpenedLog {

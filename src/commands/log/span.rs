@@ -11,16 +11,16 @@
 //! Missing parts of a span are reported as errors: the start is checked before a walk, and the end
 //! after it.
 
+use etcd_base::util::clock::Clock;
+use etcd_base::util::point_in_time::{Bound, Fixed, PointInTime};
+use etcd_cluster::peers::GapStatus;
 use etcd_log::{GapCause, Index, LogTime, Payload, Revision, UserName};
+use etcd_machine::past::KnownGaps;
 use etcd_projections::{Position, State};
 
 use super::ToolError;
 use super::source::OpenedLog;
 use super::walk::{AppliedEntry, Walk, check_end, check_start, report_end};
-use crate::base::util::clock::Clock;
-use crate::base::util::point_in_time::{Bound, Fixed, PointInTime};
-use crate::cluster::peers::GapStatus;
-use crate::machine::past::KnownGaps;
 
 /// A span of a log.
 #[derive(Clone, Copy, Debug)]

@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::io::Write;
 
 use chrono::SecondsFormat;
+use etcd_base::util::printable::Printable;
 use etcd_log::{KeyPath, LogTime, Payload};
 use etcd_projections::{TreeChange, is_reserved};
 use serde::Serialize;
@@ -25,7 +26,6 @@ use super::show::{CommitLine, commit_lines};
 use super::source::OpenedLog;
 use super::style::OutputStyle;
 use super::text::write_json;
-use crate::base::util::printable::Printable;
 
 /// The number of busiest keys and directories to list.
 const BUSIEST: usize = 10;
@@ -83,7 +83,7 @@ struct Rate {
 /// # Errors
 ///
 /// If the log cannot be read, or the output cannot be written.
-pub fn stats(
+pub(crate) fn stats(
     from: &LogPath,
     (json, style): (bool, OutputStyle),
     out: &mut dyn Write,

@@ -4,22 +4,21 @@ use std::fmt::{self, Write as _};
 use std::io;
 
 use anstyle::AnsiColor;
+use etcd_base::decode::Secrets;
 use etcd_log::{Index, LogTime};
-
-use crate::base::decode::Secrets;
 
 /// The style of text output.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct OutputStyle {
+pub(crate) struct OutputStyle {
     /// Whether to use colours.
-    pub colour: bool,
+    pub(crate) colour: bool,
     /// Whether decoded values show Secrets.
-    pub secrets: Secrets,
+    pub(crate) secrets: Secrets,
 }
 
 impl OutputStyle {
     /// Returns a style that masks Secrets.
-    pub fn new(colour: bool) -> Self {
+    pub(crate) fn new(colour: bool) -> Self {
         Self { colour, secrets: Secrets::Masked }
     }
 

@@ -4,12 +4,15 @@ use std::fmt;
 use std::io::Write;
 use std::net::IpAddr;
 
+use etcd_base::util::printable::{Printable, is_printable};
 use etcd_log::{
     AddressedCommand, AuthenticatedCommand, Command, IdempotentCommand, KeyRange, LeaseChange,
     LeaseId, LeaseShift, Machine, MemberChange, MirrorStep, NodeId, Restore, Stage, StagedRestore,
     TestAndSet, Tested, TestedChange, Ttl, escape_key,
 };
 use etcd_projections::{Refusal, Success, TreeChange, TreeEvent, unknown_variant};
+use etcd_server::api::v1::json::EventDetail;
+use etcd_storage::events::Origin;
 use serde::Serialize;
 use serde_json::Serializer;
 use serde_json::ser::Formatter;
@@ -18,9 +21,6 @@ use super::ToolError;
 use super::accounts::{RoleText, TokenText, UserText};
 use super::style::OutputStyle;
 use super::value_change::ValueChange;
-use crate::base::util::printable::{Printable, is_printable};
-use crate::server::api::v1::json::EventDetail;
-use crate::storage::events::Origin;
 
 /// A JSON formatter that also escapes what terminals interpret. JSON itself requires less.
 pub(super) struct PrintableJson;

@@ -3,11 +3,11 @@
 
 use std::io::{self, Write};
 
+use etcd_base::decode::{Decoded, Line, MAX_OUTPUT_BYTES, Sign, difference};
+use etcd_base::util::printable::Printable;
 use etcd_log::Value;
 
 use super::style::OutputStyle;
-use crate::base::decode::{Decoded, Line, MAX_OUTPUT_BYTES, Sign, difference};
-use crate::base::util::printable::Printable;
 
 /// The values of a key before and after a change.
 pub(super) struct ValueChange<'a> {

@@ -11,6 +11,7 @@ use std::ops::Range;
 
 use etcd_log::{Digest, Index, LogTime, RaftIndex};
 use etcd_projections::{Position, RequestRecord, Skipped, State, TreeEntry, WatchRing};
+use etcd_storage::checkpoint::{Checkpoint, CheckpointFile};
 use serde::Serialize;
 
 use super::ToolError;
@@ -20,7 +21,6 @@ use super::progress::Progress;
 use super::source::OpenedLog;
 use super::text::write_json;
 use super::walk::Walk;
-use crate::storage::checkpoint::{Checkpoint, CheckpointFile};
 
 /// The result of a successful verification.
 #[derive(Debug, Default, Serialize)]
@@ -50,13 +50,13 @@ pub(crate) struct Verification {
 pub(crate) struct CheckpointCount {
     /// Checkpoints that were compared with the log.
     #[serde(rename = "checkpoints")]
-    pub(crate) compared: usize,
+    pub compared: usize,
     /// Checkpoints at or before the beginning of the replay, which cannot be compared.
     #[serde(rename = "checkpointsBefore")]
-    pub(crate) before: usize,
+    pub before: usize,
     /// Checkpoints after the end of the replay, which cannot be compared.
     #[serde(rename = "checkpointsBehind")]
-    pub(crate) behind: usize,
+    pub behind: usize,
 }
 
 /// Verifies frames, checksums and continuity, replays the log, and compares the state with each
@@ -65,7 +65,7 @@ pub(crate) struct CheckpointCount {
 /// # Errors
 ///
 /// If there is a fault. The error names its location, and the actual and expected values.
-pub fn verify(
+pub(crate) fn verify(
     from: &LogPath,
     (live, json): (bool, bool),
     out: &mut dyn Write,

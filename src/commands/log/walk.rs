@@ -5,14 +5,14 @@
 
 use std::sync::Arc;
 
+use etcd_base::util::clock::Clock;
+use etcd_base::util::point_in_time::{Bound, PointInTime};
 use etcd_log::{Batch, End, IndexedBatch, LogId, LogTime, Payload};
 use etcd_projections::{Commit, LeaseClock, Position, Redaction, Skipped, State};
 
 use super::ToolError;
 use super::progress::Progress;
-use crate::base::util::clock::Clock;
-use crate::base::util::point_in_time::{Bound, PointInTime};
-use crate::commands::shared::clock_gap::EarlyTimes;
+use crate::shared::clock_gap::EarlyTimes;
 
 /// An item of a log.
 pub(crate) enum Read {
@@ -28,9 +28,9 @@ pub(crate) type Reads = Box<dyn Iterator<Item = Result<Read, ToolError>> + Send>
 /// An applied entry.
 pub(crate) struct AppliedEntry {
     /// The ID of the entry; `None` in an exported log.
-    pub(crate) id: Option<LogId>,
+    pub id: Option<LogId>,
     /// The payload; of a batch, the part that was applied.
-    pub(crate) payload: Payload,
+    pub payload: Payload,
     /// The commits of the batch, if the entry contains one.
     pub(super) commits: Vec<Commit>,
 }

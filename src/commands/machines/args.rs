@@ -6,9 +6,9 @@ use clap::Subcommand;
 
 use super::MachineChange;
 use super::damage;
-use crate::commands::flags::cluster_arg::ClusterArg;
-use crate::commands::machines;
-use crate::commands::shared::output::wait;
+use crate::flags::cluster_arg::ClusterArg;
+use crate::machines;
+use crate::shared::output::wait;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum MachineCommand {

@@ -2,12 +2,12 @@
 
 use std::io::Write;
 
+use etcd_base::util::printable::Printable;
 use etcd_follow::{Client, Method, Request, StatusCode};
+use etcd_machine::upkeep::DamagedHistory;
 
 use super::MachineError;
-use crate::base::util::printable::Printable;
-use crate::commands::shared::client::{LONG_TIMEOUT, SERVER_TIMEOUT_SECONDS, ask};
-use crate::machine::upkeep::DamagedHistory;
+use crate::shared::client::{LONG_TIMEOUT, SERVER_TIMEOUT_SECONDS, ask};
 
 /// Prints what would go, and how to confirm that.
 pub(crate) async fn show(client: &mut Client, out: &mut impl Write) -> Result<(), MachineError> {

@@ -6,22 +6,21 @@ pub(crate) mod damage;
 use std::io::{self, Write};
 use std::time::Duration;
 
+use etcd_base::util::printable::Printable;
+use etcd_cluster::peers::{Details, history_lost_with};
 use etcd_follow::{Client, ClientError, Method, Request, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
 
-use crate::base::util::printable::Printable;
-use crate::cluster::peers::{Details, history_lost_with};
-use crate::commands::shared::client::{RequestError, ask};
-use crate::commands::shared::table;
+use crate::shared::client::{RequestError, ask};
+use crate::shared::table;
 
 /// How long a removal waits to learn which history the machines have.
 const DETAILS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The reason why a machine command fails.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum MachineError {
+pub(crate) enum MachineError {
     /// The request failed.
     #[error(transparent)]
     Request(#[from] RequestError),
@@ -56,7 +55,7 @@ pub enum MachineError {
 
 /// A change of a machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum MachineChange {
+pub(crate) enum MachineChange {
     /// It becomes the leader.
     Lead,
     /// It gets a vote.
@@ -95,7 +94,7 @@ pub(super) struct MachineRow {
 /// # Errors
 ///
 /// If the request fails or the output cannot be written.
-pub async fn list(client: &mut Client, out: &mut impl Write) -> Result<(), MachineError> {
+pub(crate) async fn list(client: &mut Client, out: &mut impl Write) -> Result<(), MachineError> {
     let response = ask(client, Request::new(Method::GET, "/v1/machines?detail=true")).await?;
     if response.status != StatusCode::OK {
         return Err(MachineError::Refused(response.message()));
@@ -115,7 +114,7 @@ pub async fn list(client: &mut Client, out: &mut impl Write) -> Result<(), Machi
 /// # Errors
 ///
 /// As [`change`].
-pub async fn remove(
+pub(crate) async fn remove(
     client: &mut Client,
     name: &str,
     out: &mut impl Write,
@@ -141,7 +140,7 @@ async fn lost_history(mut client: Client, name: &str) -> Option<String> {
 /// # Errors
 ///
 /// If the request fails or is rejected, or if its outcome is unknown.
-pub async fn change(
+pub(crate) async fn change(
     client: &mut Client,
     change: MachineChange,
     name: &str,
@@ -173,13 +172,13 @@ pub async fn change(
 
 #[cfg(test)]
 mod tests {
+    use etcd_base::util::error_chain::ErrorChain;
+    use etcd_base::util::timeout;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     use tokio::net::TcpListener;
 
     use super::*;
-    use crate::base::util::error_chain::ErrorChain;
-    use crate::base::util::timeout;
-    use crate::commands::shared::client::MAX_SHORT_BYTES;
+    use crate::shared::client::MAX_SHORT_BYTES;
 
     /// Starts a machine that sends this response to the first request, and closes the connection.
     async fn machine(message: impl Into<String>) -> Client {

@@ -4,10 +4,10 @@ use std::error::Error;
 
 use clap::{Args, Subcommand};
 
-use crate::commands::flags::cluster_arg::ClusterArg;
-use crate::commands::keys::CommandStatus;
-use crate::commands::keys::args::run;
-use crate::commands::mirror;
+use crate::flags::cluster_arg::ClusterArg;
+use crate::keys::CommandStatus;
+use crate::keys::args::run;
+use crate::mirror;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum MirrorCommand {

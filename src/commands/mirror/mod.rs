@@ -6,17 +6,17 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use chrono::SecondsFormat;
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_base::util::printable::Printable;
+use etcd_cluster::peers::{GapStatus, LastComparison, MirrorState, MirrorStatus};
 use etcd_follow::{Client, ClientError, Method, Request, StatusCode};
 use etcd_log::GapCause;
+use etcd_machine::mirror::{Comparison, Difference};
+use etcd_server::api::v1::VERIFY_TIMEOUT;
 
 use super::keys::KeyError;
 use super::log::write_json_lines;
-use crate::base::util::error_chain::ErrorChain;
-use crate::base::util::printable::Printable;
-use crate::cluster::peers::{GapStatus, LastComparison, MirrorState, MirrorStatus};
-use crate::commands::shared::client::{LONG_TIMEOUT, ask};
-use crate::machine::mirror::{Comparison, Difference};
-use crate::server::api::v1::VERIFY_TIMEOUT;
+use crate::shared::client::{LONG_TIMEOUT, ask};
 
 const RETURN_LOST: &str = "etcd undo --lost returns the writes that it has lost";
 
@@ -35,7 +35,7 @@ pub(super) async fn read(client: &mut Client) -> Result<MirrorStatus, KeyError> 
 /// # Errors
 ///
 /// If the cluster is not a mirror, if no machine responds, or if the output cannot be written.
-pub async fn status(
+pub(crate) async fn status(
     client: &mut Client,
     json: bool,
     out: &mut dyn Write,
@@ -102,7 +102,7 @@ pub(super) fn write_summary(
 /// # Errors
 ///
 /// As [`status`], or if the source cannot be read.
-pub async fn verify(
+pub(crate) async fn verify(
     client: &mut Client,
     json: bool,
     out: &mut dyn Write,

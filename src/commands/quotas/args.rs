@@ -6,10 +6,10 @@ use std::num::NonZeroU64;
 use clap::Subcommand;
 use etcd_log::KeyPath;
 
-use crate::commands::flags::cluster_arg::ClusterArg;
-use crate::commands::flags::values::{parse_key, parse_size};
-use crate::commands::quotas;
-use crate::commands::shared::output::wait;
+use crate::flags::cluster_arg::ClusterArg;
+use crate::flags::values::{parse_key, parse_size};
+use crate::quotas;
+use crate::shared::output::wait;
 
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\

@@ -6,16 +6,16 @@ use std::io::Write;
 use std::num::NonZeroU64;
 
 use bytesize::ByteSize;
+use etcd_base::util::path_encoding::ENCODED;
+use etcd_base::util::printable::Printable;
 use etcd_follow::{Client, Method, Request};
 use etcd_log::KeyPath;
 use percent_encoding::utf8_percent_encode;
 use serde::Deserialize;
 
 use super::accounts::{AccountError, ask_for, parse_lines};
-use crate::base::util::path_encoding::ENCODED;
-use crate::base::util::printable::Printable;
-use crate::commands::shared::key_name::warn_of_star;
-use crate::commands::shared::table;
+use crate::shared::key_name::warn_of_star;
+use crate::shared::table;
 
 /// A quota in a listing of the API.
 #[derive(Debug, Deserialize)]
@@ -37,7 +37,7 @@ impl QuotaLine {
 /// # Errors
 ///
 /// If the request fails or is rejected.
-pub async fn set(
+pub(crate) async fn set(
     client: &mut Client,
     prefix: &KeyPath,
     bytes: Option<NonZeroU64>,
@@ -59,7 +59,7 @@ pub async fn set(
 /// # Errors
 ///
 /// If the request fails or the output cannot be written.
-pub async fn list(client: &mut Client, out: &mut impl Write) -> Result<(), AccountError> {
+pub(crate) async fn list(client: &mut Client, out: &mut impl Write) -> Result<(), AccountError> {
     let lines = read(client, "/v1/quotas/").await?;
     let rows = lines.into_iter().map(|QuotaLine { prefix, bytes, used }| {
         [prefix.to_string(), ByteSize(bytes).to_string(), ByteSize(used).to_string()]

@@ -6,9 +6,9 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use crate::commands::log::ToolError;
-use crate::commands::recover;
-use crate::commands::shared::output::is_closed_pipe;
+use crate::log::ToolError;
+use crate::recover;
+use crate::shared::output::is_closed_pipe;
 
 /// What to recover from.
 #[derive(Debug, Args)]
@@ -31,7 +31,7 @@ pub(crate) struct RecoverArgs {
 pub(crate) struct DirArg {
     /// Data directory
     #[arg(short = 'd', long = "data-dir", value_name = "DIR", default_value = "default.etcd")]
-    pub(crate) path: PathBuf,
+    pub path: PathBuf,
 }
 
 /// The directory of a running machine.
@@ -39,7 +39,7 @@ pub(crate) struct DirArg {
 pub(crate) struct RunningDirArg {
     /// Data directory
     #[arg(short = 'd', long = "data-dir", value_name = "DIR", default_value = "default.etcd")]
-    pub(crate) path: PathBuf,
+    pub path: PathBuf,
 }
 
 impl RecoverArgs {

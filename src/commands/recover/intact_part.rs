@@ -14,14 +14,14 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use etcd_base::util::files::paths_in;
 use etcd_log::{IoError, LogError, NodeId, Wal, WalOptions, sync_dir};
+use etcd_server::process::end_process;
+use etcd_storage::checkpoint::CheckpointStore;
+use etcd_storage::directory::data_dir::DataDir;
+use etcd_storage::directory::marker;
 
-use crate::base::util::files::paths_in;
-use crate::commands::log::ToolError;
-use crate::server::process::end_process;
-use crate::storage::checkpoint::CheckpointStore;
-use crate::storage::directory::data_dir::DataDir;
-use crate::storage::directory::marker;
+use crate::log::ToolError;
 
 /// The folder in the data directory that gets the original files.
 const DAMAGED: &str = "damaged";

@@ -19,18 +19,18 @@ use std::io;
 use std::ops::RangeInclusive;
 use std::path::Path;
 
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_base::util::printable::Printable;
 use etcd_log::{ClusterId, Index, LogStorage as _, RaftIndex, Wal};
 use etcd_projections::State;
+use etcd_storage::backup::commands_of;
+use etcd_storage::checkpoint::CheckpointStore;
+use etcd_storage::directory::data_dir::{DataDir, Identity};
+use etcd_storage::directory::marker::{self, Marker};
+use etcd_storage::directory::recovery::{RecoveryError, start_state};
 
 use super::log::ToolError;
-use crate::base::util::error_chain::ErrorChain;
-use crate::base::util::printable::Printable;
-use crate::commands::shared::new_cluster::{LogWriter, NewCluster, report_founder};
-use crate::storage::backup::commands_of;
-use crate::storage::checkpoint::CheckpointStore;
-use crate::storage::directory::data_dir::{DataDir, Identity};
-use crate::storage::directory::marker::{self, Marker};
-use crate::storage::directory::recovery::{RecoveryError, start_state};
+use crate::shared::new_cluster::{LogWriter, NewCluster, report_founder};
 use previous_tls::PreviousTls;
 
 /// The contents of the survivor's log.
@@ -49,7 +49,11 @@ pub(super) struct SurvivingLog {
 ///
 /// If the directory cannot be used; the command can then be repeated. If the output cannot be
 /// written, the recovery has succeeded nevertheless.
-pub fn run(dir: &Path, only_intact_part: bool, out: &mut impl io::Write) -> Result<(), ToolError> {
+pub(crate) fn run(
+    dir: &Path,
+    only_intact_part: bool,
+    out: &mut impl io::Write,
+) -> Result<(), ToolError> {
     if !dir.exists() {
         return Err(ToolError::NoMachine(dir.to_owned()));
     }

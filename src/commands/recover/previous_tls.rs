@@ -6,10 +6,9 @@
 use std::io::{self, Write};
 use std::path::Path;
 
+use etcd_base::tls::authorities_of;
 use etcd_log::Machine;
-
-use crate::base::tls::authorities_of;
-use crate::storage::directory::data_dir::{DataDir, DataDirError};
+use etcd_storage::directory::data_dir::{DataDir, DataDirError};
 
 /// The ports on which a cluster used TLS.
 #[derive(Clone, Copy, Debug, Default)]

@@ -5,18 +5,18 @@ use std::path::PathBuf;
 
 use clap::error::ErrorKind;
 use clap::{Args, value_parser};
+use etcd_base::util::point_in_time::PointInTime;
+use etcd_storage::backup::BackupUrl;
 
 use super::take_over::SnapshotRestore;
 use super::{Restore, Room, Target};
-use crate::base::util::point_in_time::PointInTime;
-use crate::commands::backup::args::IdentityArg;
-use crate::commands::flags::values::{parse_name, parse_size};
-use crate::commands::flags::when::WhenParser;
-use crate::commands::restore;
-use crate::commands::serve::default_names::DEFAULT_NAME;
-use crate::commands::serve::etcd_settings::{Members, parse_members, parse_switch};
-use crate::commands::shared::output::wait;
-use crate::storage::backup::BackupUrl;
+use crate::backup::args::IdentityArg;
+use crate::flags::values::{parse_name, parse_size};
+use crate::flags::when::WhenParser;
+use crate::restore;
+use crate::serve::default_names::DEFAULT_NAME;
+use crate::serve::etcd_settings::{Members, parse_members, parse_switch};
+use crate::shared::output::wait;
 
 /// Half of the revisions that can be taken over, which leaves the rest to the snapshot.
 const MAX_BUMP: u64 = 1 << 61;

@@ -4,16 +4,16 @@ use std::io::Write;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_base::util::point_in_time::{Fixed, PointInTime};
 use etcd_log::{ClusterId, Index, LogTime};
 use etcd_projections::{Erasures, Machines, Position, State};
+use etcd_storage::backup::{BackupUrl, Identities};
 use itertools::Itertools as _;
 
 use super::RestoreError;
-use crate::base::util::error_chain::ErrorChain;
-use crate::base::util::point_in_time::{Fixed, PointInTime};
-use crate::commands::backup::{Found, History, IntactPart, Replay, is_damage};
-use crate::commands::log::{MirrorGaps, ToolError};
-use crate::storage::backup::{BackupUrl, Identities};
+use crate::backup::{Found, History, IntactPart, Replay, is_damage};
+use crate::log::{MirrorGaps, ToolError};
 
 /// How far a logged time may be ahead of another clock.
 const MAX_CLOCK_DIFFERENCE: Duration = Duration::from_mins(1);

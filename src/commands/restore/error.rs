@@ -3,18 +3,17 @@
 use std::io;
 use std::path::PathBuf;
 
+use etcd_base::util::error_chain::ErrorChain;
 use etcd_log::{IoError, LogError};
+use etcd_storage::backup::{BackupError, BackupUrl};
+use etcd_storage::directory::data_dir::DataDirError;
+use etcd_storage::etcd_files::member::UnusableMember;
 
-use crate::base::util::error_chain::ErrorChain;
-use crate::commands::backup::BackupCommandError;
-use crate::commands::log::ToolError;
-use crate::storage::backup::{BackupError, BackupUrl};
-use crate::storage::directory::data_dir::DataDirError;
-use crate::storage::etcd_files::member::UnusableMember;
+use crate::backup::BackupCommandError;
+use crate::log::ToolError;
 
 /// The reason why a restore fails.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum RestoreError {
     /// There is no backup, or it cannot be read.
     #[error(transparent)]

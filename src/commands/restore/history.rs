@@ -14,19 +14,19 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_base::util::files::if_found;
+use etcd_base::util::point_in_time::{Bound, Fixed};
 use etcd_log::{Entry, Index, IoError, Payload, RaftIndex, sync_dir};
 use etcd_projections::State;
+use etcd_storage::backup::{BackupError, Base, LocalPart, PartWriter, Parts, Run};
+use etcd_storage::checkpoint::{Checkpoint, CheckpointStore};
 
 use super::choice::Earlier;
 use super::later_erasures::LaterErasures;
 use super::room::Room;
-use crate::base::util::error_chain::ErrorChain;
-use crate::base::util::files::if_found;
-use crate::base::util::point_in_time::{Bound, Fixed};
-use crate::commands::backup::{Found, Replay, is_damage};
-use crate::commands::log::{LogPath, ToolError, newest_state};
-use crate::storage::backup::{BackupError, Base, LocalPart, PartWriter, Parts, Run};
-use crate::storage::checkpoint::{Checkpoint, CheckpointStore};
+use crate::backup::{Found, Replay, is_damage};
+use crate::log::{LogPath, ToolError, newest_state};
 
 /// What was fetched.
 pub(super) enum Contents {

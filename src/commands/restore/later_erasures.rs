@@ -6,17 +6,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_base::util::point_in_time::{Fixed, PointInTime};
 use etcd_log::{Index, IoError, KeyPath, Value};
 use etcd_projections::{Erasures, State};
+use etcd_storage::backup::{BackupUrl, Cleaning, Relation, StoredSeries};
+use etcd_storage::checkpoint::{Checkpoint, CheckpointStore};
+use etcd_storage::erasure_pass::Pace;
 
 use super::choice::Earlier;
-use crate::base::util::error_chain::ErrorChain;
-use crate::base::util::point_in_time::{Fixed, PointInTime};
-use crate::commands::backup::{Found, IntactPart, Replay, is_damage};
-use crate::commands::log::ToolError;
-use crate::storage::backup::{BackupUrl, Cleaning, Relation, StoredSeries};
-use crate::storage::checkpoint::{Checkpoint, CheckpointStore};
-use crate::storage::erasure_pass::Pace;
+use crate::backup::{Found, IntactPart, Replay, is_damage};
+use crate::log::ToolError;
 
 pub(super) struct LaterErasures<'e> {
     erasures: Erasures,

@@ -19,20 +19,20 @@ use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_base::util::point_in_time::{Fixed, PointInTime};
+use etcd_base::util::printable::Printable;
 use etcd_log::IoError;
 use etcd_projections::{Machines, Position, State};
+use etcd_storage::backup::{BackupError, BackupUrl, Identities, Series};
+use etcd_storage::directory::data_dir::{DataDir, Identity};
+use etcd_storage::directory::marker;
 
 use super::backup::{Found, Replay, is_damage};
 use super::log::{MirrorGaps, StateAt};
-use crate::base::util::error_chain::ErrorChain;
-use crate::base::util::point_in_time::{Fixed, PointInTime};
-use crate::base::util::printable::Printable;
-use crate::commands::recover::previous_tls::PreviousTls;
-use crate::commands::shared::new_cluster::{LogWriter, NewCluster, NewMachine, report_founder};
-use crate::commands::shared::scratch_dir::ScratchDir;
-use crate::storage::backup::{BackupError, BackupUrl, Identities, Series};
-use crate::storage::directory::data_dir::{DataDir, Identity};
-use crate::storage::directory::marker;
+use crate::recover::previous_tls::PreviousTls;
+use crate::shared::new_cluster::{LogWriter, NewCluster, NewMachine, report_founder};
+use crate::shared::scratch_dir::ScratchDir;
 
 use choice::{Backups, Earlier};
 pub use error::RestoreError;

@@ -5,9 +5,8 @@
 use std::path::Path;
 
 use etcd_log::Index;
-
-use crate::storage::backup::Run;
-use crate::storage::directory::file_system::measure_file_system;
+use etcd_storage::backup::Run;
+use etcd_storage::directory::file_system::measure_file_system;
 
 /// The size of a segment by default.
 const SEGMENT_BYTES: u64 = 8 << 20;
@@ -89,8 +88,9 @@ impl Room {
 
 #[cfg(test)]
 mod tests {
+    use etcd_storage::backup::Listing;
+
     use super::*;
-    use crate::storage::backup::Listing;
 
     #[test]
     fn history_gets_what_the_machine_does_not_need() {

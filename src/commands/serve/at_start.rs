@@ -2,13 +2,14 @@
 
 use std::path::Path;
 
-use crate::commands::recover::Survivor;
-use crate::commands::restore::take_over::{SnapshotRestore, Summary};
-use crate::server::process::{StartTools, ToolResult};
-use crate::storage::directory::data_dir::{DataDir, Identity};
-use crate::storage::etcd_files::member::RestoredMember;
+use etcd_server::process::{StartTools, ToolResult};
+use etcd_storage::directory::data_dir::{DataDir, Identity};
+use etcd_storage::etcd_files::member::RestoredMember;
 
-/// The tools for [`crate::server::process::run`].
+use crate::recover::Survivor;
+use crate::restore::take_over::{SnapshotRestore, Summary};
+
+/// The tools for [`etcd_server::process::run`].
 pub(crate) const AT_START: StartTools = StartTools { restore, recover };
 
 fn restore(member: &RestoredMember, into: &Path) -> ToolResult {

@@ -3,8 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use etcd_projections::machine_key;
-
-use crate::storage::directory::data_dir::Identity;
+use etcd_storage::directory::data_dir::Identity;
 
 /// The default name, and that of the data directory without its extension.
 pub(crate) const DEFAULT_NAME: &str = "default";

@@ -4,13 +4,13 @@ use std::error::Error;
 use std::path::PathBuf;
 
 use clap::Args;
+use etcd_machine::etcd_client::{Connection, Login, socket_of};
+use etcd_machine::mirror::MirrorOptions;
 
 use super::settings::SettingError;
-use crate::commands::flags::trust_args::first_line;
-use crate::commands::flags::values::parse_host_and_port;
-use crate::commands::shared::TrustError;
-use crate::machine::etcd_client::{Connection, Login, socket_of};
-use crate::machine::mirror::MirrorOptions;
+use crate::flags::trust_args::first_line;
+use crate::flags::values::parse_host_and_port;
+use crate::shared::TrustError;
 
 const HEADING: &str = "Mirror";
 
@@ -87,8 +87,8 @@ impl MirrorArgs {
 
 /// The names of the flags with the URLs of an etcd, and with the means to reach it.
 pub(crate) struct UrlFlags {
-    pub(crate) urls: &'static str,
-    pub(crate) authority: &'static str,
+    pub urls: &'static str,
+    pub authority: &'static str,
     pub(crate) login: &'static str,
 }
 

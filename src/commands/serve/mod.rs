@@ -16,18 +16,19 @@ use std::time::Duration;
 
 use clap::builder::ArgPredicate;
 use clap::{ArgGroup, Args};
+use etcd_base::util::IS_DEV_BUILD;
 use etcd_log::{LogFormat, Retain};
 use etcd_projections::WatchRing;
+use etcd_server::api::{CLIENT_PORT, Origin};
+use etcd_storage::backup::{BackupUrl, Recipient};
+use etcd_storage::directory::release::Release;
 
-use crate::commands::backup::args::{parse_backup_retain, parse_check_interval};
-use crate::commands::flags::values::{
+use crate::backup::args::{parse_backup_retain, parse_check_interval};
+use crate::flags::values::{
     parse_address, parse_data_limit, parse_election, parse_host, parse_host_and_port,
     parse_interval, parse_name, parse_segment_size, parse_size, parse_wait, secret,
 };
-use crate::commands::shared::output::LineFormat;
-use crate::server::api::{CLIENT_PORT, Origin};
-use crate::storage::backup::{BackupUrl, Recipient};
-use crate::storage::directory::release::Release;
+use crate::shared::output::LineFormat;
 use etcd_settings::{EtcdArgs, HAS_NETWORK, parse_switch};
 use mirror_args::MirrorArgs;
 use retain_arg::RetainArg;
@@ -35,13 +36,13 @@ use tls_args::TlsArgs;
 
 /// The latest log format that `--plays-format` accepts. Test builds also accept the next one, which
 /// stands for a future format without new commands.
-const MAX_SIMULATED_FORMAT: i64 = LogFormat::NEWEST.0 as i64 + cfg!(dev_build) as i64;
+const MAX_SIMULATED_FORMAT: i64 = LogFormat::NEWEST.0 as i64 + IS_DEV_BUILD as i64;
 
 /// How to run a machine.
 #[derive(Debug, Args)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag of its own")]
 #[command(group = ArgGroup::new("members").args(["join", "initial_cluster"]))]
-pub(crate) struct ServeArgs {
+pub struct ServeArgs {
     /// Port for other machines
     ///
     /// 0 picks a free port.

@@ -8,21 +8,21 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use etcd_base::util::os::host_name;
+use etcd_cluster::consensus::Timing;
 use etcd_log::{LogFormat, MemberRole, Retain};
+use etcd_machine::operations::{JoinPolicy, MetricsPolicy};
 use etcd_projections::machine_key;
+use etcd_server::api::{CLIENT_PORT, ETCD_PORT, Limits, ListenAddress, PortRole, RequestIdUse};
+use etcd_server::process::{EtcdFeatures, ListenAddresses, Options, ServeError};
+use etcd_storage::backup::Continuous;
+use etcd_storage::checkpoint::CheckpointDistance;
+use etcd_storage::directory::disk_space::Reserve;
 use tracing::level_filters::LevelFilter;
 
 use super::ServeArgs;
 use super::default_names::{DEFAULT_NAME, MIRROR_DIR, default_dir, default_name};
 use super::retain_arg::RetainArg;
-use crate::base::util::os::host_name;
-use crate::cluster::consensus::Timing;
-use crate::machine::operations::{JoinPolicy, MetricsPolicy};
-use crate::server::api::{CLIENT_PORT, ETCD_PORT, Limits, ListenAddress, PortRole, RequestIdUse};
-use crate::server::process::{EtcdFeatures, ListenAddresses, Options, ServeError};
-use crate::storage::backup::Continuous;
-use crate::storage::checkpoint::CheckpointDistance;
-use crate::storage::directory::disk_space::Reserve;
 
 /// The default timing of elections.
 const TIMING: Timing = Timing {

@@ -5,13 +5,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgGroup, Args, ValueEnum};
+use etcd_base::tls::{ClientProtocols, ClusterSecret, CommonName, PeerCheck, TlsFiles, TlsVersion};
+use etcd_cluster::authentication::JoinToken;
+use etcd_server::process::TlsOptions;
 
-use crate::base::tls::{
-    ClientProtocols, ClusterSecret, CommonName, PeerCheck, TlsFiles, TlsVersion,
-};
-use crate::cluster::authentication::JoinToken;
-use crate::commands::flags::values::secret;
-use crate::server::process::TlsOptions;
+use crate::flags::values::secret;
 
 /// The flags of the original etcd, and their current names.
 const FLAGS_OF_2013: [(&str, &str); 6] = [

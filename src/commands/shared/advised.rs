@@ -2,13 +2,13 @@
 
 use std::error::Error;
 
-use crate::base::util::error_chain::ErrorChain;
+use etcd_base::util::error_chain::ErrorChain;
 
 /// An error with advice. Its text has the whole chain of the error, so it has no source.
 #[derive(Debug, thiserror::Error)]
 #[error("{}; {advice}", ErrorChain(&**.error))]
 pub(crate) struct Advised {
     /// The error, which decides the exit status.
-    pub(crate) error: Box<dyn Error>,
-    pub(crate) advice: &'static str,
+    pub error: Box<dyn Error>,
+    pub advice: &'static str,
 }

@@ -5,16 +5,16 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use etcd_base::tls::TlsFileError;
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_base::util::scope::Scope;
 use etcd_follow::{
     Client, ClientError, Fault, Follower, Lines, Method, Request, Response, StatusCode,
 };
+use etcd_storage::directory::data_dir::admin_socket_path;
 
 use super::sentence::sentence;
 use super::starting;
-use crate::base::tls::TlsFileError;
-use crate::base::util::error_chain::ErrorChain;
-use crate::base::util::scope::Scope;
-use crate::storage::directory::data_dir::admin_socket_path;
 
 /// The timeout for a response that may take long, as when the cluster has to elect a leader first.
 pub(crate) const LONG_TIMEOUT: Duration = Duration::from_secs(15);
@@ -31,7 +31,6 @@ const NO_TLS: &str =
 
 /// The reason why a request fails.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum RequestError {
     /// The client's own error says it all.
     #[error(transparent)]
@@ -80,7 +79,6 @@ pub(crate) fn reached_no_machine(error: &(dyn Error + 'static)) -> bool {
 
 /// The reason why the configured credentials cannot be used.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum TrustError {
     /// The TLS configuration is invalid.
     #[error("cannot set up TLS")]
@@ -107,19 +105,19 @@ pub enum TrustError {
 
 /// Returns a client of these machines, whose errors are sentences. At an admin socket, it waits for
 /// a machine that is starting.
-pub fn client_of(urls: Vec<String>) -> Client {
+pub(crate) fn client_of(urls: Vec<String>) -> Client {
     Client::new(urls).reword_errors(sentence).wait_for_socket(|socket, waited| {
         starting::check(socket.parent().unwrap_or(socket), waited).map_err(io::Error::other)
     })
 }
 
 /// Returns the URL of the admin socket in a data directory.
-pub fn admin_socket_url(dir: &Path) -> String {
+pub(crate) fn admin_socket_url(dir: &Path) -> String {
     format!("unix:{}", admin_socket_path(dir).display())
 }
 
 /// Returns a client of the machine that runs in a directory.
-pub fn admin_client(dir: &Path) -> Client {
+pub(crate) fn admin_client(dir: &Path) -> Client {
     client_of(vec![admin_socket_url(dir)])
 }
 

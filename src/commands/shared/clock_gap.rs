@@ -15,12 +15,11 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use etcd_base::health::Code;
+use etcd_base::util::point_in_time::PointInTime;
 use etcd_follow::{Client, Method, Request};
 use etcd_log::{Batch, Command, LogTime};
 use serde::Deserialize;
-
-use crate::base::health::Code;
-use crate::base::util::point_in_time::PointInTime;
 
 /// The conditions under which the times of changes are wrong.
 const GAPS: [Code; 2] = [Code::ClockAheadOfLog, Code::ClockBehindLog];

@@ -14,21 +14,20 @@
 //! A name means its path. Clients of etcd v3 write keys literally, so a read uses a literal key if only
 //! that one exists or existed, and a write warns of it.
 
+use etcd_base::util::printable::Printable;
+use etcd_base::util::scope::Scope;
 use etcd_log::{InvalidKey, KeyPath};
-
-use crate::base::util::printable::Printable;
-use crate::base::util::scope::Scope;
 
 /// A key as a user writes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct KeyName {
+pub(crate) struct KeyName {
     scope: Scope,
     literals: Vec<KeyPath>,
 }
 
 impl KeyName {
     /// Returns the name of all keys.
-    pub fn all() -> Self {
+    pub(crate) fn all() -> Self {
         Self { scope: Scope::Subtree(KeyPath::top()), literals: Vec::new() }
     }
 
@@ -37,7 +36,7 @@ impl KeyName {
     /// # Errors
     ///
     /// If it is a path that is too long or too deep, or exact and empty.
-    pub fn new(text: &str, is_exact: bool) -> Result<Self, InvalidKey> {
+    pub(crate) fn new(text: &str, is_exact: bool) -> Result<Self, InvalidKey> {
         if is_exact {
             let key = KeyPath::from_escaped(text).ok_or_else(|| InvalidKey(text.to_owned()))?;
             return Ok(Self { scope: Scope::Subtree(key), literals: Vec::new() });
@@ -55,7 +54,7 @@ impl KeyName {
     /// # Errors
     ///
     /// If it is longer than any key.
-    pub fn prefix(text: &str) -> Result<Self, InvalidKey> {
+    pub(crate) fn prefix(text: &str) -> Result<Self, InvalidKey> {
         if text.is_empty() {
             return Ok(Self::all());
         }
@@ -64,12 +63,12 @@ impl KeyName {
     }
 
     /// Returns the keys that the name means by default.
-    pub fn scope(&self) -> &Scope {
+    pub(crate) fn scope(&self) -> &Scope {
         &self.scope
     }
 
     /// Returns the key that the name means by default.
-    pub fn key(&self) -> &KeyPath {
+    pub(crate) fn key(&self) -> &KeyPath {
         self.scope.key()
     }
 
@@ -94,7 +93,7 @@ impl KeyName {
 }
 
 /// Logs why a result is empty.
-pub fn warn_of_unknown_key(key: &KeyPath) {
+pub(crate) fn warn_of_unknown_key(key: &KeyPath) {
     tracing::warn!("{} never existed in the history that is kept", Printable(key));
 }
 

@@ -4,6 +4,10 @@ use std::error::Error;
 use std::io::{self, Write as _};
 
 use clap::ValueEnum;
+use etcd_base::util::error_chain::report_as_json;
+use etcd_base::util::printable::Printable;
+use etcd_base::util::stderr::Stderr;
+use etcd_base::util::task;
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::Layer as _;
 use tracing_subscriber::field::MakeExt as _;
@@ -11,11 +15,6 @@ use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::format::debug_fn;
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
-
-use crate::base::util::error_chain::report_as_json;
-use crate::base::util::printable::Printable;
-use crate::base::util::stderr::Stderr;
-use crate::base::util::task;
 
 /// Returns whether the reader of the output has closed it, as `head` does. This is no failure.
 pub(crate) fn is_closed_pipe(error: &io::Error) -> bool {

@@ -9,12 +9,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 use std::{env, io, process, thread};
 
+use etcd_base::util::files::if_found;
+use etcd_base::util::lock::lock;
+use etcd_base::util::os::is_signal_ignored;
 use etcd_log::IoError;
 use tokio::signal::unix::{SignalKind, signal};
-
-use crate::base::util::files::if_found;
-use crate::base::util::lock::lock;
-use crate::base::util::os::is_signal_ignored;
 
 /// The signals that ask a program to end.
 const SIGNALS: [SignalKind; 4] =

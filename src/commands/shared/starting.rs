@@ -12,9 +12,9 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use crate::storage::directory::data_dir::admin_socket_path;
-use crate::storage::directory::lock::is_in_use;
-use crate::storage::directory::other_etcd::OtherEtcd;
+use etcd_storage::directory::data_dir::admin_socket_path;
+use etcd_storage::directory::lock::is_in_use;
+use etcd_storage::directory::other_etcd::OtherEtcd;
 
 /// The time that a new process may take to lock its directory, on a busy computer.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(3);
@@ -59,7 +59,7 @@ fn remedy(dir: &Path) -> &'static str {
 
 /// Returns whether a directory has a machine that this user could ask: it runs or starts there, or is
 /// stopped and has left its identity.
-pub fn has_machine(dir: &Path) -> bool {
+pub(crate) fn has_machine(dir: &Path) -> bool {
     let is_absent = |error: io::Error| {
         matches!(error.kind(), ErrorKind::NotFound | ErrorKind::PermissionDenied)
     };

@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 
-use crate::base::util::printable::Printable;
+use etcd_base::util::printable::Printable;
 
 /// Writes a table with a row of titles. Control characters are escaped.
 pub(crate) fn write<const N: usize>(

@@ -6,17 +6,17 @@ use std::path::PathBuf;
 
 use clap::Args;
 use clap::error::ErrorKind;
+use etcd_base::util::point_in_time::PointInTime;
+use etcd_storage::backup::BackupUrl;
 
 use super::{AccountChoice, Snapshot, SnapshotSource};
-use crate::base::util::point_in_time::PointInTime;
-use crate::commands::backup::args::IdentityArg;
-use crate::commands::etcdctl::foreign_commands;
-use crate::commands::flags::cluster_arg::ClusterArg;
-use crate::commands::flags::stale_arg::StaleArg;
-use crate::commands::flags::when::WhenParser;
-use crate::commands::log::LogPath;
-use crate::commands::shared::output::wait;
-use crate::storage::backup::BackupUrl;
+use crate::backup::args::IdentityArg;
+use crate::etcdctl::foreign_commands;
+use crate::flags::cluster_arg::ClusterArg;
+use crate::flags::stale_arg::StaleArg;
+use crate::flags::when::WhenParser;
+use crate::log::LogPath;
+use crate::shared::output::wait;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\

@@ -22,33 +22,33 @@ use std::io::{self, BufReader, BufWriter, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use etcd_base::util::point_in_time::PointInTime;
+use etcd_base::util::printable::Printable;
 use etcd_follow::{Client, Method, Request};
 use etcd_log::{Batch, Command, DurableFile, Index, IoError, MirrorStep, Revision};
+use etcd_machine::past::StateHeader;
 use etcd_projections::{CheckpointItem, Position, State};
+use etcd_storage::backup::{BackupUrl, Identities};
+use etcd_storage::etcd_files::snapshot::{SnapshotSettings, SnapshotWriter};
 
 use super::certificates::shell_word;
 use super::log::{LogPath, StateAt, ToolError, state_at};
 use super::restore::{RestoreError, state_in_backups};
-use crate::base::util::point_in_time::PointInTime;
-use crate::base::util::printable::Printable;
-use crate::commands::shared::client::SERVER_TIMEOUT_SECONDS;
-use crate::commands::shared::clock_gap::warn_of_clock_gap;
-use crate::commands::shared::new_cluster::warn_of_erased;
-use crate::machine::past::StateHeader;
-use crate::storage::backup::{BackupUrl, Identities};
-use crate::storage::etcd_files::snapshot::{SnapshotSettings, SnapshotWriter};
+use crate::shared::client::SERVER_TIMEOUT_SECONDS;
+use crate::shared::clock_gap::warn_of_clock_gap;
+use crate::shared::new_cluster::warn_of_erased;
 
 /// How long a machine may replay its log before it responds.
 const REPLAY_TIMEOUT: Duration = Duration::from_hours(1);
 
 /// The arguments of a snapshot.
 pub(crate) struct Snapshot<'c> {
-    pub(crate) from: SnapshotSource<'c>,
+    pub from: SnapshotSource<'c>,
     /// The point in time; `None` for the newest.
-    pub(crate) at: Option<PointInTime>,
+    pub at: Option<PointInTime>,
     pub(crate) accounts: AccountChoice,
     /// The new file.
-    pub(crate) file: PathBuf,
+    pub file: PathBuf,
 }
 
 /// What has the history.

@@ -5,8 +5,8 @@ use std::error::Error;
 use clap::Args;
 
 use super::ClusterStatus;
-use crate::commands::flags::cluster_arg::ClusterArg;
-use crate::commands::keys::args::run;
+use crate::flags::cluster_arg::ClusterArg;
+use crate::keys::args::run;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\

@@ -4,14 +4,14 @@ use std::io::{self, Write};
 
 use bytesize::ByteSize;
 use chrono::{DateTime, SecondsFormat, Utc};
+use etcd_base::health::{Limit, LimitKind, duration_text};
+use etcd_base::retention_types::{HistoryLimit, HistoryStatus};
+use etcd_cluster::peers::Details;
 use etcd_log::Index;
 
 use super::section::{self, Statement};
-use crate::base::health::{Limit, LimitKind, duration_text};
-use crate::base::retention_types::{HistoryLimit, HistoryStatus};
-use crate::cluster::peers::Details;
-use crate::commands::machines::MachineRow;
-use crate::commands::shared::table;
+use crate::machines::MachineRow;
+use crate::shared::table;
 
 /// Writes the table, and the sections for which any machine reports something. `quota` describes the fullest one.
 pub(super) fn write(

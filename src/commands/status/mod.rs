@@ -12,16 +12,16 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use chrono::Utc;
+use etcd_base::health::{self, Code, Condition, Facts, Member, MemberFault, Severity};
+use etcd_base::util::printable::Printable;
+use etcd_cluster::peers::MirrorStatus;
 use etcd_follow::{Client, Method, Request, Response};
 use serde::Serialize;
 
 use super::keys::KeyError;
 use super::machines::MachineRow;
 use super::{mirror, quotas};
-use crate::base::health::{self, Code, Condition, Facts, Member, MemberFault, Severity};
-use crate::base::util::printable::Printable;
-use crate::cluster::peers::MirrorStatus;
-use crate::commands::shared::client::{LONG_TIMEOUT, ask};
+use crate::shared::client::{LONG_TIMEOUT, ask};
 
 /// The conditions under which a leader lets no client add data.
 const REFUSING: [Code; 4] =
@@ -35,7 +35,7 @@ const RECONNECTION: Duration = Duration::from_secs(2);
 
 /// The reason why a cluster is not healthy.
 #[derive(Debug, thiserror::Error)]
-pub enum Unhealthy {
+pub(crate) enum Unhealthy {
     /// It serves clients, but has this many problems.
     #[error("the cluster works, but has {0} {noun}", noun = if *.0 == 1 { "problem" } else { "problems" })]
     Degraded(usize),
@@ -49,7 +49,7 @@ pub enum Unhealthy {
 
 impl Unhealthy {
     /// Returns the exit status.
-    pub fn status(&self) -> u8 {
+    pub(crate) fn status(&self) -> u8 {
         match self {
             Self::Degraded(_) | Self::Refusing(_) => 9,
             Self::Unavailable => 6,
@@ -68,7 +68,7 @@ enum Health {
 /// The status of a cluster, as one of its machines sees it.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct ClusterStatus {
+pub(crate) struct ClusterStatus {
     cluster: String,
     health: Health,
     /// The address of the machine that was asked.
@@ -95,7 +95,7 @@ impl ClusterStatus {
     /// # Errors
     ///
     /// If no machine responds, or the request is refused.
-    pub async fn read(client: &mut Client) -> Result<Self, KeyError> {
+    pub(crate) async fn read(client: &mut Client) -> Result<Self, KeyError> {
         let first = Self::read_once(client).await?;
         if first.health == Health::Unavailable {
             // That machine may be the only one that is cut off.
@@ -165,7 +165,7 @@ impl ClusterStatus {
     /// # Errors
     ///
     /// If it has a problem.
-    pub fn check(&self) -> Result<(), Unhealthy> {
+    pub(crate) fn check(&self) -> Result<(), Unhealthy> {
         match self.health {
             Health::Healthy => Ok(()),
             Health::Degraded if self.refuses_writes() => {
@@ -189,7 +189,7 @@ impl ClusterStatus {
     /// # Errors
     ///
     /// If the output cannot be written.
-    pub fn write_json(&self, out: &mut dyn Write) -> io::Result<()> {
+    pub(crate) fn write_json(&self, out: &mut dyn Write) -> io::Result<()> {
         serde_json::to_writer(&mut *out, self)?;
         writeln!(out)
     }
@@ -199,7 +199,7 @@ impl ClusterStatus {
     /// # Errors
     ///
     /// If the output cannot be written.
-    pub fn write_text(&self, out: &mut dyn Write) -> io::Result<()> {
+    pub(crate) fn write_text(&self, out: &mut dyn Write) -> io::Result<()> {
         let health = match self.health {
             Health::Healthy => "healthy",
             Health::Degraded => "degraded",

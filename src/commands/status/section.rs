@@ -6,10 +6,10 @@
 //!                 three: none
 //! ```
 
+use etcd_base::util::printable::Printable;
 use itertools::Itertools as _;
 
-use crate::base::util::printable::Printable;
-use crate::commands::machines::MachineRow;
+use crate::machines::MachineRow;
 
 /// What a section says of one machine.
 pub(super) struct Statement {

@@ -3,18 +3,18 @@
 use std::error::Error;
 
 use clap::{Args, ValueEnum};
+use etcd_base::util::point_in_time::PointInTime;
+use etcd_machine::past::{Measure, TopQuery};
 
-use crate::base::util::point_in_time::PointInTime;
-use crate::commands::flags::cluster_arg::ClusterArg;
-use crate::commands::flags::key_arg::PrefixArg;
-use crate::commands::flags::stale_arg::StaleArg;
-use crate::commands::flags::values::parse_limit;
-use crate::commands::flags::when::WhenParser;
-use crate::commands::keys::args::run;
-use crate::commands::keys::{Reading, scope_to_read};
-use crate::commands::shared::warn_of_clock_gap;
-use crate::commands::top;
-use crate::machine::past::{Measure, TopQuery};
+use crate::flags::cluster_arg::ClusterArg;
+use crate::flags::key_arg::PrefixArg;
+use crate::flags::stale_arg::StaleArg;
+use crate::flags::values::parse_limit;
+use crate::flags::when::WhenParser;
+use crate::keys::args::run;
+use crate::keys::{Reading, scope_to_read};
+use crate::shared::warn_of_clock_gap;
+use crate::top;
 
 pub(crate) const HELP: &str = "\
 Show the last five minutes, the last hour by bytes, and some keys only:

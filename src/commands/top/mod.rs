@@ -6,15 +6,15 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use bytesize::ByteSize;
+use etcd_base::util::printable::Printable;
+use etcd_base::util::scope::Scope;
 use etcd_follow::{Client, Method, Request, StatusCode};
+use etcd_machine::past::{DataReport, Measure, TopQuery, TopReport, WritesReport};
 use serde_json::Number;
 
 use super::keys::KeyError;
-use crate::base::util::printable::Printable;
-use crate::base::util::scope::Scope;
-use crate::commands::shared::client::{LONG_TIMEOUT, SERVER_TIMEOUT_SECONDS};
-use crate::commands::shared::table;
-use crate::machine::past::{DataReport, Measure, TopQuery, TopReport, WritesReport};
+use crate::shared::client::{LONG_TIMEOUT, SERVER_TIMEOUT_SECONDS};
+use crate::shared::table;
 
 /// Prints the report of a machine: as tables, or as its JSON.
 pub(crate) async fn show(

@@ -8,6 +8,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use etcd_base::tls::ClientTls;
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_base::util::lock::lock;
+use etcd_base::util::task;
 use etcd_follow::dial;
 use futures_util::{FutureExt as _, StreamExt as _, stream};
 use http_body_util::combinators::BoxBody;
@@ -24,11 +28,6 @@ use tokio::net::UnixStream;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
-use crate::base::tls::ClientTls;
-use crate::base::util::error_chain::ErrorChain;
-use crate::base::util::lock::lock;
-use crate::base::util::task;
-
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long a call may wait for its response, and then for each piece of it.
@@ -42,7 +41,7 @@ pub(super) const PREFIX_BYTES: usize = 5;
 
 /// The reason why a call fails.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum CallError {
+pub enum CallError {
     /// The server has responded with this code and message.
     #[error("{1}")]
     Refused(u8, String),
@@ -60,23 +59,23 @@ impl CallError {
     }
 
     /// Returns whether the client lacks credentials or permissions.
-    pub(crate) fn is_denied(&self) -> bool {
+    pub fn is_denied(&self) -> bool {
         self.needs_token()
             || matches!(self, Self::Refused(_, why) if why.contains("permission denied"))
     }
 }
 
 /// The codes of gRPC that callers tell apart.
-pub(crate) mod code {
+pub mod code {
     pub(crate) const CANCELLED: u8 = 1;
-    pub(crate) const INVALID_ARGUMENT: u8 = 3;
-    pub(crate) const NOT_FOUND: u8 = 5;
-    pub(crate) const PERMISSION_DENIED: u8 = 7;
-    pub(crate) const FAILED_PRECONDITION: u8 = 9;
+    pub const INVALID_ARGUMENT: u8 = 3;
+    pub const NOT_FOUND: u8 = 5;
+    pub const PERMISSION_DENIED: u8 = 7;
+    pub const FAILED_PRECONDITION: u8 = 9;
     pub(crate) const OUT_OF_RANGE: u8 = 11;
     pub(crate) const UNIMPLEMENTED: u8 = 12;
-    pub(crate) const UNAVAILABLE: u8 = 14;
-    pub(crate) const UNAUTHENTICATED: u8 = 16;
+    pub const UNAVAILABLE: u8 = 14;
+    pub const UNAUTHENTICATED: u8 = 16;
 }
 
 pub(super) fn transport(error: impl Error) -> CallError {

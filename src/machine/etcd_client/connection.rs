@@ -4,7 +4,7 @@ use std::fmt;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use crate::base::tls::{ClientTls, TlsFileError};
+use etcd_base::tls::{ClientTls, TlsFileError};
 
 /// The port of a URL that names none.
 const DEFAULT_PORT: u16 = 2379;
@@ -39,7 +39,7 @@ impl fmt::Debug for Login {
 
 impl Connection {
     /// Returns the URLs, each with its scheme and its port.
-    pub(crate) fn complete_urls(&self) -> Vec<String> {
+    pub fn complete_urls(&self) -> Vec<String> {
         let complete = |url: &String| {
             if let Some((scheme, path)) = socket_of(url) {
                 return format!("{scheme}://{path}");
@@ -55,19 +55,19 @@ impl Connection {
     }
 
     /// Returns whether it has a user or a certificate.
-    pub(crate) fn has_credentials(&self) -> bool {
+    pub fn has_credentials(&self) -> bool {
         self.login.is_some() || self.identity.is_some()
     }
 
     /// Returns whether it has only Unix sockets that not every user may use. One that is missing counts as such.
-    pub(crate) fn has_private_socket(&self) -> bool {
+    pub fn has_private_socket(&self) -> bool {
         self.urls
             .iter()
             .all(|url| socket_of(url).is_some_and(|(_, path)| !is_public(path.as_ref())))
     }
 
     /// Reads the files for TLS; `None` without a certificate authority.
-    pub(crate) fn read_tls(&self) -> Result<Option<ClientTls>, TlsFileError> {
+    pub fn read_tls(&self) -> Result<Option<ClientTls>, TlsFileError> {
         let read = |path: PathBuf| ClientTls::for_etcd(&[path], self.identity.clone());
         self.authority.clone().map(read).transpose()
     }
@@ -84,7 +84,7 @@ fn is_public(socket: &Path) -> bool {
 }
 
 /// Returns the scheme and the path of a Unix socket. As for etcdctl, `//` is optional.
-pub(crate) fn socket_of(url: &str) -> Option<(&str, &str)> {
+pub fn socket_of(url: &str) -> Option<(&str, &str)> {
     let (scheme, path) = url.split_once(':')?;
     matches!(scheme, "unix" | "unixs").then(|| (scheme, path.strip_prefix("//").unwrap_or(path)))
 }

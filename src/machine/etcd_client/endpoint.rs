@@ -2,34 +2,34 @@
 
 use std::collections::BTreeSet;
 
-use etcd_log::Value;
-use prost::Message;
-
-use super::channel::{CallError, Channel, code};
-use super::connection::Login;
-use crate::base::tls::ClientTls;
-use crate::base::v3_messages::{
+use etcd_base::tls::ClientTls;
+use etcd_base::v3_messages::{
     AuthStatusResponse, AuthenticateRequest, AuthenticateResponse, LeaseLeasesResponse,
     LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, Member, MemberListResponse, RangePermission,
     RangeRequest, RangeResponse, ResponseHeader, RoleRequest, RoleResponse, RolesResponse,
     StatusResponse, UserRequest, UsersResponse,
 };
+use etcd_log::Value;
+use prost::Message;
+
+use super::channel::{CallError, Channel, code};
+use super::connection::Login;
 
 /// The first key, and as an end, none.
 pub(super) const ZERO: &[u8] = b"\0";
 
 /// A client of one member.
 #[derive(Debug)]
-pub(crate) struct Endpoint {
+pub struct Endpoint {
     pub(super) channel: Channel,
     pub(super) tls: Option<ClientTls>,
     login: Option<Login>,
-    pub(crate) url: String,
+    pub url: String,
 }
 
 impl Endpoint {
     /// Connects and authenticates. Also returns the members of the cluster.
-    pub(crate) async fn open(
+    pub async fn open(
         url: &str,
         tls: Option<&ClientTls>,
         login: Option<&Login>,
@@ -40,7 +40,7 @@ impl Endpoint {
     }
 
     /// Connects and authenticates.
-    pub(crate) async fn connect(
+    pub async fn connect(
         url: &str,
         tls: Option<&ClientTls>,
         login: Option<&Login>,
@@ -53,7 +53,7 @@ impl Endpoint {
     }
 
     /// Returns when a piece of any response has arrived last.
-    pub(crate) fn last_piece(&self) -> Option<tokio::time::Instant> {
+    pub fn last_piece(&self) -> Option<tokio::time::Instant> {
         self.channel.last_piece.time()
     }
 
@@ -69,7 +69,7 @@ impl Endpoint {
     }
 
     /// Calls a method of etcd, such as `KV/Range`. A token that has expired is renewed: such a call has no effect.
-    pub(crate) async fn call<A: Message + Default>(
+    pub async fn call<A: Message + Default>(
         &self,
         method: &str,
         message: &impl Message,
@@ -83,27 +83,27 @@ impl Endpoint {
         self.channel.call(method, message).await
     }
 
-    pub(crate) async fn is_this_store(&self) -> bool {
+    pub async fn is_this_store(&self) -> bool {
         self.channel.is_this_store().await
     }
 
-    pub(crate) async fn status(&self) -> Result<StatusResponse, CallError> {
+    pub async fn status(&self) -> Result<StatusResponse, CallError> {
         self.call("Maintenance/Status", &()).await
     }
 
     /// Returns the ids and the revision of the cluster, from a linearizable read.
-    pub(crate) async fn header(&self) -> Result<Origin, CallError> {
+    pub async fn header(&self) -> Result<Origin, CallError> {
         let request = RangeRequest { key: ZERO.into(), keys_only: true, ..RangeRequest::default() };
         Ok(Origin::of(self.range(&request).await?.header))
     }
 
     /// Returns the last revision that has set a key; `None` if it does not exist.
-    pub(crate) async fn modified(&self, key: &[u8]) -> Result<Option<u64>, CallError> {
+    pub async fn modified(&self, key: &[u8]) -> Result<Option<u64>, CallError> {
         let request = RangeRequest { key: key.into(), keys_only: true, ..RangeRequest::default() };
         Ok(self.range(&request).await?.kvs.first().map(|found| found.mod_revision.cast_unsigned()))
     }
 
-    pub(crate) async fn value(&self, key: &[u8]) -> Result<Option<Value>, CallError> {
+    pub async fn value(&self, key: &[u8]) -> Result<Option<Value>, CallError> {
         let found =
             self.range(&RangeRequest { key: key.into(), ..RangeRequest::default() }).await?;
         Ok(found.kvs.first().map(|found| Value::compact_from_bytes(&found.value)))
@@ -114,43 +114,40 @@ impl Endpoint {
     }
 
     /// Returns the ids of all leases.
-    pub(crate) async fn leases(&self) -> Result<BTreeSet<u64>, CallError> {
+    pub async fn leases(&self) -> Result<BTreeSet<u64>, CallError> {
         let LeaseLeasesResponse { leases, .. } = self.call("Lease/LeaseLeases", &()).await?;
         Ok(leases.into_iter().map(|lease| lease.id.cast_unsigned()).collect())
     }
 
     /// Returns the lifetime with which a lease was granted, in seconds; 0 if it has ended.
-    pub(crate) async fn lifetime(&self, id: u64) -> Result<u64, CallError> {
+    pub async fn lifetime(&self, id: u64) -> Result<u64, CallError> {
         let request = LeaseTimeToLiveRequest { id: id.cast_signed(), keys: false };
         let lease: LeaseTimeToLiveResponse = self.call("Lease/LeaseTimeToLive", &request).await?;
         Ok(lease.granted_ttl.cast_unsigned())
     }
 
     /// Returns whether authentication is enabled; `None` for etcd 3.4, which does not tell.
-    pub(crate) async fn has_authentication(&self) -> Result<Option<bool>, CallError> {
+    pub async fn has_authentication(&self) -> Result<Option<bool>, CallError> {
         match self.call::<AuthStatusResponse>("Auth/AuthStatus", &()).await {
             Err(CallError::Refused(code::UNIMPLEMENTED, _)) => Ok(None),
             status => Ok(Some(status?.enabled)),
         }
     }
 
-    pub(crate) async fn users(&self) -> Result<Vec<Vec<u8>>, CallError> {
+    pub async fn users(&self) -> Result<Vec<Vec<u8>>, CallError> {
         Ok(self.call::<UsersResponse>("Auth/UserList", &()).await?.users)
     }
 
-    pub(crate) async fn roles(&self) -> Result<Vec<Vec<u8>>, CallError> {
+    pub async fn roles(&self) -> Result<Vec<Vec<u8>>, CallError> {
         Ok(self.call::<RolesResponse>("Auth/RoleList", &()).await?.roles)
     }
 
-    pub(crate) async fn roles_of(&self, user: &str) -> Result<Vec<Vec<u8>>, CallError> {
+    pub async fn roles_of(&self, user: &str) -> Result<Vec<Vec<u8>>, CallError> {
         let request = UserRequest { name: user.into() };
         Ok(self.call::<RolesResponse>("Auth/UserGet", &request).await?.roles)
     }
 
-    pub(crate) async fn permissions_of(
-        &self,
-        role: &str,
-    ) -> Result<Vec<RangePermission>, CallError> {
+    pub async fn permissions_of(&self, role: &str) -> Result<Vec<RangePermission>, CallError> {
         let request = RoleRequest { role: role.into() };
         Ok(self.call::<RoleResponse>("Auth/RoleGet", &request).await?.perm)
     }
@@ -171,10 +168,10 @@ async fn token_for(
 
 /// Where a response comes from.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Origin {
-    pub(crate) cluster: u64,
-    pub(crate) member: u64,
-    pub(crate) revision: u64,
+pub struct Origin {
+    pub cluster: u64,
+    pub member: u64,
+    pub revision: u64,
 }
 
 impl Origin {

@@ -8,9 +8,11 @@ mod txn;
 mod v2;
 mod watch;
 
-pub(crate) use channel::{CallError, code, look_up};
-pub(crate) use connection::socket_of;
+pub(crate) use channel::look_up;
+pub use channel::{CallError, code};
+pub use connection::socket_of;
 pub use connection::{Connection, Login};
-pub(crate) use endpoint::Endpoint;
-pub(crate) use txn::{GuardedWrite, TxnError, Written};
-pub(crate) use watch::{Event, Watch, WatchItem};
+pub use endpoint::Endpoint;
+pub use txn::{GuardedWrite, TxnError, Written};
+pub use watch::Watch;
+pub(crate) use watch::{Event, WatchItem};

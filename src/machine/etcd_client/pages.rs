@@ -2,12 +2,12 @@
 //!
 //! The size of a page is only estimated from the one before. With 128 values of 1.5 MiB, it can reach 192 MiB.
 
+use etcd_base::v3_messages::{RangeRequest, RangeResponse};
+use etcd_storage::etcd_files::snapshot::KeyRecord;
 use prost::Message;
 
 use super::channel::{CallError, code};
 use super::endpoint::{Endpoint, ZERO};
-use crate::base::v3_messages::{RangeRequest, RangeResponse};
-use crate::storage::etcd_files::snapshot::KeyRecord;
 
 /// The keys of the first page, and of any. Large values may follow small ones, and etcd holds a page in memory.
 const FIRST_PAGE_KEYS: u64 = 8;
@@ -21,13 +21,13 @@ const MAX_COUNTED_KEYS: u64 = 16 * MAX_PAGE_KEYS;
 
 impl Endpoint {
     /// Returns all keys at a revision, or with 0, each page as it is then.
-    pub(crate) fn pages(&self, revision: u64) -> Pages<'_> {
+    pub fn pages(&self, revision: u64) -> Pages<'_> {
         let (start, prefix) = (Some(ZERO.into()), Vec::new());
         Pages { endpoint: self, revision, start, prefix, limit: FIRST_PAGE_KEYS }
     }
 
     /// Returns the first keys of a range at a revision, without values; `None` if that is compacted.
-    pub(crate) async fn first_keys(
+    pub async fn first_keys(
         &self,
         (start, end): (&[u8], &[u8]),
         revision: u64,
@@ -45,7 +45,7 @@ impl Endpoint {
 /// For each page, etcd counts all keys up to the end of the range, so with an open end the time would be quadratic.
 /// Larger pages would have no bound in bytes. So a range ends with a prefix of its first key. The prefix grows by a
 /// byte while it has many keys, and shrinks when they have been read. That at most doubles the number of calls.
-pub(crate) struct Pages<'e> {
+pub struct Pages<'e> {
     endpoint: &'e Endpoint,
     revision: u64,
     /// Where the next page begins; `None` after the last one.
@@ -56,18 +56,18 @@ pub(crate) struct Pages<'e> {
 
 impl Pages<'_> {
     /// Returns where the next page begins; `None` after the last one.
-    pub(crate) fn next_key(&self) -> Option<&[u8]> {
+    pub fn next_key(&self) -> Option<&[u8]> {
         self.start.as_deref()
     }
 
     /// Reads the remaining pages at another revision.
-    pub(crate) fn at(&mut self, revision: u64) -> &mut Self {
+    pub fn at(&mut self, revision: u64) -> &mut Self {
         self.revision = revision;
         self
     }
 
     /// Returns the next page, which may be empty. After an error, it can be asked for again.
-    pub(crate) async fn next(&mut self) -> Result<Option<Vec<KeyRecord>>, CallError> {
+    pub async fn next(&mut self) -> Result<Option<Vec<KeyRecord>>, CallError> {
         let Some(key) = self.start.clone() else { return Ok(None) };
         let after = key_after(&self.prefix);
         let end = after.clone().unwrap_or_else(|| ZERO.into());

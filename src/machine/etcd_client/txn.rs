@@ -10,14 +10,14 @@
 
 use std::collections::BTreeMap;
 
+use etcd_base::v3_messages::{
+    Compare, CompareResult, CompareTarget, DeleteRangeRequest, LeaseGrantRequest, PutRequest,
+    RangeRequest, Request, RequestOp, Response, ResponseOp, TargetUnion, TxnRequest, TxnResponse,
+};
 use itertools::Itertools as _;
 
 use super::channel::{CallError, code};
 use super::endpoint::{Endpoint, Origin};
-use crate::base::v3_messages::{
-    Compare, CompareResult, CompareTarget, DeleteRangeRequest, LeaseGrantRequest, PutRequest,
-    RangeRequest, Request, RequestOp, Response, ResponseOp, TargetUnion, TxnRequest, TxnResponse,
-};
 
 /// The operations on each level of a nested transaction. The second number is for a low limit.
 const WIDTHS: [usize; 2] = [32, 4];
@@ -27,32 +27,32 @@ const WRITE_BYTES: usize = 32;
 
 /// A put or a deletion, and the state that its key must have.
 #[derive(Debug)]
-pub(crate) struct GuardedWrite {
-    pub(crate) key: Vec<u8>,
+pub struct GuardedWrite {
+    pub key: Vec<u8>,
     /// The last revision that has set the key; 0 if it must be absent.
-    pub(crate) modified: u64,
+    pub modified: u64,
     /// The value that it must have, if that is compared too.
-    pub(crate) expected: Option<Vec<u8>>,
+    pub expected: Option<Vec<u8>>,
     /// The new value; `None` for a deletion.
-    pub(crate) value: Option<Vec<u8>>,
+    pub value: Option<Vec<u8>>,
     /// The id of the new lease, and the seconds with which it is granted again if it has ended.
-    pub(crate) lease: Option<(u64, u64)>,
+    pub lease: Option<(u64, u64)>,
 }
 
 /// The result of a transaction. A key that has its new value already is not written.
 #[derive(Debug, Default)]
-pub(crate) struct Written {
+pub struct Written {
     /// The number of written keys.
-    pub(crate) keys: usize,
+    pub keys: usize,
     /// Their revision.
-    pub(crate) revision: u64,
+    pub revision: u64,
     /// The first key whose guard has failed in a nested transaction.
-    pub(crate) conflict: Option<Vec<u8>>,
+    pub conflict: Option<Vec<u8>>,
 }
 
 /// Why a transaction fails. Only with `Unknown` may it have written keys.
 #[derive(Debug)]
-pub(crate) enum TxnError {
+pub enum TxnError {
     /// The guard of this key does not hold.
     Conflict(Vec<u8>),
     TooManyOperations,
@@ -84,12 +84,12 @@ impl From<CallError> for TxnError {
 
 impl Endpoint {
     /// Returns the ids of the cluster and the revision of this member. It needs no permission for any key.
-    pub(crate) async fn local_header(&self) -> Result<Origin, CallError> {
+    pub async fn local_header(&self) -> Result<Origin, CallError> {
         Ok(Origin::of(self.txn(&TxnRequest::default()).await?.header))
     }
 
     /// Writes keys in one revision: with a flat transaction if etcd accepts it, or else with a nested one.
-    pub(crate) async fn write(&self, writes: &[GuardedWrite]) -> Result<Written, TxnError> {
+    pub async fn write(&self, writes: &[GuardedWrite]) -> Result<Written, TxnError> {
         let mut result = self.write_flat(writes).await;
         for width in WIDTHS {
             if matches!(result, Err(TxnError::TooManyOperations)) {
@@ -100,7 +100,7 @@ impl Endpoint {
     }
 
     /// Writes all keys or none.
-    pub(crate) async fn write_flat(&self, writes: &[GuardedWrite]) -> Result<Written, TxnError> {
+    pub async fn write_flat(&self, writes: &[GuardedWrite]) -> Result<Written, TxnError> {
         let mut pending: Vec<_> = writes.iter().collect();
         while let Some(first) = pending.first() {
             let txn = write_or_read(pending.iter().flat_map(|it| it.guards()).collect(), &pending);
@@ -120,7 +120,7 @@ impl Endpoint {
 
     /// Sends the transactions of [`Self::write`] with a comparison that never holds. So etcd checks their size and
     /// the permissions, and writes nothing.
-    pub(crate) async fn rehearse(&self, writes: &[GuardedWrite]) -> Result<(), TxnError> {
+    pub async fn rehearse(&self, writes: &[GuardedWrite]) -> Result<(), TxnError> {
         let Some(first) = writes.first() else { return Ok(()) };
         let all: Vec<_> = writes.iter().collect();
         let mut guards: Vec<_> = writes.iter().flat_map(GuardedWrite::guards).collect();
@@ -216,7 +216,7 @@ fn without_effect(error: CallError) -> TxnError {
 
 impl GuardedWrite {
     /// Returns its approximate bytes in a request.
-    pub(crate) fn size(&self) -> usize {
+    pub fn size(&self) -> usize {
         let values: usize = self.expected.iter().chain(&self.value).map(Vec::len).sum();
         WRITE_BYTES + 2 * self.key.len() + values
     }

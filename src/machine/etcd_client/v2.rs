@@ -1,6 +1,7 @@
 //! Finds keys of etcd v2. They are apart from those of v3, and no snapshot has them.
 
 use bytes::Bytes;
+use etcd_base::util::task;
 use http_body_util::{BodyExt as _, Empty};
 use hyper::client::conn::http1;
 use hyper::header::HOST;
@@ -10,14 +11,13 @@ use tokio::time::timeout;
 
 use super::channel::{CALL_TIMEOUT, CallError, connect, transport};
 use super::endpoint::Endpoint;
-use crate::base::util::task;
 
 /// A list of the root directory names its entries within so many bytes, if it has any.
 const START_BYTES: usize = 1024;
 
 impl Endpoint {
     /// Returns whether the member serves etcd v2, and lists a key or a directory there.
-    pub(crate) async fn has_v2_keys(&self) -> Result<bool, CallError> {
+    pub async fn has_v2_keys(&self) -> Result<bool, CallError> {
         timeout(CALL_TIMEOUT, self.list_v2_root()).await.map_err(transport)?
     }
 

@@ -4,6 +4,8 @@
 //! a multiple of the time. So a response is decoded field by field, as it arrives.
 
 use bytes::{Buf as _, BytesMut};
+use etcd_base::v3_messages::{self, EventType, WatchCreateRequest, WatchRequest, WatchResponse};
+use etcd_storage::etcd_files::snapshot::KeyRecord;
 use http_body_util::BodyExt as _;
 use prost::{Message as _, decode_length_delimiter};
 
@@ -11,8 +13,6 @@ use super::channel::{
     CallError, LastPiece, PREFIX_BYTES, Streaming, check_status, code, transport,
 };
 use super::endpoint::{Endpoint, ZERO};
-use crate::base::v3_messages::{self, EventType, WatchCreateRequest, WatchRequest, WatchResponse};
-use crate::storage::etcd_files::snapshot::KeyRecord;
 
 /// The size of the largest event.
 const MAX_FIELD_BYTES: usize = 128 << 20;
@@ -22,7 +22,7 @@ const MAX_FIELD_HEAD_BYTES: usize = 20;
 
 /// What a watch has received.
 #[derive(Debug)]
-pub(crate) enum WatchItem {
+pub enum WatchItem {
     Event(Event),
     /// The end of a response, which is also that of a revision.
     End,
@@ -32,7 +32,7 @@ pub(crate) enum WatchItem {
 
 /// A stream of the changes of all keys, without previous values.
 #[derive(Debug)]
-pub(crate) struct Watch {
+pub struct Watch {
     call: Streaming,
     decoder: Decoder,
     /// That of its connection.
@@ -41,7 +41,7 @@ pub(crate) struct Watch {
 
 impl Endpoint {
     /// Watches all keys from a revision on. The watch fails while the member has no leader.
-    pub(crate) async fn watch(&self, revision: u64) -> Result<Watch, CallError> {
+    pub async fn watch(&self, revision: u64) -> Result<Watch, CallError> {
         let create = WatchCreateRequest {
             key: ZERO.into(),
             range_end: ZERO.into(),
@@ -60,7 +60,7 @@ impl Watch {
     }
 
     /// Waits for the next item. Cancelling this call loses nothing.
-    pub(crate) async fn next(&mut self) -> Result<WatchItem, CallError> {
+    pub async fn next(&mut self) -> Result<WatchItem, CallError> {
         loop {
             if let Some(item) = self.decoder.next()? {
                 return Ok(item);
@@ -153,10 +153,10 @@ fn malformed() -> CallError {
 
 /// A change of a key.
 #[derive(Debug)]
-pub(crate) struct Event {
-    pub(crate) is_deletion: bool,
+pub struct Event {
+    pub is_deletion: bool,
     /// The key afterwards. For a deletion, it has only the key and the revision.
-    pub(crate) record: KeyRecord,
+    pub record: KeyRecord,
 }
 
 impl From<v3_messages::Event> for Event {
@@ -170,8 +170,9 @@ impl From<v3_messages::Event> for Event {
 
 #[cfg(test)]
 mod tests {
+    use etcd_base::v3_messages::KeyValue;
+
     use super::*;
-    use crate::base::v3_messages::KeyValue;
 
     fn framed(response: &WatchResponse) -> Vec<u8> {
         let length = u32::try_from(response.encoded_len()).unwrap().to_be_bytes();

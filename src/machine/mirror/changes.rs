@@ -2,11 +2,11 @@
 
 use etcd_log::{KeyPath, KeyRange, LeaseId, MirroredChange, Revision, Value};
 use etcd_projections::{KeyRef, KeyRevisions, KeyState, KeyTree, is_reserved};
+use etcd_storage::etcd_files::snapshot::KeyRecord;
 use itertools::{EitherOrBoth, Itertools as _};
 
 use super::halt::Unsupported;
-use crate::machine::etcd_client::Event;
-use crate::storage::etcd_files::snapshot::KeyRecord;
+use crate::etcd_client::Event;
 
 /// The longest key. The key that records its lease has up to three bytes for each.
 const MAX_KEY_BYTES: usize = 2 << 20;

@@ -8,6 +8,10 @@ use std::convert::Infallible;
 use std::mem::take;
 use std::time::Duration;
 
+use etcd_base::util::lock::lock;
+use etcd_base::util::printable::Printable;
+use etcd_cluster::peers::Response;
+use etcd_cluster::reads_and_writes::WriteError;
 use etcd_log::{
     AuthenticatedCommand, Command, GapCause, Index, KeyPath, MirrorStep, MirroredChange,
     RestoreChange, Revision, Stage, UserName,
@@ -18,11 +22,7 @@ use futures_util::FutureExt as _;
 use super::changes::{self, Amount};
 use super::halt::Halt;
 use super::session::Session;
-use crate::base::util::lock::lock;
-use crate::base::util::printable::Printable;
-use crate::cluster::peers::Response;
-use crate::cluster::reads_and_writes::WriteError;
-use crate::machine::etcd_client::{Event, Watch, WatchItem};
+use crate::etcd_client::{Event, Watch, WatchItem};
 
 /// The revision whose events are arriving.
 #[derive(Default)]

@@ -1,11 +1,11 @@
 //! Why the recording is interrupted.
 
+use etcd_base::util::printable::Printable;
+use etcd_cluster::reads_and_writes::{Unavailable, WriteError};
 use etcd_log::{GapCause, KeyPath};
 use etcd_projections::Refusal;
 
-use crate::base::util::printable::Printable;
-use crate::cluster::reads_and_writes::{Unavailable, WriteError};
-use crate::machine::etcd_client::CallError;
+use crate::etcd_client::CallError;
 
 /// Why a connection to the source has ended. All but a divergence lead to another one.
 #[derive(Clone, Debug, thiserror::Error)]

@@ -5,13 +5,13 @@
 
 use std::time::Duration;
 
+use etcd_base::util::lock::lock;
 use etcd_log::{GapCause, LogTime, MirrorStep, Revision};
 use etcd_projections::{KeyTree, Mirror, State, is_reserved};
 
 use super::Recorder;
 use super::halt::Halt;
 use super::progress::elapsed;
-use crate::base::util::lock::lock;
 
 /// From this lag on, the time of a change is not that of its command. It counts again below half of it.
 const LATE: Duration = Duration::from_secs(5);

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::time::Duration;
 
+use etcd_base::util::lock::lock;
 use etcd_log::{LeaseId, MirrorStep, MirroredChange, Ttl};
 use etcd_projections::KeyTree;
 use tokio::time::sleep;
@@ -12,7 +13,6 @@ use tokio::time::sleep;
 use super::Recorder;
 use super::halt::Halt;
 use super::session::Session;
-use crate::base::util::lock::lock;
 
 /// In each interval, the source gets at most so many requests.
 const INTERVAL: Duration = Duration::from_millis(100);

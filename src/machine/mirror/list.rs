@@ -10,8 +10,12 @@
 
 use std::mem::take;
 
+use etcd_base::util::lock::lock;
+use etcd_base::util::printable::Printable;
+use etcd_cluster::reads_and_writes::WriteError;
 use etcd_log::{GapCause, KeyPath, KeyRange, MirrorStep, MirroredChange, Revision};
 use etcd_projections::{KeyTree, Mirror};
+use etcd_storage::etcd_files::snapshot::KeyRecord;
 use futures_util::FutureExt as _;
 use tokio::time::Instant;
 
@@ -20,12 +24,8 @@ use super::halt::{Halt, gap_text};
 use super::lateness::new_gap;
 use super::session::Session;
 use super::{LONG_PAUSE, PROPOSAL_TIMEOUT};
-use crate::base::util::lock::lock;
-use crate::base::util::printable::Printable;
-use crate::cluster::reads_and_writes::WriteError;
-use crate::machine::etcd_client::{CallError, Watch, WatchItem, code};
-use crate::machine::past::RangeView;
-use crate::storage::etcd_files::snapshot::KeyRecord;
+use crate::etcd_client::{CallError, Watch, WatchItem, code};
+use crate::past::RangeView;
 
 /// The most deletions in one command.
 const MAX_DELETIONS: usize = 1000;

@@ -50,26 +50,26 @@ use std::ops::Deref;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use etcd_base::util::lock::lock;
+use etcd_base::util::rate_limit::RateLimit;
+use etcd_cluster::consensus::Consensus;
+use etcd_cluster::publishing::log_clock::LogClock;
+use etcd_cluster::publishing::published::StateReader;
+use etcd_cluster::reads_and_writes::data_limit::DataLimits;
+use etcd_cluster::reads_and_writes::{Barrier, Proposed, Proposer, Views, WriteError};
 use etcd_log::{ClusterId, Command, GapCause, LogTime, MirrorSource, MirrorStep, Revision};
 use etcd_projections::{Commit, KeyTree, Refusal};
+use etcd_storage::directory::disk_space::DiskSpace;
 use tokio::time::{Instant, sleep};
 
-use crate::base::util::lock::lock;
-use crate::base::util::rate_limit::RateLimit;
-use crate::cluster::consensus::Consensus;
-use crate::cluster::publishing::log_clock::LogClock;
-use crate::cluster::publishing::published::StateReader;
-use crate::cluster::reads_and_writes::data_limit::DataLimits;
-use crate::cluster::reads_and_writes::{Barrier, Proposed, Proposer, Views, WriteError};
-use crate::machine::etcd_client::Connection;
-use crate::machine::past::Past;
-use crate::storage::directory::disk_space::DiskSpace;
+use crate::etcd_client::Connection;
+use crate::past::Past;
 use halt::Halt;
 use progress::Tracker;
 use source::Asker;
 
 pub(crate) use lateness::mark_of_absence;
-pub use progress::Progress;
+pub(crate) use progress::Progress;
 pub use verify::{Comparison, Difference, VerifyError};
 
 /// How long a command may take.
@@ -100,16 +100,16 @@ pub struct MirrorOptions {
 /// What a mirror needs of its machine.
 #[derive(Debug)]
 pub(crate) struct MirrorContext {
-    pub(crate) options: MirrorOptions,
-    pub(crate) consensus: Consensus,
+    pub options: MirrorOptions,
+    pub consensus: Consensus,
     pub(crate) published: StateReader,
-    pub(crate) clock: LogClock,
-    pub(crate) disk: DiskSpace,
+    pub clock: LogClock,
+    pub disk: DiskSpace,
     pub(crate) data_limits: DataLimits,
     pub(crate) proposer: Proposer,
     pub(crate) barrier: Barrier,
-    pub(crate) views: Views,
-    pub(crate) past: Past,
+    pub views: Views,
+    pub past: Past,
 }
 
 /// What a machine with `--mirror` does. Clones share it.

@@ -17,7 +17,7 @@ const MAX_POLLS: usize = 600;
 
 /// What the machine that records knows beyond the log. On other machines, it is empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Progress {
+pub(crate) struct Progress {
     /// The URL of the member that it is connected to.
     pub member: Option<String>,
     /// The last revision that the source has reported.

@@ -9,6 +9,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use etcd_base::memory::Hold;
+use etcd_base::util::lock::lock;
+use etcd_cluster::reads_and_writes::Unavailable;
 use etcd_log::{KeyRange, Revision};
 use etcd_projections::{KeyState, KeyTree};
 use itertools::EitherOrBoth;
@@ -18,10 +21,7 @@ use super::changes::{differing, state_of};
 use super::halt::Halt;
 use super::source::Member;
 use super::{PROPOSAL_TIMEOUT, Recorder};
-use crate::base::memory::Hold;
-use crate::base::util::lock::lock;
-use crate::cluster::reads_and_writes::Unavailable;
-use crate::machine::past::{FoundSource, PastError, SourceKeys};
+use crate::past::{FoundSource, PastError, SourceKeys};
 
 /// The interval at which the leader looks for a new gap, and the pause after it has failed to read one.
 const INTERVAL: Duration = Duration::from_millis(500);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::cluster::reads_and_writes::View;
+use etcd_cluster::reads_and_writes::View;
 
 const INTERVAL: Duration = Duration::from_hours(24);
 

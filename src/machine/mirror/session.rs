@@ -5,6 +5,9 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use etcd_base::util::lock::lock;
+use etcd_base::util::pauses::running_timeout;
+use etcd_cluster::reads_and_writes::WriteError;
 use etcd_log::{GapCause, MirrorSource, MirrorStep, Revision};
 use etcd_projections::{KeyTree, Mirror};
 use tokio::time::sleep;
@@ -15,10 +18,7 @@ use super::lifetimes::Unasked;
 use super::progress::elapsed;
 use super::source::{Member, in_time};
 use super::{PROPOSAL_TIMEOUT, Recorder};
-use crate::base::util::lock::lock;
-use crate::base::util::pauses::running_timeout;
-use crate::cluster::reads_and_writes::WriteError;
-use crate::machine::etcd_client::{Watch, WatchItem};
+use crate::etcd_client::{Watch, WatchItem};
 
 /// The interval at which the source is asked for its revision.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

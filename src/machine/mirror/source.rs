@@ -2,6 +2,10 @@
 
 use std::time::Duration;
 
+use etcd_base::tls::ClientTls;
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_cluster::publishing::published::Published;
+use etcd_cluster::reads_and_writes::Unavailable;
 use etcd_log::{ClusterId, Revision};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
@@ -9,11 +13,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::Recorder;
 use super::halt::Halt;
-use crate::base::tls::ClientTls;
-use crate::base::util::error_chain::ErrorChain;
-use crate::cluster::publishing::published::Published;
-use crate::cluster::reads_and_writes::Unavailable;
-use crate::machine::etcd_client::{CallError, Endpoint, look_up};
+use crate::etcd_client::{CallError, Endpoint, look_up};
 
 /// How long a member may take to accept a connection, or to tell its revision.
 const TIMEOUT: Duration = Duration::from_secs(5);

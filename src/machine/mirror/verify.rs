@@ -11,8 +11,12 @@
 
 use std::time::Duration;
 
+use etcd_base::util::lock::lock;
+use etcd_base::util::printable::Printable;
+use etcd_cluster::reads_and_writes::{Unavailable, View};
 use etcd_log::{KeyRange, MirrorStep, Revision};
 use etcd_projections::KeyTree;
+use etcd_storage::etcd_files::snapshot::KeyRecord;
 use itertools::EitherOrBoth;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
@@ -23,12 +27,8 @@ use super::progress::elapsed;
 use super::schedule::Due;
 use super::source::Member;
 use super::{PROPOSAL_TIMEOUT, Recorder};
-use crate::base::util::lock::lock;
-use crate::base::util::printable::Printable;
-use crate::cluster::reads_and_writes::{Unavailable, View};
-use crate::machine::etcd_client::{CallError, code};
-use crate::machine::past::check_complete;
-use crate::storage::etcd_files::snapshot::KeyRecord;
+use crate::etcd_client::{CallError, code};
+use crate::past::check_complete;
 
 /// The longest pause after failed comparisons.
 const MAX_PAUSE: Duration = Duration::from_hours(1);

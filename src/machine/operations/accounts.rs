@@ -6,18 +6,18 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use etcd_cluster::authentication::{LoginError, Principal};
+use etcd_cluster::reads_and_writes::error::{ReadError, Unavailable};
 use etcd_log::{EventNumber, KeyPath, KeyRange, Right, SecretHash, UserName};
 use etcd_projections::{Access, Denied, Permission, Quotas};
 
 use super::client::Client;
 use super::login::Visitor;
 use super::reads::Freshness;
-use crate::cluster::authentication::{LoginError, Principal};
-use crate::cluster::reads_and_writes::error::{ReadError, Unavailable};
 
 /// The accounts that a client wants to read. Each user may read itself and its roles, `root` all.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Accounts<'a> {
+pub enum Accounts<'a> {
     All,
     User(&'a str),
     Role(&'a str),
@@ -25,19 +25,19 @@ pub(crate) enum Accounts<'a> {
 
 /// The user of a client, and a summary of the permissions.
 #[derive(Debug)]
-pub(crate) struct OwnAccount {
+pub struct OwnAccount {
     /// The user; `None` while authentication is disabled.
-    pub(crate) user: Option<UserName>,
-    pub(crate) is_root: bool,
+    pub user: Option<UserName>,
+    pub is_root: bool,
     /// Whether the client may write any key.
-    pub(crate) may_write: bool,
+    pub may_write: bool,
     /// The outermost keys at which a grant begins, and below which the client may read all keys.
-    pub(crate) readable: Vec<KeyPath>,
+    pub readable: Vec<KeyPath>,
 }
 
 impl Client {
     /// Returns the account of the client as this machine knows it, so that it needs no leader.
-    pub(crate) fn own_account(&self) -> Result<OwnAccount, Denied> {
+    pub fn own_account(&self) -> Result<OwnAccount, Denied> {
         let access = self.node.access();
         let user = self.principal.name(&access).filter(|_| access.is_enabled());
         if user.is_none() {
@@ -63,19 +63,19 @@ impl Client {
 
     /// Returns the accounts with their hashes, and the quotas, as this machine knows them. The caller must
     /// have checked that the client is `root`.
-    pub(crate) fn accounts_and_quotas(&self) -> (Access, Quotas) {
+    pub fn accounts_and_quotas(&self) -> (Access, Quotas) {
         let now = self.node.current();
         (now.state.access().clone(), now.state.quotas().clone())
     }
 
     /// Hashes a new password.
-    pub(crate) async fn hash_password(&self, password: String) -> Result<SecretHash, LoginError> {
+    pub async fn hash_password(&self, password: String) -> Result<SecretHash, LoginError> {
         let inner = &self.node.inner;
         inner.logins.hash(password, inner.published.format()).await
     }
 
     /// Returns the current users and roles, if the client may read those that it wants.
-    pub(crate) async fn accounts(
+    pub async fn accounts(
         &self,
         requested: Accounts<'_>,
         timeout: Duration,
@@ -96,16 +96,13 @@ impl Client {
 
     /// Returns whether authentication is enabled, and the last event that has changed an account. Requires
     /// no permission.
-    pub(crate) async fn auth_status(
-        &self,
-        timeout: Duration,
-    ) -> Result<(bool, EventNumber), Unavailable> {
+    pub async fn auth_status(&self, timeout: Duration) -> Result<(bool, EventNumber), Unavailable> {
         let now = self.node.inner.reads.state(Freshness::Linearizable, timeout).await?;
         Ok((now.state.access().is_enabled(), now.state.access().changed()))
     }
 
     /// Returns a session token for a password; `None` while authentication is disabled.
-    pub(crate) async fn begin_session(
+    pub async fn begin_session(
         &self,
         user: &UserName,
         password: &str,

@@ -3,36 +3,34 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_base::memory::Memory;
+use etcd_base::retention_types::Settings;
+use etcd_base::util::blocking::busy;
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_base::util::task;
+use etcd_cluster::consensus::snapshot::Checkpoints;
+use etcd_cluster::consensus::state_machine::StateMachine;
+use etcd_cluster::consensus::{
+    Consensus, ConsensusError, ConsensusOptions, Environment, LeaderValidation, NodeIdentity,
+};
+use etcd_cluster::peers::Peers;
+use etcd_cluster::publishing::log_clock::LogClock;
+use etcd_cluster::publishing::published;
+use etcd_cluster::reads_and_writes::data_limit::Limits;
 use etcd_log::{LogId, LogStorage, LogTime, RaftIndex};
 use etcd_projections::State;
+use etcd_storage::backup::BackupTask;
+use etcd_storage::checkpoint::{Checkpoint, CheckpointDistance, CheckpointFile, CheckpointWriter};
+use etcd_storage::directory::clock_file::ClockFile;
+use etcd_storage::directory::disk_space::DiskSpace;
+use etcd_storage::directory::machine_storage::MachineStorage;
+use etcd_storage::erasure_pass::{LogFiles, Progress};
+use etcd_storage::events::{EventStore, EventWriter};
 use tokio::sync::mpsc;
 
 use super::{Node, PeerAutoTls};
-use crate::base::memory::Memory;
-use crate::base::retention_types::Settings;
-use crate::base::util::blocking::busy;
-use crate::base::util::error_chain::ErrorChain;
-use crate::base::util::task;
-use crate::cluster::consensus::snapshot::Checkpoints;
-use crate::cluster::consensus::state_machine::StateMachine;
-use crate::cluster::consensus::{
-    Consensus, ConsensusError, ConsensusOptions, Environment, LeaderValidation, NodeIdentity,
-};
-use crate::cluster::peers::Peers;
-use crate::cluster::publishing::log_clock::LogClock;
-use crate::cluster::publishing::published;
-use crate::cluster::reads_and_writes::data_limit::Limits;
-use crate::machine::upkeep::BackfillSource;
-use crate::machine::upkeep::{Situation, Trimmer};
-use crate::storage::backup::BackupTask;
-use crate::storage::checkpoint::{
-    Checkpoint, CheckpointDistance, CheckpointFile, CheckpointWriter,
-};
-use crate::storage::directory::clock_file::ClockFile;
-use crate::storage::directory::disk_space::DiskSpace;
-use crate::storage::directory::machine_storage::MachineStorage;
-use crate::storage::erasure_pass::{LogFiles, Progress};
-use crate::storage::events::{EventStore, EventWriter};
+use crate::upkeep::BackfillSource;
+use crate::upkeep::{Situation, Trimmer};
 
 /// The parts of a machine.
 #[derive(Debug)]

@@ -5,11 +5,11 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use etcd_cluster::authentication::Principal;
 use etcd_log::{Command, Revision};
 use tokio::time::{Instant, sleep};
 
 use super::Node;
-use crate::cluster::authentication::Principal;
 
 /// The interval at which a number of revisions is enforced, as in etcd.
 const COUNT_INTERVAL: Duration = Duration::from_mins(5);

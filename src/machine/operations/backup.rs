@@ -4,16 +4,16 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_base::health::BackupFacts;
+use etcd_base::metrics::{Readings, catalog};
+use etcd_base::util::task;
+use etcd_cluster::publishing::published::StateReader;
 use etcd_log::{Index, KeyPath, LogTime, NodeId, Value};
 use etcd_projections::Erasures;
+use etcd_storage::backup::{BackupTask, Cluster};
 use tokio::time::Instant;
 
 use super::handle::Node;
-use crate::base::health::BackupFacts;
-use crate::base::metrics::{Readings, catalog};
-use crate::base::util::task;
-use crate::cluster::publishing::published::StateReader;
-use crate::storage::backup::{BackupTask, Cluster};
 
 impl Node {
     fn continuous_backup(&self) -> Option<&BackupTask> {
@@ -33,7 +33,7 @@ impl Node {
                 woken.wake();
             }
         });
-        let cluster = Box::new(self.inner.published.clone());
+        let cluster = Box::new(PublishedCluster(self.inner.published.clone()));
         let shutdown = self.shutdown();
         task::spawn(backup.clone().maintain(reached, cluster, move || shutdown.has_begun()));
     }
@@ -80,16 +80,19 @@ impl Node {
     }
 }
 
-impl Cluster for StateReader {
+/// What the upkeep of a backup reads of the published state.
+struct PublishedCluster(StateReader);
+
+impl Cluster for PublishedCluster {
     fn members(&self) -> BTreeSet<NodeId> {
-        self.machines().iter().map(|machine| machine.node).collect()
+        self.0.machines().iter().map(|machine| machine.node).collect()
     }
 
     fn erasures(&self) -> Arc<Erasures> {
-        Self::erasures(self)
+        self.0.erasures()
     }
 
     fn value(&self, key: &KeyPath) -> Option<Value> {
-        self.now().state.tree().value(key).cloned()
+        self.0.now().state.tree().value(key).cloned()
     }
 }

@@ -13,14 +13,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_base::tls::{Authorities, CertError, ReloadableTls, SelfIssuedCertificates};
+use etcd_base::util::blocking::blocking;
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_cluster::authentication::is_valid_join_token;
+use etcd_cluster::peers::{CallError, PeerRefusal, Request, Response};
 use etcd_log::{Machine, TokenId};
 
 use super::Node;
-use crate::base::tls::{Authorities, CertError, ReloadableTls, SelfIssuedCertificates};
-use crate::base::util::blocking::blocking;
-use crate::base::util::error_chain::ErrorChain;
-use crate::cluster::authentication::is_valid_join_token;
-use crate::cluster::peers::{CallError, PeerRefusal, Request, Response};
 
 /// How long a machine may take for a step.
 const STEP_TIMEOUT: Duration = Duration::from_secs(3);
@@ -51,7 +51,6 @@ impl PeerAutoTls {
 
 /// Why the CA was not replaced, or not on all machines.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum RotateError {
     /// Only the owner of the machine's directory may do this.
     #[error("not permitted: use the admin socket in the machine's directory")]

@@ -16,6 +16,17 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_base::memory::Memory;
+use etcd_base::util::point_in_time::StartPoint;
+use etcd_base::util::scope::Scope;
+use etcd_cluster::authentication::Principal;
+use etcd_cluster::publishing::filter::Filter;
+use etcd_cluster::publishing::published::{Published, StateGuard};
+use etcd_cluster::publishing::recent_commits::Receipt;
+use etcd_cluster::reads_and_writes::error::{ReadError, Unavailable, WriteError};
+use etcd_cluster::reads_and_writes::permit::Permit;
+use etcd_cluster::reads_and_writes::proposed::Proposed;
+use etcd_cluster::reads_and_writes::view::View;
 use etcd_log::{ClusterId, Command, KeyPath, LogFormat, LogTime, RequestId};
 use etcd_projections::{Denied, KeyTree, Permission, Position, TreeEntry};
 use tokio::time::Instant;
@@ -23,18 +34,7 @@ use tokio::time::Instant;
 use super::Node;
 use super::mirror::check_complete_at;
 use super::reads::Freshness;
-use crate::base::memory::Memory;
-use crate::base::util::point_in_time::StartPoint;
-use crate::base::util::scope::Scope;
-use crate::cluster::authentication::Principal;
-use crate::cluster::publishing::filter::Filter;
-use crate::cluster::publishing::published::{Published, StateGuard};
-use crate::cluster::publishing::recent_commits::Receipt;
-use crate::cluster::reads_and_writes::error::{ReadError, Unavailable, WriteError};
-use crate::cluster::reads_and_writes::permit::Permit;
-use crate::cluster::reads_and_writes::proposed::Proposed;
-use crate::cluster::reads_and_writes::view::View;
-use crate::machine::past::{
+use crate::past::{
     Diff, HistoryQuery, PastError, PastEvents, PastState, PointInTime, Preview, RevertQuery,
     RevertTarget, Reverted, Start, StateError, StatePoint, TimelinePart, TreeView, Watch,
 };
@@ -112,7 +112,7 @@ impl Client {
     }
 
     /// Returns a state, as [`Self::read`]. This crate uses this instead.
-    pub(crate) async fn read_current(
+    pub async fn read_current(
         &self,
         key: &KeyPath,
         freshness: Freshness,
@@ -142,7 +142,7 @@ impl Client {
     }
 
     /// Returns a brief view of what the client may read of a scope, in a state that is fresh enough.
-    pub(crate) async fn brief_tree(
+    pub async fn brief_tree(
         &self,
         scope: &Scope,
         freshness: Freshness,
@@ -155,7 +155,7 @@ impl Client {
     }
 
     /// Returns a lasting view of the same in the newest state. It waits up to `timeout` for a read permit.
-    pub(crate) async fn lasting_tree(
+    pub async fn lasting_tree(
         &self,
         scope: &Scope,
         timeout: Duration,
@@ -175,7 +175,7 @@ impl Client {
     }
 
     /// Checks that the client may list a key. One with a value may have keys below it, too.
-    pub(crate) fn permit_listing(&self, view: &TreeView) -> Result<(), Denied> {
+    pub fn permit_listing(&self, view: &TreeView) -> Result<(), Denied> {
         if view.is_directory() && view.range().is_none() {
             self.permit(Permission::ReadBelow(view.key().clone()))?;
         }
@@ -183,7 +183,7 @@ impl Client {
     }
 
     /// Returns the memory of the machine.
-    pub(crate) fn memory(&self) -> &Memory {
+    pub fn memory(&self) -> &Memory {
         self.node.memory()
     }
 
@@ -214,7 +214,7 @@ impl Client {
     }
 
     /// As [`Self::watch`], with a scope in place of the key of the filter.
-    pub(crate) async fn watch_scope(
+    pub async fn watch_scope(
         &self,
         scope: &Scope,
         filter: Filter,
@@ -245,7 +245,7 @@ impl Client {
     }
 
     /// As [`Self::view_at`], for a scope.
-    pub(crate) async fn scope_at<T>(
+    pub async fn scope_at<T>(
         &self,
         moment: PointInTime,
         scope: &Scope,
@@ -262,7 +262,7 @@ impl Client {
     }
 
     /// Returns the whole state at a point in time or now, if the client is `root`.
-    pub(crate) async fn state_at(
+    pub async fn state_at(
         &self,
         at: Option<PointInTime>,
         freshness: Freshness,
@@ -281,7 +281,7 @@ impl Client {
     }
 
     /// Finds the first state of a feed, if the client is `root`; `None` if the start has none.
-    pub(crate) async fn first_state(
+    pub async fn first_state(
         &self,
         start: StartPoint,
         timeout: Duration,
@@ -298,7 +298,7 @@ impl Client {
     }
 
     /// Waits until a view that has met damaged events can be read again.
-    pub(crate) async fn recover_view(
+    pub async fn recover_view(
         &self,
         view: &mut TreeView,
         error: PastError,
@@ -307,11 +307,7 @@ impl Client {
     }
 
     /// The same for a difference.
-    pub(crate) async fn recover_diff(
-        &self,
-        diff: &mut Diff,
-        error: PastError,
-    ) -> Result<(), PastError> {
+    pub async fn recover_diff(&self, diff: &mut Diff, error: PastError) -> Result<(), PastError> {
         diff.recover(&self.node.inner.past, error).await
     }
 
@@ -330,7 +326,7 @@ impl Client {
     }
 
     /// As [`Self::history`], with a scope in place of the key of the query. A prefix is always recursive.
-    pub(crate) async fn history_of(
+    pub async fn history_of(
         &self,
         scope: &Scope,
         query: HistoryQuery,
@@ -424,12 +420,12 @@ impl Client {
     }
 
     /// Returns the identity of the cluster.
-    pub(crate) fn cluster(&self) -> ClusterId {
+    pub fn cluster(&self) -> ClusterId {
         self.node.cluster()
     }
 
     /// Returns the log format in force, as this machine knows it.
-    pub(crate) fn log_format(&self) -> LogFormat {
+    pub fn log_format(&self) -> LogFormat {
         self.node.inner.published.format()
     }
 

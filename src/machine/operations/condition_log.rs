@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_base::health::{Code, Condition};
+use etcd_base::util::lock::lock;
 use etcd_log::NodeId;
 use tokio::time::Instant;
 
 use super::Node;
-use crate::base::health::{Code, Condition};
-use crate::base::util::lock::lock;
 
 /// The interval at which the conditions are compared with those in the log.
 const INTERVAL: Duration = Duration::from_secs(1);

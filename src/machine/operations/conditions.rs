@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 use std::time::SystemTime;
 
 use chrono::{DateTime, Utc};
-use etcd_log::{KeyPath, SecretHash, UserName};
-use etcd_projections::Access;
-
-use super::Node;
-use crate::base::health::{
+use etcd_base::health::{
     self, AbsentLimit, Code, Condition, Facts, FullDisk, Limit, LimitKind, Member, MemberFault,
     Severity,
 };
-use crate::cluster::consensus::Role;
-use crate::storage::backup::BackupTask;
-use crate::storage::etcd_files::snapshot::passwords_without_bcrypt;
+use etcd_cluster::consensus::Role;
+use etcd_log::{KeyPath, SecretHash, UserName};
+use etcd_projections::Access;
+use etcd_storage::backup::BackupTask;
+use etcd_storage::etcd_files::snapshot::passwords_without_bcrypt;
+
+use super::Node;
 
 impl Node {
     /// Returns the conditions of this machine now, the most severe first.
@@ -23,7 +23,7 @@ impl Node {
     }
 
     /// Returns what sets the data limit of the cluster.
-    pub(crate) fn kind_of_data_limit(&self) -> LimitKind {
+    pub fn kind_of_data_limit(&self) -> LimitKind {
         self.inner.data_limits.kind_of_lowest(self.memory().plan())
     }
 

@@ -3,18 +3,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_base::health::{self, Limit};
+use etcd_base::retention_types::HistoryStatus;
+use etcd_base::util::task;
+use etcd_cluster::peers::{Details, ErasureStatus, Request, Response, history_lost_with};
 use etcd_log::{Index, NodeId};
+use etcd_storage::backup::BackupTask;
+use etcd_storage::directory::release::Release;
 use futures_util::future::join_all;
 use tokio::sync::oneshot;
 
 use super::Node;
 use super::conditions::texts_for_earlier_versions;
-use crate::base::health::{self, Limit};
-use crate::base::retention_types::HistoryStatus;
-use crate::base::util::task;
-use crate::cluster::peers::{Details, ErasureStatus, Request, Response, history_lost_with};
-use crate::storage::backup::BackupTask;
-use crate::storage::directory::release::Release;
 
 /// How long another machine may take to respond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -90,7 +90,7 @@ impl Node {
     }
 
     /// Returns the release of `--compatible-with`, if that can read the log.
-    pub(crate) fn compatible_release(&self) -> Option<Release> {
+    pub fn compatible_release(&self) -> Option<Release> {
         let release = self.inner.members.identity.compatible_with?;
         (self.inner.published.format() <= release.log_format).then_some(release)
     }

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
+use etcd_cluster::reads_and_writes::ReadError;
 use etcd_log::{Command, Erase, Index, KeyRange};
 use etcd_projections::{Permission, Refusal, Retention};
 
 use super::client::Client;
 use super::handle::Node;
 use super::reads::Freshness;
-use crate::cluster::reads_and_writes::ReadError;
-use crate::machine::past::{Erasable, PastError, PointInTime};
+use crate::past::{Erasable, PastError, PointInTime};
 
 impl Client {
     /// Erases the values that the keys of a range had before a point in time, or before now. Returns the index
@@ -57,7 +57,7 @@ impl Client {
     }
 
     /// Returns the retention settings, each with the last command up to which it has erased.
-    pub(crate) async fn retention(
+    pub async fn retention(
         &self,
         timeout: Duration,
     ) -> Result<Vec<(Retention, Option<Index>)>, ReadError> {

@@ -1,20 +1,16 @@
 //! Founding: a new cluster refuses writes until enough machines have joined. See
 //! `members::founding`.
 
+use etcd_cluster::members::JoinPolicy;
 use etcd_log::IoError;
+use etcd_storage::directory::founding_file::FoundingFile;
 
 use super::Node;
-use crate::cluster::members::JoinPolicy;
-use crate::storage::directory::founding_file::FoundingFile;
 
 impl Node {
     /// Sets which machines may join, and continues the creation of a cluster if the file says that it
     /// is not complete. Call this before the machine serves others.
-    pub(crate) fn prepare_joins(
-        &self,
-        mut policy: JoinPolicy,
-        file: FoundingFile,
-    ) -> Result<(), IoError> {
+    pub fn prepare_joins(&self, mut policy: JoinPolicy, file: FoundingFile) -> Result<(), IoError> {
         let members = &self.inner.members;
         let founding = file.read(self.cluster())?;
         // The first address is that of this machine.
@@ -34,7 +30,7 @@ impl Node {
     }
 
     /// Waits until the cluster has this majority.
-    pub(crate) async fn until_bootstrapped(&self) {
+    pub async fn until_bootstrapped(&self) {
         self.inner.members.until_bootstrapped().await;
     }
 }

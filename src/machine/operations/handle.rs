@@ -4,10 +4,32 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use arc_swap::Guard;
+use etcd_base::metrics::Metrics;
+use etcd_base::util::rate_limit::RateLimit;
+use etcd_base::util::task;
+use etcd_cluster::authentication::Logins;
+use etcd_cluster::consensus::{Consensus, Environment};
+use etcd_cluster::members::{Members, MembersContext};
+use etcd_cluster::peers::Peers;
+use etcd_cluster::publishing::log_clock::LogClock;
+use etcd_cluster::publishing::published::{Published, StateGuard, StateReader};
+use etcd_cluster::publishing::recent_commits::Receipt;
+use etcd_cluster::publishing::summary::Summary;
+use etcd_cluster::reads_and_writes::data_limit::DataLimits;
+use etcd_cluster::reads_and_writes::error::{Unavailable, WriteError};
+use etcd_cluster::reads_and_writes::precedence::is_renewal;
+use etcd_cluster::reads_and_writes::proposed::Proposed;
+use etcd_cluster::reads_and_writes::proposer::{Proposer, ProposerContext};
+use etcd_cluster::reads_and_writes::shutdown::Shutdown;
 use etcd_log::{
     ClusterId, Command, IdempotentCommand, LogFormat, LogStorage, LogTime, Machine, MemberRole,
     NodeId, RequestId,
 };
+use etcd_storage::backup::BackupTask;
+use etcd_storage::directory::disk_space::DiskSpace;
+use etcd_storage::directory::log_stream::LogSource;
+use etcd_storage::directory::machine_storage::MachineStorage;
+use etcd_storage::events::EventStore;
 use tokio::sync::watch as latest;
 use tokio::time::Instant;
 
@@ -15,31 +37,9 @@ use super::assemble::NodeParts;
 use super::certificate_authority::PeerAutoTls;
 use super::condition_log::LoggedConditions;
 use super::reads::Reads;
-use crate::base::metrics::Metrics;
-use crate::base::util::rate_limit::RateLimit;
-use crate::base::util::task;
-use crate::cluster::authentication::Logins;
-use crate::cluster::consensus::{Consensus, Environment};
-use crate::cluster::members::{Members, MembersContext};
-use crate::cluster::peers::Peers;
-use crate::cluster::publishing::log_clock::LogClock;
-use crate::cluster::publishing::published::{Published, StateGuard, StateReader};
-use crate::cluster::publishing::recent_commits::Receipt;
-use crate::cluster::publishing::summary::Summary;
-use crate::cluster::reads_and_writes::data_limit::DataLimits;
-use crate::cluster::reads_and_writes::error::{Unavailable, WriteError};
-use crate::cluster::reads_and_writes::precedence::is_renewal;
-use crate::cluster::reads_and_writes::proposed::Proposed;
-use crate::cluster::reads_and_writes::proposer::{Proposer, ProposerContext};
-use crate::cluster::reads_and_writes::shutdown::Shutdown;
-use crate::machine::mirror::Recorder;
-use crate::machine::past::{Past, PastOptions};
-use crate::machine::upkeep::{Trimmer, Upkeep, UpkeepOptions};
-use crate::storage::backup::BackupTask;
-use crate::storage::directory::disk_space::DiskSpace;
-use crate::storage::directory::log_stream::LogSource;
-use crate::storage::directory::machine_storage::MachineStorage;
-use crate::storage::events::EventStore;
+use crate::mirror::Recorder;
+use crate::past::{Past, PastOptions};
+use crate::upkeep::{Trimmer, Upkeep, UpkeepOptions};
 
 /// The interval at which a machine checks whether it has its vote.
 const VOTE_INTERVAL: Duration = Duration::from_millis(10);
@@ -225,12 +225,12 @@ impl Node {
     }
 
     /// Returns the applied state. This crate uses this instead of [`Self::now`].
-    pub(crate) fn current(&self) -> StateGuard {
+    pub fn current(&self) -> StateGuard {
         self.inner.published.now()
     }
 
     /// Returns the summary of the applied state, which does not wait while an entry is applied.
-    pub(crate) fn summary(&self) -> Guard<Arc<Summary>> {
+    pub fn summary(&self) -> Guard<Arc<Summary>> {
         self.inner.published.summary()
     }
 
@@ -283,7 +283,7 @@ fn past_of(
     })
 }
 
-/// The members of the cluster: see [`crate::cluster::members`].
+/// The members of the cluster: see [`etcd_cluster::members`].
 impl Node {
     /// Registers this machine with the cluster, retrying until it succeeds.
     pub async fn introduce(&self) {
@@ -317,7 +317,7 @@ impl Node {
     }
 
     /// Returns whether this machine has its vote, in a settled configuration.
-    pub fn has_vote(&self) -> bool {
+    pub(crate) fn has_vote(&self) -> bool {
         self.inner.consensus.has_settled_vote()
     }
 

@@ -10,13 +10,12 @@
 //! A leader of an earlier version does not know the request. Then the newest logged time is
 //! the current time, as in that version.
 
+use etcd_cluster::consensus::Role;
+use etcd_cluster::peers::{CallError, PeerRefusal, Peers, Request, Response};
+use etcd_cluster::reads_and_writes::error::Unavailable;
+use etcd_cluster::reads_and_writes::proposer::ProposerContext;
+use etcd_cluster::reads_and_writes::read_barrier::{ROUND_TIMEOUT, Rounds};
 use etcd_log::{LogTime, NodeId};
-
-use crate::cluster::consensus::Role;
-use crate::cluster::peers::{CallError, PeerRefusal, Peers, Request, Response};
-use crate::cluster::reads_and_writes::error::Unavailable;
-use crate::cluster::reads_and_writes::proposer::ProposerContext;
-use crate::cluster::reads_and_writes::read_barrier::{ROUND_TIMEOUT, Rounds};
 
 /// Reads the leader's log clock. The time is `None` if the leader does not know the request.
 pub(super) type LeaderClock = Rounds<Option<LogTime>>;
@@ -48,10 +47,11 @@ async fn ask(peers: &Peers, leader: NodeId) -> LeaderTime {
 
 #[cfg(test)]
 mod tests {
+    use etcd_base::util::timeout;
+    use etcd_cluster::peers::Incoming;
+    use etcd_cluster::peers::testing::{Respond, peers_with};
+
     use super::*;
-    use crate::base::util::timeout;
-    use crate::cluster::peers::Incoming;
-    use crate::cluster::peers::testing::{Respond, peers_with};
 
     /// A leader that responds to every request like this.
     #[derive(Clone, Debug)]

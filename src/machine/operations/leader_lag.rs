@@ -5,11 +5,11 @@
 
 use std::time::Duration;
 
+use etcd_base::util::lock::lock;
+use etcd_cluster::publishing::log_clock::MAX_JUMP;
 use etcd_log::LogTime;
 
 use super::Node;
-use crate::base::util::lock::lock;
-use crate::cluster::publishing::log_clock::MAX_JUMP;
 
 /// The interval at which a follower compares the clocks.
 const INTERVAL: Duration = Duration::from_secs(5);

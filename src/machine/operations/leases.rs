@@ -3,6 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_base::util::blocking::busy;
+use etcd_cluster::publishing::log_clock::Speed;
+use etcd_cluster::reads_and_writes::error::{ReadError, WriteError};
+use etcd_cluster::reads_and_writes::proposer::RETRY;
 use etcd_log::{Command, KeyPath, KeyRange, LeaseChange, LeaseId, LogTime, Revision, Ttl};
 use etcd_projections::{Access, Denied, Lease, Permission, Refusal};
 use tokio::time::Instant;
@@ -10,10 +14,6 @@ use tokio::time::Instant;
 use super::client::Client;
 use super::reads::Freshness;
 use super::transactions::TxnError;
-use crate::base::util::blocking::busy;
-use crate::cluster::publishing::log_clock::Speed;
-use crate::cluster::reads_and_writes::error::{ReadError, WriteError};
-use crate::cluster::reads_and_writes::proposer::RETRY;
 
 /// With this many leases, their extensions are written together.
 const MANY_LEASES: usize = 1000;
@@ -135,14 +135,14 @@ impl Client {
     }
 
     /// Returns how long an extension for which no client waits should be delayed, to be written with others.
-    pub(crate) fn extension_delay(&self, id: LeaseId) -> Option<Duration> {
+    pub fn extension_delay(&self, id: LeaseId) -> Option<Duration> {
         let now = self.node.current();
         let tree = now.state.tree();
         extension_delay(tree.leases().get(id)?, tree.leases().len(), self.time(&now))
     }
 
     /// Returns whether a lease is old enough for an extension on a schedule.
-    pub(crate) fn is_lease_due(&self, id: LeaseId) -> bool {
+    pub fn is_lease_due(&self, id: LeaseId) -> bool {
         let now = self.node.current();
         now.state.tree().leases().get(id).is_some_and(|lease| is_due(lease, self.time(&now)))
     }
@@ -212,12 +212,12 @@ impl Client {
     }
 
     /// Returns the number of leases, as this machine knows it.
-    pub(crate) fn lease_count(&self) -> usize {
+    pub fn lease_count(&self) -> usize {
         self.node.current().state.tree().leases().len()
     }
 
     /// Returns the number of keys of a lease, as this machine knows it.
-    pub(crate) fn keys_of_lease(&self, id: LeaseId) -> usize {
+    pub fn keys_of_lease(&self, id: LeaseId) -> usize {
         self.node.current().state.tree().leases().key_count(id)
     }
 }

@@ -3,10 +3,10 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use etcd_cluster::authentication::{LoginError, LoginSettings, Principal};
 use etcd_projections::Access;
 
 use super::handle::{Inner, Node};
-use crate::cluster::authentication::{LoginError, LoginSettings, Principal};
 
 /// How long to wait for users that other machines know, if this one does not know the credentials.
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -31,14 +31,14 @@ impl Visitor {
     }
 
     /// Returns whether a closed mirror serves it.
-    pub(crate) fn is_trusted(&self) -> bool {
+    pub fn is_trusted(&self) -> bool {
         self.has_certificate || self.principal == Principal::Owner
     }
 }
 
 impl Node {
     /// Applies the settings for logins. Call this before the machine serves clients.
-    pub(crate) fn configure_logins(&self, settings: LoginSettings) {
+    pub fn configure_logins(&self, settings: LoginSettings) {
         self.inner.logins.configure(settings);
     }
 

@@ -3,16 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_cluster::members::{LeaveError, MemberError, Reconfiguration, peer_urls};
+use etcd_cluster::peers::MemberAction;
+use etcd_cluster::reads_and_writes::error::{ReadError, WriteError};
+use etcd_cluster::reads_and_writes::proposer::RETRY;
 use etcd_log::{MemberRole, NodeId};
 use tokio::time::{Instant, sleep};
 
 use super::client::Client;
 use super::handle::Node;
 use super::reads::Freshness;
-use crate::cluster::members::{LeaveError, MemberError, Reconfiguration, peer_urls};
-use crate::cluster::peers::MemberAction;
-use crate::cluster::reads_and_writes::error::{ReadError, WriteError};
-use crate::cluster::reads_and_writes::proposer::RETRY;
 
 /// The time that a further attempt at a removal needs. One that is cut short would have an unknown outcome.
 const MIN_ATTEMPT: Duration = Duration::from_millis(500);
@@ -41,19 +41,19 @@ impl Member {
 
 impl Node {
     /// Sets all URLs of this machine, for the list of the members. Call this before it registers.
-    pub(crate) fn set_advertised_urls(&self, peers: &[String], clients: &[String]) {
+    pub fn set_advertised_urls(&self, peers: &[String], clients: &[String]) {
         self.inner.members.set_advertised_urls(peers, clients);
     }
 
     /// Enables the check of [`Client::is_stable_for`]. Call this before the machine serves clients.
-    pub(crate) fn require_stable_members(&self) {
+    pub fn require_stable_members(&self) {
         self.inner.members.require_stability();
     }
 }
 
 impl Client {
     /// Returns whether the members have responded long enough for a change, or that is not required.
-    pub(crate) async fn is_stable_for(&self, change: Reconfiguration) -> bool {
+    pub async fn is_stable_for(&self, change: Reconfiguration) -> bool {
         self.node.inner.members.is_stable_for(change).await
     }
 
@@ -73,7 +73,7 @@ impl Client {
     }
 
     /// Returns the members that this machine knows now. The caller checks the permission.
-    pub(crate) fn known_members(&self) -> Vec<Member> {
+    pub fn known_members(&self) -> Vec<Member> {
         let (machines, consensus) =
             (self.node.inner.published.machines(), &self.node.inner.consensus);
         let started = machines.iter().map(|machine| Member {

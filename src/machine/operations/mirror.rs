@@ -1,4 +1,4 @@
-//! A machine of a mirror: how it becomes one, and which reads it serves. `crate::machine::mirror` does the recording.
+//! A machine of a mirror: how it becomes one, and which reads it serves. `crate::mirror` does the recording.
 //!
 //! A mirror is *closed* while its source is protected, by credentials or a private socket,
 //! and its own authentication is disabled. It then serves only
@@ -6,6 +6,9 @@
 
 use std::time::Duration;
 
+use etcd_base::util::task;
+use etcd_cluster::reads_and_writes::permit::require_open;
+use etcd_cluster::reads_and_writes::{Proposed, Unavailable};
 use etcd_log::{Command, KeyPath, MirrorStep};
 use etcd_projections::{Denied, KeyTree, State, is_reserved};
 use tokio::time::{Instant, sleep};
@@ -13,11 +16,8 @@ use tokio::time::{Instant, sleep};
 use super::client::Client;
 use super::handle::Node;
 use super::reads::Freshness;
-use crate::base::util::task;
-use crate::cluster::reads_and_writes::permit::require_open;
-use crate::cluster::reads_and_writes::{Proposed, Unavailable};
-use crate::machine::mirror::{MirrorContext, MirrorOptions, Recorder, mark_of_absence};
-use crate::machine::past::check_complete;
+use crate::mirror::{MirrorContext, MirrorOptions, Recorder, mark_of_absence};
+use crate::past::check_complete;
 
 /// The timeout of each attempt at a start.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -27,7 +27,7 @@ const RETRY: Duration = Duration::from_millis(100);
 
 impl Node {
     /// Records the changes of an etcd whenever this machine leads a mirror.
-    pub(crate) fn start_recorder(&self, options: MirrorOptions) {
+    pub fn start_recorder(&self, options: MirrorOptions) {
         let inner = &self.inner;
         let recorder = Recorder::new(MirrorContext {
             options,
@@ -47,7 +47,7 @@ impl Node {
     }
 
     /// On a machine of a mirror that was started without `--mirror`: warns, and begins a gap whenever it leads.
-    pub(crate) fn mark_if_not_recording(&self) {
+    pub fn mark_if_not_recording(&self) {
         if self.inner.recorder.get().is_some() {
             return;
         }
@@ -72,7 +72,7 @@ impl Node {
     }
 
     /// Returns whether this machine is of a closed mirror. Its own credentials count before the log has them.
-    pub(crate) fn is_closed_mirror(&self) -> bool {
+    pub fn is_closed_mirror(&self) -> bool {
         let recorder = self.inner.recorder.get();
         if recorder.is_some_and(|it| it.options.is_protected) {
             return !self.summary().access.is_enabled();
@@ -81,14 +81,14 @@ impl Node {
     }
 
     /// Returns whether the cluster is a mirror or can become one, once this machine has applied its own log.
-    pub(crate) async fn can_mirror(&self) -> bool {
+    pub async fn can_mirror(&self) -> bool {
         while self.inner.reads.startup_gate.wait_until_open(TIMEOUT).await.is_err() {}
         let now = self.current();
         now.state.tree().mirror().is_some() || now.state.tree().is_unused()
     }
 
     /// Makes the cluster a mirror, unless it is one. Returns `false` if it has other data.
-    pub(crate) async fn become_mirror(&self) -> bool {
+    pub async fn become_mirror(&self) -> bool {
         let Some(recorder) = self.inner.recorder.get() else { return false };
         while self.current().state.tree().mirror().is_none() {
             let command = Command::Mirror(MirrorStep::Source(recorder.source_step(None)));
@@ -109,7 +109,7 @@ impl Node {
 impl Client {
     /// Lets a closed mirror serve the client, if it is trusted.
     #[must_use]
-    pub(crate) fn trusted_if(self, is_trusted: bool) -> Self {
+    pub fn trusted_if(self, is_trusted: bool) -> Self {
         Self { is_trusted, ..self }
     }
 
@@ -119,7 +119,7 @@ impl Client {
     }
 
     /// On a mirror, makes a linearizable read of etcd v3 wait for the changes that the source has now.
-    pub(crate) async fn reach_source(
+    pub async fn reach_source(
         &self,
         freshness: Freshness,
         timeout: Duration,

@@ -2,18 +2,18 @@
 
 use std::time::Duration;
 
+use etcd_base::health::MirrorFacts;
+use etcd_base::metrics::{Readings, catalog};
+use etcd_base::util::blocking::blocking;
+use etcd_cluster::peers::{GapStatus, LastComparison, MirrorState, MirrorStatus, Recording};
+use etcd_cluster::reads_and_writes::ReadError;
 use etcd_log::{GapCause, KeyPath, LogTime, Revision};
 use etcd_projections::{Gap, Mirror, Permission};
 
 use super::client::Client;
 use super::handle::Node;
 use super::reads::Freshness;
-use crate::base::health::MirrorFacts;
-use crate::base::metrics::{Readings, catalog};
-use crate::base::util::blocking::blocking;
-use crate::cluster::peers::{GapStatus, LastComparison, MirrorState, MirrorStatus, Recording};
-use crate::cluster::reads_and_writes::ReadError;
-use crate::machine::mirror::{Comparison, Progress, Recorder, VerifyError};
+use crate::mirror::{Comparison, Progress, Recorder, VerifyError};
 
 const NO_RECORDER: &str = "the mirror does not follow: its leader was started without --mirror";
 
@@ -139,13 +139,13 @@ impl Node {
 
 impl Client {
     /// Returns the revision of the keys, if the cluster is a mirror. Requires no permission.
-    pub(crate) fn mirrored_revision(&self) -> Option<Revision> {
+    pub fn mirrored_revision(&self) -> Option<Revision> {
         let now = self.node.current();
         now.state.tree().mirror().map(|_| now.state.tree().revision())
     }
 
     /// Returns the status of a mirror to any user, also without a majority; `None` for another cluster.
-    pub(crate) async fn mirror_status(
+    pub async fn mirror_status(
         &self,
         timeout: Duration,
     ) -> Result<Option<MirrorStatus>, ReadError> {
@@ -185,7 +185,7 @@ impl Client {
     }
 
     /// Compares all keys with the source. The caller checks the permission.
-    pub(crate) async fn verify_mirror(&self) -> Result<Comparison, VerifyError> {
+    pub async fn verify_mirror(&self) -> Result<Comparison, VerifyError> {
         let recorder = self.node.inner.recorder.get().ok_or(VerifyError::NoSource)?;
         Box::pin(recorder.verify()).await
     }

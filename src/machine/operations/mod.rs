@@ -43,36 +43,31 @@ pub use auto_compaction::AutoCompaction;
 pub use certificate_authority::{PeerAutoTls, RotateError};
 pub use client::Client;
 pub use handle::Node;
-pub use leases::{KeptAlive, LeaseStatus};
 pub use login::Visitor;
 pub use members::Member;
 pub use operator::BackUpError;
 pub use reads::Freshness;
-pub use transactions::{RaftStatus, Responder, TxnError, TxnReceipt};
+pub use transactions::{TxnError, TxnReceipt};
 
-pub use crate::cluster::members::{
-    JoinError, JoinPolicy, LeaveError, MemberError, MemberStatus, MetricsPolicy,
-};
-pub use crate::cluster::peers::{
-    Details, GapStatus, MemberAction, MemberRefusal, MirrorState, MirrorStatus,
-};
-pub use crate::cluster::reads_and_writes::data_limit::{Limits, TooLowForVote};
-pub use crate::cluster::reads_and_writes::{
-    ReadError, ReadPermit, Shutdown, Unavailable, View, WriteError,
-};
-pub use crate::machine::mirror::VerifyError;
-pub use crate::machine::past::{
+pub use crate::mirror::VerifyError;
+pub use crate::past::{
     Basis, CommitStream, CommitsError, Conflict, ConflictReason, Diff, Erasable, Hazard,
     HazardCounts, HistoryQuery, Items, KeySelection, NetChange, PastError, PastEvent, PastEvents,
     PlanId, PointInTime, Preview, RangeLookup, RangeView, RangeWatch, RevertQuery, RevertTarget,
-    Reverted, Review, Seen, SourcePlan, SourceState, SourceWrite, Start, Step, TimelinePart,
-    Traversal, TreeView, TtlPolicy, Undo, Undone, Watch, WatchError,
+    Reverted, Review, Seen, SourceState, SourceWrite, Start, Step, Traversal, TreeView, TtlPolicy,
+    Undo, Undone, Watch, WatchError,
+};
+pub use etcd_cluster::members::{JoinPolicy, LeaveError, MemberError, MemberStatus, MetricsPolicy};
+pub use etcd_cluster::peers::{
+    Details, GapStatus, MemberAction, MemberRefusal, MirrorState, MirrorStatus,
+};
+pub use etcd_cluster::reads_and_writes::data_limit::Limits;
+pub use etcd_cluster::reads_and_writes::{
+    ReadError, ReadPermit, Shutdown, Unavailable, View, WriteError,
 };
 
-pub use crate::cluster::publishing::cursor::Cursor;
-pub(crate) use crate::machine::past::{
-    Measure, PastState, StateError, StatePoint, Top, TopQuery, check_complete,
-};
-pub(crate) use accounts::Accounts;
-pub(crate) use damage::DropError;
-pub(crate) use redact::is_removed;
+pub use crate::past::{Measure, PastState, StateError, StatePoint, Top, TopQuery, check_complete};
+pub use accounts::Accounts;
+pub use damage::DropError;
+pub use etcd_cluster::publishing::cursor::Cursor;
+pub use redact::is_removed;

@@ -3,24 +3,23 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_base::health::{FullDisk, LimitKind};
+use etcd_base::metrics::Metrics;
+use etcd_base::util::blocking::blocking;
+use etcd_cluster::authentication::Principal;
+use etcd_cluster::members::MemberStatus;
+use etcd_cluster::peers::Details;
+use etcd_cluster::reads_and_writes::error::{ReadError, Unavailable};
 use etcd_log::{Alarm, AlarmKind, KeyPath, Machine, MemberRole};
 use etcd_projections::{Denied, Permission, alarms};
+use etcd_storage::backup::{BackupError, BackupStatus, BackupUrl, Recipient};
 
 use super::certificate_authority::RotateError;
 use super::client::Client;
 use super::reads::Freshness;
-use crate::base::health::{FullDisk, LimitKind};
-use crate::base::metrics::Metrics;
-use crate::base::util::blocking::blocking;
-use crate::cluster::authentication::Principal;
-use crate::cluster::members::MemberStatus;
-use crate::cluster::peers::Details;
-use crate::cluster::reads_and_writes::error::{ReadError, Unavailable};
-use crate::storage::backup::{BackupError, BackupStatus, BackupUrl, Recipient};
 
 /// Why a machine's log was not backed up.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum BackUpError {
     /// Only the owner of the machine's directory may do this.
     #[error("not permitted: use the admin socket in the machine's directory")]
@@ -89,7 +88,7 @@ impl Client {
     }
 
     /// Returns the details of a listed machine; `None` if it does not report them.
-    pub(crate) async fn details_of(&self, listed: &MemberStatus) -> Option<Details> {
+    pub async fn details_of(&self, listed: &MemberStatus) -> Option<Details> {
         // A machine that has just failed to respond is not waited for again.
         listed.status.as_ref()?;
         let mut details = self.node.details_of(listed.machine.node).await?;
@@ -134,7 +133,7 @@ impl Client {
     }
 
     /// Returns the counters and histograms of the machine, to record what is done for this client.
-    pub(crate) fn counters(&self) -> &Metrics {
+    pub fn counters(&self) -> &Metrics {
         self.node.metrics()
     }
 
@@ -158,7 +157,7 @@ impl Client {
     }
 
     /// Returns what a lack of disk space means for requests; `None` if there is space. Requires no permission.
-    pub(crate) fn full_disk(&self) -> Option<FullDisk> {
+    pub fn full_disk(&self) -> Option<FullDisk> {
         self.node.full_disk()
     }
 
@@ -184,18 +183,18 @@ impl Client {
     }
 
     /// Returns whether writes that add data are refused. Requires no permission.
-    pub(crate) fn is_at_data_limit(&self) -> bool {
+    pub fn is_at_data_limit(&self) -> bool {
         let limit = self.node.inner.data_limits.lowest();
         limit.used >= limit.max
     }
 
     /// Returns what sets the data limit of the cluster. Requires no permission.
-    pub(crate) fn kind_of_data_limit(&self) -> LimitKind {
+    pub fn kind_of_data_limit(&self) -> LimitKind {
         self.node.kind_of_data_limit()
     }
 
     /// Returns the current alarms, if the client is authenticated.
-    pub(crate) async fn alarms(&self, timeout: Duration) -> Result<Vec<Alarm>, ReadError> {
+    pub async fn alarms(&self, timeout: Duration) -> Result<Vec<Alarm>, ReadError> {
         drop(self.node.inner.reads.state(Freshness::Linearizable, timeout).await?);
         self.require_user()?;
         Ok(self.known_alarms())
@@ -203,7 +202,7 @@ impl Client {
 
     /// Returns the alarms that this machine knows of. Those for a full disk and for the data limit are
     /// not stored: they end as soon as there is space. Requires no permission.
-    pub(crate) fn known_alarms(&self) -> Vec<Alarm> {
+    pub fn known_alarms(&self) -> Vec<Alarm> {
         let (inner, now) = (&self.node.inner, self.node.current());
         let reached = inner.data_limits.all().filter(|limit| limit.used >= limit.max);
         let full_disk = inner.disk.is_low().then(|| inner.consensus.me());
@@ -219,7 +218,7 @@ impl Client {
 
     /// Returns a size and its limit, in bytes: those of the quota of `/` if that is lower than the data
     /// limit, and otherwise those of the data limit. Requires no permission.
-    pub(crate) fn size_and_limit(&self) -> (u64, u64) {
+    pub fn size_and_limit(&self) -> (u64, u64) {
         let (now, limit) = (self.node.current(), self.node.inner.data_limits.lowest());
         let mut quotas = now.state.quotas().iter();
         let lower = quotas.find(|quota| quota.prefix.is_root() && quota.most < limit.max);
@@ -227,7 +226,7 @@ impl Client {
     }
 
     /// Waits for a state that is fresh enough, and checks that the client is `root` in it.
-    pub(crate) async fn require_root(
+    pub async fn require_root(
         &self,
         freshness: Freshness,
         timeout: Duration,
@@ -237,7 +236,7 @@ impl Client {
 
     /// Fails if authentication is enabled and the client is not a user. Every user may list the
     /// machines, to be able to contact another one.
-    pub(crate) fn require_user(&self) -> Result<(), Denied> {
+    pub fn require_user(&self) -> Result<(), Denied> {
         self.require_open()?;
         let access = self.node.access();
         if access.is_enabled() && self.principal.name(&access).is_none() {

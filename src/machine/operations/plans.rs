@@ -3,23 +3,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_cluster::reads_and_writes::Unavailable;
 use etcd_log::KeyPath;
 use etcd_projections::Permission;
 
 use super::client::Client;
 use super::reads::Freshness;
-use crate::cluster::reads_and_writes::Unavailable;
-use crate::machine::past::{PastError, Preview, RevertQuery, Review, SourceKeys};
+use crate::past::{PastError, Preview, RevertQuery, Review, SourceKeys};
 
 /// How long a plan waits for the changes that the source has.
 const SOURCE_TIMEOUT: Duration = Duration::from_secs(8);
 
 impl Client {
     /// Returns the URLs of the source, if this is a mirror. Fails there unless the client may read the keys.
-    pub(crate) fn source_to_revert(
-        &self,
-        query: &RevertQuery,
-    ) -> Result<Option<Arc<str>>, PastError> {
+    pub fn source_to_revert(&self, query: &RevertQuery) -> Result<Option<Arc<str>>, PastError> {
         let urls = self.node.current().state.tree().mirror().map(|it| Arc::clone(&it.source.urls));
         if urls.is_some() {
             for root in query.keys.roots() {
@@ -30,7 +27,7 @@ impl Client {
     }
 
     /// Returns the preview of a revert once the mirror has the current revision of its source, or has diverged.
-    pub(crate) async fn preview_for_source(
+    pub async fn preview_for_source(
         &self,
         query: RevertQuery,
         timeout: Duration,
@@ -54,7 +51,7 @@ impl Client {
     }
 
     /// Returns the plan of an undo. A mirror that no longer follows reads the keys of its source first.
-    pub(crate) async fn plan_undo(
+    pub async fn plan_undo(
         &self,
         query: RevertQuery,
         timeout: Duration,

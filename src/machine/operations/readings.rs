@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
+use etcd_base::health::Code;
+use etcd_base::memory::Pool;
+use etcd_base::metrics::{Metrics, Readings, catalog};
+use etcd_base::retention_types::HistoryLimit;
+use etcd_cluster::members::MetricsPolicy;
 use etcd_log::{Alarm, LogId, NodeId};
 use etcd_projections::{Quota, compacted};
 
 use super::Node;
-use crate::base::health::Code;
-use crate::base::memory::Pool;
-use crate::base::metrics::{Metrics, Readings, catalog};
-use crate::base::retention_types::HistoryLimit;
-use crate::cluster::members::MetricsPolicy;
 
 impl Node {
     /// Returns the counters and histograms of this machine.
@@ -19,17 +19,17 @@ impl Node {
     }
 
     /// Sets who may read the metrics. Call this before the machine registers.
-    pub(crate) fn set_metrics_policy(&self, policy: MetricsPolicy) {
+    pub fn set_metrics_policy(&self, policy: MetricsPolicy) {
         self.inner.members.set_metrics_policy(policy);
     }
 
     /// Returns whether the metrics need no user.
-    pub(crate) fn has_open_metrics(&self) -> bool {
+    pub fn has_open_metrics(&self) -> bool {
         self.inner.members.has_open_metrics()
     }
 
     /// Logs who may read the metrics, if etcd's flags decide that.
-    pub(crate) fn log_metrics_access(&self) {
+    pub fn log_metrics_access(&self) {
         self.inner.members.log_metrics_access();
     }
 

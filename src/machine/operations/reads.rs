@@ -2,19 +2,19 @@
 
 use std::time::Duration;
 
+use etcd_base::util::point_in_time::PointInTime;
+use etcd_cluster::consensus::Consensus;
+use etcd_cluster::publishing::log_clock::LogClock;
+use etcd_cluster::publishing::published::{Published, StateGuard, StateReader};
+use etcd_cluster::reads_and_writes::error::Unavailable;
+use etcd_cluster::reads_and_writes::proposer::ProposerContext;
+use etcd_cluster::reads_and_writes::read_barrier::Barrier;
+use etcd_cluster::reads_and_writes::view::Views;
 use etcd_log::{Index, LogTime};
 use tokio::time::Instant;
 
 use super::leader_clock::{self, LeaderClock};
 use super::startup_gate::StartupGate;
-use crate::base::util::point_in_time::PointInTime;
-use crate::cluster::consensus::Consensus;
-use crate::cluster::publishing::log_clock::LogClock;
-use crate::cluster::publishing::published::{Published, StateGuard, StateReader};
-use crate::cluster::reads_and_writes::error::Unavailable;
-use crate::cluster::reads_and_writes::proposer::ProposerContext;
-use crate::cluster::reads_and_writes::read_barrier::Barrier;
-use crate::cluster::reads_and_writes::view::Views;
 
 /// How fresh a read must be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

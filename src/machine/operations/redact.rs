@@ -64,7 +64,7 @@ fn nothing() -> Value {
 }
 
 /// Returns whether a value was removed because the client may not read it.
-pub(crate) fn is_removed(value: &Value) -> bool {
+pub fn is_removed(value: &Value) -> bool {
     value.is_text() && std::ptr::eq(value.as_bytes(), REMOVED.as_bytes())
 }
 

@@ -6,14 +6,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use etcd_cluster::authentication::Principal;
 use etcd_log::{Command, Erase, EraseBound, KeyRange, RaftIndex, Revision};
 use etcd_projections::{Position, Retention, compacted};
+use etcd_storage::backup::BackupTask;
 use tokio::time::{Instant, sleep};
 
 use super::handle::Node;
-use crate::cluster::authentication::Principal;
-use crate::machine::past::PastError;
-use crate::storage::backup::BackupTask;
+use crate::past::PastError;
 
 /// The interval at which the settings are looked at, while there are any.
 const INTERVAL: Duration = Duration::from_secs(1);

@@ -3,16 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_cluster::consensus::{CheckpointHeader, Role};
+use etcd_cluster::peers::{
+    Handler, Incoming, PeerRefusal, ProposalError, Request, Response, decode_vote,
+};
+use etcd_cluster::publishing::published::Published;
+use etcd_cluster::reads_and_writes::precedence::has_space;
+use etcd_cluster::reads_and_writes::proposer;
 use etcd_log::{Check, ClusterId, Command, LogId, LogTime, MemberRole, NodeId, RaftIndex, Vote};
 
 use super::handle::{Inner, Node};
-use crate::cluster::consensus::{CheckpointHeader, Role};
-use crate::cluster::peers::{
-    Handler, Incoming, PeerRefusal, ProposalError, Request, Response, decode_vote,
-};
-use crate::cluster::publishing::published::Published;
-use crate::cluster::reads_and_writes::precedence::has_space;
-use crate::cluster::reads_and_writes::proposer;
 
 /// From this difference on, a leader's clock that is ahead of this machine's is logged.
 const SKEW: Duration = Duration::from_millis(500);

@@ -14,13 +14,13 @@
 
 use std::time::Duration;
 
+use etcd_base::util::task;
+use etcd_cluster::consensus::Consensus;
+use etcd_cluster::reads_and_writes::read_barrier::Barrier;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::Unavailable;
-use crate::base::util::task;
-use crate::cluster::consensus::Consensus;
-use crate::cluster::reads_and_writes::read_barrier::Barrier;
 
 /// How long a machine waits for others before it serves its state.
 const TIMEOUT: Duration = Duration::from_secs(3);

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use etcd_base::util::blocking::blocking;
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_base::util::rate_limit::RateLimit;
+use etcd_storage::directory::clock_file::{ClockFile, ClockReading};
+
 use super::Node;
-use crate::base::util::blocking::blocking;
-use crate::base::util::error_chain::ErrorChain;
-use crate::base::util::rate_limit::RateLimit;
-use crate::storage::directory::clock_file::{ClockFile, ClockReading};
 
 /// The interval at which the clocks are compared. A wall clock that jumps ahead is noticed at the
 /// next write.

@@ -9,7 +9,7 @@ use etcd_projections::{Access, Denied, Permission};
 
 use super::client::{Client, reading_all};
 use super::reads::Freshness;
-use crate::machine::past::{PastError, PointInTime, Top, TopQuery};
+use crate::past::{PastError, PointInTime, Top, TopQuery};
 
 impl Client {
     /// Counts the writes and the data of the selected keys that the client may read.
@@ -17,7 +17,7 @@ impl Client {
     /// # Errors
     ///
     /// As `Past::top`, or if it may read none of them.
-    pub(crate) async fn top(
+    pub async fn top(
         &self,
         query: TopQuery,
         freshness: Freshness,

@@ -6,6 +6,12 @@ use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_base::util::blocking::busy;
+use etcd_cluster::publishing::published::StateGuard;
+use etcd_cluster::publishing::recent_commits::Receipt;
+use etcd_cluster::reads_and_writes::error::{ReadError, Unavailable, WriteError};
+use etcd_cluster::reads_and_writes::shutdown::Shutdown;
+use etcd_cluster::reads_and_writes::view::{ReadPermit, View};
 use etcd_log::{
     ClusterId, Command, KeyPath, KeyRange, LeaseId, NodeId, PutLease, Revision, Term, Txn, TxnStep,
 };
@@ -16,13 +22,7 @@ use etcd_projections::{
 
 use super::client::Client;
 use super::reads::Freshness;
-use crate::base::util::blocking::busy;
-use crate::cluster::publishing::published::StateGuard;
-use crate::cluster::publishing::recent_commits::Receipt;
-use crate::cluster::reads_and_writes::error::{ReadError, Unavailable, WriteError};
-use crate::cluster::reads_and_writes::shutdown::Shutdown;
-use crate::cluster::reads_and_writes::view::{ReadPermit, View};
-use crate::machine::past::{
+use crate::past::{
     CommitStream, CommitsError, PastError, RangeView, RangeWatch, check_complete, in_turn,
 };
 
@@ -73,14 +73,13 @@ impl TxnReceipt {
     }
 
     /// Returns the number of changes of a transaction with a single write; 0 for any other transaction.
-    pub(crate) fn count_of_only_step(&self) -> usize {
+    pub fn count_of_only_step(&self) -> usize {
         if let [StepResult::Wrote(count)] = self.result.steps[..] { count } else { 0 }
     }
 }
 
 /// Why a transaction or compaction was not executed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum TxnError {
     /// It was refused, and changed nothing.
     #[error(transparent)]
@@ -125,7 +124,7 @@ impl Client {
     }
 
     /// Returns whether the password or token of the client is no longer valid.
-    pub(crate) fn has_outdated_credentials(&self) -> bool {
+    pub fn has_outdated_credentials(&self) -> bool {
         self.principal.is_outdated(&self.node.summary().access)
     }
 
@@ -134,7 +133,7 @@ impl Client {
     /// # Errors
     ///
     /// If there is none within `timeout`, or the client lacks the permission.
-    pub(crate) async fn read_range(
+    pub async fn read_range(
         &self,
         range: &KeyRange,
         freshness: Freshness,
@@ -186,12 +185,7 @@ impl Client {
     }
 
     /// Returns whether the current keys can answer a read of a range at an earlier revision.
-    pub(crate) fn is_unchanged_since(
-        &self,
-        tree: &KeyTree,
-        range: &KeyRange,
-        revision: Revision,
-    ) -> bool {
+    pub fn is_unchanged_since(&self, tree: &KeyTree, range: &KeyRange, revision: Revision) -> bool {
         self.node.inner.past.is_unchanged_since(tree, range, revision)
     }
 
@@ -229,7 +223,7 @@ impl Client {
     }
 
     /// Reads from a lasting view of the newest state. `read` may block, and is called again if it was short of memory.
-    pub(crate) async fn read_lasting<T>(
+    pub async fn read_lasting<T>(
         &self,
         timeout: Duration,
         read: impl Fn(View) -> Result<T, PastError>,
@@ -242,7 +236,7 @@ impl Client {
     }
 
     /// Waits for a permit for a large response, with this much memory for it.
-    pub(crate) async fn large_permit(
+    pub async fn large_permit(
         &self,
         bytes: usize,
         timeout: Duration,
@@ -269,7 +263,7 @@ impl Client {
     }
 
     /// Checks permissions that the log does not check, because no command contains their keys.
-    pub(crate) async fn require(
+    pub async fn require(
         &self,
         permissions: &[Permission],
         timeout: Duration,

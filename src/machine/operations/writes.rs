@@ -6,6 +6,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_base::metrics::ShedReason;
+use etcd_cluster::authentication::{Principal, generate_token};
+use etcd_cluster::publishing::recent_commits::Receipt;
+use etcd_cluster::reads_and_writes::error::{ReadError, Unavailable, WriteError};
+use etcd_cluster::reads_and_writes::permit::authored;
+use etcd_cluster::reads_and_writes::precedence::keeps_alive;
 use etcd_log::{
     AddressedCommand, Command, Index, KeyPath, LogFormat, RequestId, TokenChange, TokenId, TokenOf,
     Ttl, UserName,
@@ -19,13 +25,7 @@ use tokio::time::Instant;
 use super::client::Client;
 use super::reads::Freshness;
 use super::redact::{key_with_previous, redact, redacted_event};
-use crate::base::metrics::ShedReason;
-use crate::cluster::authentication::{Principal, generate_token};
-use crate::cluster::publishing::recent_commits::Receipt;
-use crate::cluster::reads_and_writes::error::{ReadError, Unavailable, WriteError};
-use crate::cluster::reads_and_writes::permit::authored;
-use crate::cluster::reads_and_writes::precedence::keeps_alive;
-use crate::machine::past::{PastError, PointInTime};
+use crate::past::{PastError, PointInTime};
 
 /// How long the response to a repeated request waits for the position of the first one.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);

@@ -12,18 +12,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_base::memory::Reservation;
+use etcd_base::util::blocking::{blocking, spawn_busy};
+use etcd_base::util::task;
+use etcd_cluster::publishing::recent_commits::{self, Ticket};
+use etcd_cluster::publishing::replay::{Replay, ReplayError};
+use etcd_cluster::reads_and_writes::Permit;
 use etcd_log::{Digest, Index, LogId, RaftIndex};
 use etcd_projections::{Bookmark, BookmarkSearch, Commit, Denied, Position};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
 use super::handle::Past;
-use crate::base::memory::Reservation;
-use crate::base::util::blocking::{blocking, spawn_busy};
-use crate::base::util::task;
-use crate::cluster::publishing::recent_commits::{self, Ticket};
-use crate::cluster::publishing::replay::{Replay, ReplayError};
-use crate::cluster::reads_and_writes::Permit;
-use crate::machine::upkeep::{ReplayStart, next_entry};
+use crate::upkeep::{ReplayStart, next_entry};
 
 /// How long a replay waits for its client. Then it makes room for another one, and starts again when
 /// the client continues.
@@ -31,7 +31,6 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Why a stream of commits ended.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum CommitsError {
     /// The machine is shutting down.
     #[error("the machine is shutting down")]
@@ -79,11 +78,7 @@ pub struct CommitStream {
 impl Past {
     /// Streams the commits after a bookmark. The state must be current, so that a later bookmark is one
     /// of another history.
-    pub(crate) fn commits(
-        &self,
-        after: Bookmark,
-        permit: Permit,
-    ) -> Result<CommitStream, CommitsError> {
+    pub fn commits(&self, after: Bookmark, permit: Permit) -> Result<CommitStream, CommitsError> {
         let ticket = self.published.take_ticket();
         let (now, applied) = {
             let published = self.published.now();
@@ -182,17 +177,17 @@ impl Past {
 
 impl CommitStream {
     /// Returns the newest position when the stream began, and the last entry applied then.
-    pub(crate) fn newest(&self) -> (Position, Option<LogId>) {
+    pub fn newest(&self) -> (Position, Option<LogId>) {
         self.newest
     }
 
     /// Returns the bookmark of the last commit that was returned.
-    pub(crate) fn bookmark(&self) -> Bookmark {
+    pub fn bookmark(&self) -> Bookmark {
         self.after
     }
 
     /// Returns whether the stream has returned all that the cluster had when it began.
-    pub(crate) fn is_caught_up(&self) -> bool {
+    pub fn is_caught_up(&self) -> bool {
         let (newest, _) = self.newest;
         self.after.position >= newest
     }

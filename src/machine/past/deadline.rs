@@ -5,11 +5,11 @@
 
 use std::time::Duration;
 
+use etcd_base::util::blocking::blocking;
+use etcd_cluster::reads_and_writes::Unavailable;
 use tokio::time::Instant;
 
 use super::error::PastError;
-use crate::base::util::blocking::blocking;
-use crate::cluster::reads_and_writes::Unavailable;
 
 /// When the timeout of a request ends.
 #[derive(Clone, Copy, Debug)]

@@ -9,8 +9,11 @@
 
 use std::time::Duration;
 
+use etcd_base::memory::Hold;
+use etcd_cluster::reads_and_writes::{ReadPermit, View};
 use etcd_log::{KeyPath, KeyRange, LogId, LogTime, Value};
 use etcd_projections::Position;
+use etcd_storage::events::{ChangedKey, ChangedKeys, Effect, EventSpan, Subject};
 use itertools::Itertools as _;
 
 use super::deadline::Deadline;
@@ -19,9 +22,6 @@ use super::handle::Past;
 use super::mirror_gaps::check_complete;
 use super::moment::{PointInTime, Reached};
 use super::reader::{Items, Reader};
-use crate::base::memory::Hold;
-use crate::cluster::reads_and_writes::{ReadPermit, View};
-use crate::storage::events::{ChangedKey, ChangedKeys, Effect, EventSpan, Subject};
 
 /// The net change of a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,7 +37,7 @@ pub struct NetChange {
 impl NetChange {
     /// Returns whether a diff shows a key that was written. Two erased values may differ although their
     /// placeholders are equal.
-    pub(crate) fn differs(&self) -> bool {
+    pub fn differs(&self) -> bool {
         self.from != self.to || self.to.as_ref().is_some_and(Value::is_erased)
     }
 
@@ -68,7 +68,7 @@ impl Past {
     /// # Errors
     ///
     /// If a point in time is in the future, or no longer kept, or if the second is before the first.
-    pub(crate) async fn diff(
+    pub async fn diff(
         &self,
         key: KeyPath,
         (from, to): (PointInTime, Option<PointInTime>),
@@ -107,23 +107,23 @@ impl Diff {
     }
 
     /// Limits the changes to a range, if there is one.
-    pub(crate) fn within(self, range: Option<KeyRange>) -> Self {
+    pub fn within(self, range: Option<KeyRange>) -> Self {
         Self { range, ..self }
     }
 
     /// Lets the changes be read for this long, whatever the timeout of the request is.
-    pub(crate) fn lasting(mut self, timeout: Duration) -> Self {
+    pub fn lasting(mut self, timeout: Duration) -> Self {
         self.reader.deadline = Deadline::after(timeout);
         self
     }
 
     /// Waits until the changes can be read again after an error.
-    pub(crate) async fn recover(&mut self, past: &Past, error: PastError) -> Result<(), PastError> {
+    pub async fn recover(&mut self, past: &Past, error: PastError) -> Result<(), PastError> {
         self.reader.recover(past, (&self.key, &mut self.changed), error).await
     }
 
     /// Returns the memory of the reader.
-    pub(crate) fn hold(&self) -> Hold {
+    pub fn hold(&self) -> Hold {
         self.reader.hold.clone()
     }
 

@@ -3,8 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use etcd_cluster::reads_and_writes::View;
 use etcd_log::{EraseBound, Index, KeyPath, KeyRange, LogTime, Revision};
 use etcd_projections::{KeyChange, Position, Retention, compacted};
+use etcd_storage::events::Interest;
 
 use super::deadline::Deadline;
 use super::error::PastError;
@@ -12,8 +14,6 @@ use super::handle::Past;
 use super::moment::{PointInTime, Reached};
 use super::reader::Reader;
 use super::revision::end_of;
-use crate::cluster::reads_and_writes::View;
-use crate::storage::events::Interest;
 
 /// The number of keys that are named.
 const MAX_KEYS: usize = 100;
@@ -81,7 +81,7 @@ impl Past {
     /// have replaced a value after `since`. Returns `None` if nothing is compacted.
     ///
     /// If the history is shorter than the retention or the lag of compaction, an earlier position that was `noted` has to do.
-    pub(crate) async fn outlived(
+    pub async fn outlived(
         &self,
         retention: Retention,
         since: Position,

@@ -1,16 +1,15 @@
 //! Why a request about the past failed.
 
+use etcd_base::memory::Shortage;
+use etcd_cluster::reads_and_writes::{Unavailable, WriteError};
 use etcd_log::{Erased, Index, LogTime, Revision};
 use etcd_projections::{Denied, Gap, Position, Refusal};
+use etcd_storage::events::EventGap;
 
 use super::PointInTime;
-use crate::base::memory::Shortage;
-use crate::cluster::reads_and_writes::{Unavailable, WriteError};
-use crate::storage::events::EventGap;
 
 /// Why a request about the past failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum PastError {
     /// The point in time is in the future.
     #[error("{moment} is not reached; the newest command is {}", newest.index)]
@@ -132,7 +131,7 @@ impl PastError {
     }
 
     /// Returns the point in time that cannot be used, if that is the error.
-    pub(crate) fn point_in_time(&self) -> Option<PointInTime> {
+    pub fn point_in_time(&self) -> Option<PointInTime> {
         match self {
             Self::NotReached { moment, .. }
             | Self::Gone { moment, .. }

@@ -4,7 +4,18 @@ use std::ops::Deref;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use etcd_base::memory::{Hold, Shortage};
+use etcd_cluster::consensus::Consensus;
+use etcd_cluster::peers::Peers;
+use etcd_cluster::publishing::cursor::Cursor;
+use etcd_cluster::publishing::filter::Filter;
+use etcd_cluster::publishing::log_clock::LogClock;
+use etcd_cluster::publishing::published::StateReader;
+use etcd_cluster::reads_and_writes::read_barrier::Barrier;
+use etcd_cluster::reads_and_writes::{Permit, Shutdown, Unavailable, View, Views};
 use etcd_log::{Index, KeyPath, KeyRange, RaftIndex, Revision};
+use etcd_storage::directory::log_stream::LogSource;
+use etcd_storage::events::EventStore;
 
 use super::deadline::Deadline;
 use super::error::PastError;
@@ -12,33 +23,22 @@ use super::old_events::ReadLimits;
 use super::other_machines::OtherMachines;
 use super::reader::Reader;
 use super::watch::{Start, Watch};
-use crate::base::memory::{Hold, Shortage};
-use crate::cluster::consensus::Consensus;
-use crate::cluster::peers::Peers;
-use crate::cluster::publishing::cursor::Cursor;
-use crate::cluster::publishing::filter::Filter;
-use crate::cluster::publishing::log_clock::LogClock;
-use crate::cluster::publishing::published::StateReader;
-use crate::cluster::reads_and_writes::read_barrier::Barrier;
-use crate::cluster::reads_and_writes::{Permit, Shutdown, Unavailable, View, Views};
-use crate::machine::upkeep::Upkeep;
-use crate::storage::directory::log_stream::LogSource;
-use crate::storage::events::EventStore;
+use crate::upkeep::Upkeep;
 
 /// The delay before a request is tried again.
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// What the past is read from.
 #[derive(Debug)]
-pub(crate) struct PastOptions {
+pub struct PastOptions {
     /// The event store; without one, only the events in the ring can be read here.
     pub events: Option<EventStore>,
     /// The log.
     pub log: LogSource,
     /// Knows what is kept of both, and completes them.
-    pub upkeep: Upkeep,
+    pub(crate) upkeep: Upkeep,
     /// The applied state.
-    pub published: StateReader,
+    pub(crate) published: StateReader,
     /// The log clock.
     pub clock: LogClock,
     /// The consensus engine, which knows the voters.
@@ -81,7 +81,7 @@ pub(super) struct Readable {
 }
 
 impl Past {
-    pub(crate) fn new(options: PastOptions) -> Self {
+    pub fn new(options: PastOptions) -> Self {
         let PastOptions { events, log, upkeep, published, clock, consensus, peers, shutdown } =
             options;
         let parts = PastParts {
@@ -102,13 +102,7 @@ impl Past {
 
     /// Watches the events that a filter matches, for as long as that is permitted. The barrier confirms a
     /// start that this machine has not reached.
-    pub(crate) fn watch(
-        &self,
-        filter: Filter,
-        start: Start,
-        permit: Permit,
-        barrier: &Barrier,
-    ) -> Watch {
+    pub fn watch(&self, filter: Filter, start: Start, permit: Permit, barrier: &Barrier) -> Watch {
         Watch::new(self.clone(), filter, start, permit, barrier)
     }
 

@@ -3,18 +3,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_base::memory::Hold;
+use etcd_base::util::blocking::blocking;
+use etcd_cluster::reads_and_writes::{Permit, View};
 use etcd_log::{EventNumber, Index, KeyPath, LogId, LogTime, Revision};
 use etcd_projections::{Gap, KeyChange, Position, TreeChange, TreeEvent};
+use etcd_storage::events::{EventReader, Interest, Origin, Record};
 
 use super::deadline::Deadline;
 use super::error::PastError;
 use super::handle::Past;
 use super::moment::{PointInTime, Reached, Span};
 use super::reader::Reader;
-use crate::base::memory::Hold;
-use crate::base::util::blocking::blocking;
-use crate::cluster::reads_and_writes::{Permit, View};
-use crate::storage::events::{EventReader, Interest, Origin, Record};
 
 /// The approximate size of the events to read at once.
 const CHUNK_BYTES: usize = 256 << 10;
@@ -56,7 +56,7 @@ pub struct PastEvents {
     end: Position,
     newest: Position,
     /// The last event of the span, whether it is wanted or not.
-    pub(crate) upto: EventNumber,
+    pub upto: EventNumber,
     applied: Option<LogId>,
     /// The position that was read last.
     reached: Position,
@@ -65,11 +65,11 @@ pub struct PastEvents {
     /// The permission to read; `None` for internal reads.
     permit: Option<Permit>,
     /// The memory of the reader.
-    pub(crate) hold: Hold,
+    pub hold: Hold,
     /// The gaps of a mirror that overlap the span of the query, the oldest first.
-    pub(crate) gaps: Vec<Gap>,
+    pub gaps: Vec<Gap>,
     /// The oldest kept command, if the query is from the beginning, and that is deleted.
-    pub(crate) oldest: Option<Index>,
+    pub oldest: Option<Index>,
 }
 
 impl Past {
@@ -105,7 +105,7 @@ impl Past {
     ///
     /// If a point in time is in the future, or no longer kept, or if the second is before the
     /// first.
-    pub(crate) async fn history(
+    pub async fn history(
         &self,
         query: HistoryQuery,
         now: LogTime,
@@ -201,7 +201,7 @@ impl PastEvents {
     }
 
     /// Returns the command that was read last.
-    pub(crate) fn reached(&self) -> Index {
+    pub fn reached(&self) -> Index {
         self.reached.index
     }
 

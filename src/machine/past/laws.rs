@@ -8,10 +8,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_base::memory::Hold;
+use etcd_cluster::reads_and_writes::View;
 use etcd_log::{Batch, Command, Index, KeyPath, LogTime, Value};
 use etcd_projections::{
     KeyTree, Position, State, TreeChange, TreeEntry, TreeEvent, unknown_variant,
 };
+use etcd_storage::events::fixtures;
+use etcd_storage::events::{EventStore, Interest, Origin, Record};
 use proptest::prelude::*;
 use proptest::sample::Index as Any;
 use tempfile::TempDir;
@@ -27,10 +31,6 @@ use super::revert::selection::plan;
 use super::revert::{RevertQuery, TtlPolicy, is_untouched};
 use super::tree_view::{Traversal, TreeView};
 use super::{Items, PastError, PointInTime, Step};
-use crate::base::memory::Hold;
-use crate::cluster::reads_and_writes::View;
-use crate::storage::events::fixtures;
-use crate::storage::events::{EventStore, Interest, Origin, Record};
 use arbitrary_logs::{log, prefix};
 
 /// The states that a log led to, in order, and the event store.

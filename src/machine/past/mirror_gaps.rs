@@ -1,26 +1,26 @@
 //! The gaps of a mirror, in which it does not know the keys of its source: no read begins or ends in one, and no
 //! watch passes one.
 
+use etcd_base::util::point_in_time::{Fixed, PointInTime};
+use etcd_cluster::publishing::cursor::Cursor;
+use etcd_cluster::reads_and_writes::Unavailable;
 use etcd_log::{LogTime, Revision};
 use etcd_projections::{Gap, GapBound, KeyTree, Mirror, Position};
 
 use super::error::PastError;
 use super::handle::Past;
-use crate::base::util::point_in_time::{Fixed, PointInTime};
-use crate::cluster::publishing::cursor::Cursor;
-use crate::cluster::reads_and_writes::Unavailable;
 
 /// The gaps that a state knows of; none unless it is that of a mirror.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct KnownGaps(Vec<Gap>);
+pub struct KnownGaps(Vec<Gap>);
 
 impl KnownGaps {
-    pub(crate) fn of(tree: &KeyTree) -> Self {
+    pub fn of(tree: &KeyTree) -> Self {
         Self(tree.mirror().map(|mirror| mirror.gaps.clone()).unwrap_or_default())
     }
 
     /// Refuses the state at a point in time, if a gap hides it. It has this position. A relative one refers to `now`.
-    pub(crate) fn check_outside(
+    pub fn check_outside(
         &self,
         moment: PointInTime,
         now: LogTime,
@@ -39,11 +39,7 @@ impl KnownGaps {
 
     /// Returns the gaps that overlap a span. `has_begun` says whether that has begun at a position. It ends at `to`,
     /// which may be within a gap and yet before its first command.
-    pub(crate) fn within(
-        &self,
-        has_begun: impl Fn(Position) -> bool,
-        to: Option<Fixed>,
-    ) -> Vec<Gap> {
+    pub fn within(&self, has_begun: impl Fn(Position) -> bool, to: Option<Fixed>) -> Vec<Gap> {
         let overlaps = |gap: &&Gap| {
             let begins_in_time = to.is_none_or(|to| match to {
                 Fixed::Index(index) => gap.start.position.index < index,
@@ -78,7 +74,7 @@ impl Past {
 }
 
 /// Refuses to read the keys of a mirror while they are being listed: the source has never had that state.
-pub(crate) fn check_complete(tree: &KeyTree) -> Result<(), Unavailable> {
+pub fn check_complete(tree: &KeyTree) -> Result<(), Unavailable> {
     match tree.mirror().filter(|mirror| !mirror.is_complete()) {
         None => Ok(()),
         Some(Mirror { diverged: None, .. }) => Err(Unavailable::Listing),
@@ -87,7 +83,7 @@ pub(crate) fn check_complete(tree: &KeyTree) -> Result<(), Unavailable> {
 }
 
 /// Returns the position at which a listing has completed a revision, if one has.
-pub(crate) fn end_of_listing(tree: &KeyTree, revision: Revision) -> Option<Position> {
+pub fn end_of_listing(tree: &KeyTree, revision: Revision) -> Option<Position> {
     let ends =
         tree.mirror()?.gaps.iter().filter(|gap| gap.lacks_changes()).filter_map(|gap| gap.end);
     ends.filter(|end| end.revision == revision).map(|end| end.position).next()

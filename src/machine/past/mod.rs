@@ -65,24 +65,24 @@ pub use commits::{CommitStream, CommitsError};
 pub use diff::{Diff, NetChange};
 pub use erasable::Erasable;
 pub use error::PastError;
-pub use handle::Past;
+pub(crate) use handle::Past;
 pub(crate) use handle::{PastOptions, in_turn};
 pub use history::{HistoryQuery, PastEvent, PastEvents};
-pub(crate) use mirror_gaps::{KnownGaps, check_complete, end_of_listing};
+pub use mirror_gaps::{KnownGaps, check_complete, end_of_listing};
 pub use moment::PointInTime;
 pub use range_view::RangeView;
 pub use range_watch::{RangeLookup, RangeWatch};
 pub use reader::Items;
-pub(crate) use replayed_watch::ReplayedWatch;
+pub use replayed_watch::ReplayedWatch;
+pub(crate) use revert::FoundSource;
 pub(crate) use revert::SourceKeys;
 pub use revert::{
-    Basis, Conflict, ConflictReason, FoundSource, Hazard, HazardCounts, KeySelection, OutsideStep,
-    PlanId, Preview, RevertQuery, RevertTarget, Reverted, Review, SourcePlan, SourceState,
-    SourceWrite, TtlPolicy, Undo, Undone, Warning,
+    Basis, Conflict, ConflictReason, Hazard, HazardCounts, KeySelection, PlanId, Preview,
+    RevertQuery, RevertTarget, Reverted, Review, SourceState, SourceWrite, TtlPolicy, Undo, Undone,
 };
-pub(crate) use state_at::{LaterFacts, PastState, StateError, StateHeader, StatePoint};
-pub use timeline::TimelinePart;
-pub(crate) use top::{DataReport, Measure, Top, TopQuery, TopReport, WritesReport};
+pub use state_at::{LaterFacts, PastState, StateError, StateHeader, StatePoint};
+pub(crate) use timeline::TimelinePart;
+pub use top::{DataReport, Measure, Top, TopQuery, TopReport, WritesReport};
 pub use tree_view::{Step, Traversal, TreeView};
 pub use watch::{Seen, Start, Watch};
 pub use watch_error::WatchError;

@@ -4,16 +4,16 @@
 //!
 //! An index that a restore has skipped refers to the state that was restored.
 
+use etcd_base::util::point_in_time::Fixed;
 use etcd_log::{Index, LogTime};
 use etcd_projections::{Gap, Position};
 
 use super::error::PastError;
 use super::handle::Past;
 use super::mirror_gaps::KnownGaps;
-use crate::base::util::point_in_time::Fixed;
-pub use crate::base::util::point_in_time::PointInTime;
-use crate::cluster::reads_and_writes::View;
-use crate::storage::events::EventStore;
+pub use etcd_base::util::point_in_time::PointInTime;
+use etcd_cluster::reads_and_writes::View;
+use etcd_storage::events::EventStore;
 
 /// The end of the log for a request, with the gaps of a mirror before it.
 #[derive(Clone, Debug)]

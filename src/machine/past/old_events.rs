@@ -14,8 +14,13 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_base::memory::{Memory, Pool, Reservation};
+use etcd_base::util::blocking::{blocking, with_cpu_time};
+use etcd_base::util::task;
+use etcd_cluster::publishing::cursor::Cursor;
 use etcd_log::KeyPath;
 use etcd_projections::{KeyChange, Position, TreeEvent};
+use etcd_storage::events::{EventStore, Interest, RecordKind};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -25,12 +30,7 @@ use super::handle::Past;
 use super::room::Room;
 use super::throttle::Throttle;
 use super::watch_error::WatchError;
-use crate::base::memory::{Memory, Pool, Reservation};
-use crate::base::util::blocking::{blocking, with_cpu_time};
-use crate::base::util::task;
-use crate::cluster::publishing::cursor::Cursor;
-use crate::machine::upkeep::Unfillable;
-use crate::storage::events::{EventStore, Interest, RecordKind};
+use crate::upkeep::Unfillable;
 
 /// The limit of streams of commits that replay the log at the same time.
 const REPLAYS: usize = 2;

@@ -3,6 +3,16 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use etcd_base::util::blocking::{LONG_BYTES, busy};
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_base::util::lock::lock;
+use etcd_base::util::rate_limit::RateLimit;
+use etcd_cluster::peers::{
+    CallError, Conversation, HistoryRequest, PeerRefusal, Peers, ProgressTimeout, Request,
+    Response, ResponsePart,
+};
+use etcd_cluster::publishing::cursor::Cursor;
+use etcd_cluster::publishing::published::StateReader;
 use etcd_log::{EventNumber, Index, KeyPath, MemberRole, NodeId};
 use etcd_projections::{Position, TreeEvent};
 use tokio::sync::Semaphore;
@@ -10,16 +20,6 @@ use tokio::sync::Semaphore;
 use super::handle::Past;
 use super::old_events::EventPart;
 use super::watch_error::WatchError;
-use crate::base::util::blocking::{LONG_BYTES, busy};
-use crate::base::util::error_chain::ErrorChain;
-use crate::base::util::lock::lock;
-use crate::base::util::rate_limit::RateLimit;
-use crate::cluster::peers::{
-    CallError, Conversation, HistoryRequest, PeerRefusal, Peers, ProgressTimeout, Request,
-    Response, ResponsePart,
-};
-use crate::cluster::publishing::cursor::Cursor;
-use crate::cluster::publishing::published::StateReader;
 
 /// How long a machine may be silent during a response.
 const SILENCE: Duration = Duration::from_secs(30);
@@ -282,14 +282,14 @@ impl Receiving<'_> {
 
 #[cfg(test)]
 mod tests {
+    use etcd_base::util::timeout;
+    use etcd_cluster::peers::Incoming;
+    use etcd_cluster::peers::testing::{Respond, peers_with};
+    use etcd_cluster::publishing::published;
     use etcd_log::LogTime;
     use etcd_projections::{State, TreeChange};
 
     use super::*;
-    use crate::base::util::timeout;
-    use crate::cluster::peers::Incoming;
-    use crate::cluster::peers::testing::{Respond, peers_with};
-    use crate::cluster::publishing::published;
 
     /// A machine that returns these events to every request. Then it reports its position, or
     /// continues to search.
@@ -335,7 +335,7 @@ mod tests {
     /// Returns the numbers of the events received, and how far there are no more.
     async fn receive(sender: Sender) -> Result<(Vec<u64>, EventNumber), EventsError> {
         let (_publisher, published) =
-            published::channel(State::new(10), None, crate::base::memory::Memory::default());
+            published::channel(State::new(10), None, etcd_base::memory::Memory::default());
         let others = OtherMachines::new(NodeId(1), peers_with(sender), published);
         let request = HistoryRequest {
             prefix: KeyPath::clean("/a").unwrap(),

@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
+use etcd_base::memory::Hold;
+use etcd_cluster::reads_and_writes::{ReadPermit, View};
 use etcd_log::{EventNumber, KeyRange, Revision, Value};
 use etcd_projections::{KeyState, KeyTree, client_ranges};
+use etcd_storage::events::{ChangedKeys, Effect, EventSpan, Subject};
 use itertools::{Either, Itertools as _};
 
 use super::deadline::Deadline;
 use super::error::PastError;
 use super::reader::{Items, Reader, merge};
-use crate::base::memory::Hold;
-use crate::cluster::reads_and_writes::{ReadPermit, View};
-use crate::storage::events::{ChangedKeys, Effect, EventSpan, Subject};
 
 /// The keys of a range at a revision. Its methods block on disk reads.
 #[derive(Debug)]
@@ -32,7 +32,7 @@ enum Since {
 
 impl RangeView {
     /// Returns the keys of a range as a view has them.
-    pub(crate) fn current(view: View, range: KeyRange) -> Self {
+    pub fn current(view: View, range: KeyRange) -> Self {
         Self { view, range, since: Since::Nothing }
     }
 
@@ -64,7 +64,7 @@ impl RangeView {
     }
 
     /// Lets the keys be read for this long, whatever the timeout of the request is.
-    pub(crate) fn lasting(mut self, timeout: Duration) -> Self {
+    pub fn lasting(mut self, timeout: Duration) -> Self {
         if let Since::Keys(reader, _) = &mut self.since {
             reader.deadline = Deadline::after(timeout);
         }
@@ -77,19 +77,19 @@ impl RangeView {
     }
 
     /// Returns the memory of the reader.
-    pub(crate) fn hold(&self) -> Hold {
+    pub fn hold(&self) -> Hold {
         self.view.hold()
     }
 
     /// Returns whether a key of the view shares its value with the current keys. A short one counts as a copy.
-    pub(crate) fn shares_value(&self, key: &KeyState) -> bool {
+    pub fn shares_value(&self, key: &KeyState) -> bool {
         let is_same = |now: &Value| std::ptr::eq(now.as_bytes(), key.value.as_bytes());
         matches!(self.since, Since::Nothing)
             || (key.value.len() > 256 && self.view.tree.value(key.key.path()).is_some_and(is_same))
     }
 
     /// Drops the keys, except for values of this size, and keeps the permit.
-    pub(crate) fn into_permit(self, value_bytes: usize) -> Option<ReadPermit> {
+    pub fn into_permit(self, value_bytes: usize) -> Option<ReadPermit> {
         self.view.into_permit(value_bytes)
     }
 

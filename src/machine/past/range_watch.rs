@@ -11,8 +11,14 @@ use std::future::poll_fn;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
+use etcd_base::memory::Reservation;
+use etcd_base::util::blocking::blocking;
+use etcd_cluster::publishing::cursor::Cursor;
+use etcd_cluster::publishing::watch_hub::Listener;
+use etcd_cluster::reads_and_writes::Permit;
 use etcd_log::{EventNumber, KeyPath, KeyRange, Revision};
 use etcd_projections::{EventRevisions, Gap, KeyChange, KeyTree, Skipped};
+use etcd_storage::events::Interest;
 
 use super::deadline::Deadline;
 use super::error::PastError;
@@ -23,12 +29,6 @@ use super::old_events::{EventSource, OldEvents, Wanted};
 use super::revision::end_of;
 use super::room::Room;
 use super::watch_error::{WatchError, check_after_skipped};
-use crate::base::memory::Reservation;
-use crate::base::util::blocking::blocking;
-use crate::cluster::publishing::cursor::Cursor;
-use crate::cluster::publishing::watch_hub::Listener;
-use crate::cluster::reads_and_writes::Permit;
-use crate::storage::events::Interest;
 
 /// The number of changes after which no further commit is added to those that are returned together.
 const MANY_CHANGES: usize = 1000;
@@ -82,7 +82,7 @@ pub enum RangeLookup {
 
 impl Past {
     /// Watches a range from a revision on, or from the next change. Also returns the current revision.
-    pub(crate) fn watch_range(
+    pub fn watch_range(
         &self,
         range: KeyRange,
         directory: KeyPath,

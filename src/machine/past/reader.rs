@@ -14,21 +14,21 @@ use std::collections::{HashMap, VecDeque};
 use std::ops::Range;
 use std::time::Duration;
 
+use etcd_base::memory::{Hold, Reservation};
+use etcd_base::util::blocking::busy;
+use etcd_cluster::reads_and_writes::Unavailable;
 use etcd_log::{EventNumber, KeyPath, KeyRange, LogTime};
 use etcd_projections::{KeyChange, KeyState, Position};
+use etcd_storage::events::{
+    ChangeCursor, ChangedKey, ChangedKeys, Effect, EventSpan, EventStore, Interest, LookupError,
+    Record, RecordKind, Subject,
+};
 use itertools::{Either, EitherOrBoth, Itertools as _};
 
 use super::deadline::Deadline;
 use super::error::PastError;
 use super::handle::Past;
 use super::moment::last_missing;
-use crate::base::memory::{Hold, Reservation};
-use crate::base::util::blocking::busy;
-use crate::cluster::reads_and_writes::Unavailable;
-use crate::storage::events::{
-    ChangeCursor, ChangedKey, ChangedKeys, Effect, EventSpan, EventStore, Interest, LookupError,
-    Record, RecordKind, Subject,
-};
 
 /// The pause before the index is asked again after damage.
 const RETRY: Duration = Duration::from_millis(500);

@@ -2,19 +2,19 @@
 
 use std::sync::Arc;
 
+use etcd_base::util::scope::Scope;
+use etcd_cluster::publishing::cursor::Cursor;
+use etcd_cluster::publishing::filter::Filter;
 use etcd_log::EventNumber;
 use etcd_projections::{Gap, Skipped, State, TreeEvent, WatchRing};
 
 use super::mirror_gaps::gap_from_cursor;
 use super::watch::Start;
 use super::watch_error::{WatchError, check_after_skipped};
-use crate::base::util::scope::Scope;
-use crate::cluster::publishing::cursor::Cursor;
-use crate::cluster::publishing::filter::Filter;
 
 /// The matching events up to a state. At a gap of a mirror, it ends with an error, as a live watch does.
 #[derive(Clone, Debug)]
-pub(crate) struct ReplayedWatch {
+pub struct ReplayedWatch {
     ring: WatchRing,
     scope: Scope,
     filter: Filter,
@@ -25,7 +25,7 @@ pub(crate) struct ReplayedWatch {
 
 impl ReplayedWatch {
     /// Begins a watch. Fails if the ring does not reach back to its start.
-    pub(crate) fn new(
+    pub fn new(
         state: &State,
         scope: Scope,
         filter: Filter,
@@ -57,7 +57,7 @@ impl ReplayedWatch {
     }
 
     /// Returns whether its last item is a gap.
-    pub(crate) fn ends_at_gap(&self) -> bool {
+    pub fn ends_at_gap(&self) -> bool {
         self.gap.is_some()
     }
 }

@@ -2,8 +2,12 @@
 
 use std::time::Duration;
 
+use etcd_base::util::blocking::busy;
+use etcd_base::util::lock::lock;
+use etcd_cluster::reads_and_writes::View;
 use etcd_log::{Index, KeyRange, Revision};
 use etcd_projections::{KeyTree, Position};
+use etcd_storage::events::{EventStore, Interest};
 
 use super::deadline::Deadline;
 use super::error::PastError;
@@ -12,10 +16,6 @@ use super::mirror_gaps::{KnownGaps, end_of_listing};
 use super::moment::{PointInTime, last_missing};
 use super::range_view::{RangeView, is_one_unchanged_key};
 use super::reader::Reader;
-use crate::base::util::blocking::busy;
-use crate::base::util::lock::lock;
-use crate::cluster::reads_and_writes::View;
-use crate::storage::events::{EventStore, Interest};
 
 /// The newest position, and its revision.
 type End = (Position, Revision);
@@ -27,7 +27,7 @@ impl Past {
     /// # Errors
     ///
     /// If the revision is no longer kept, or the keys are not read within `timeout`.
-    pub(crate) async fn read_at_revision<T>(
+    pub async fn read_at_revision<T>(
         &self,
         revision: Revision,
         range: &KeyRange,
@@ -63,12 +63,7 @@ impl Past {
 
     /// Returns whether a range is one key that has not changed since a revision that is known to be kept. The current
     /// keys then answer a read, without a file or another thread.
-    pub(crate) fn is_unchanged_since(
-        &self,
-        tree: &KeyTree,
-        range: &KeyRange,
-        revision: Revision,
-    ) -> bool {
+    pub fn is_unchanged_since(&self, tree: &KeyTree, range: &KeyRange, revision: Revision) -> bool {
         let is_kept =
             |known: Readable| known.from <= revision && known.first_entry == self.log.first();
         let known = *lock(&self.readable);

@@ -3,7 +3,7 @@
 //! Any watch may hold a small part of the past. For more it needs room. If there is none, it drops all that it
 //! has read, waits, and reads again: so no watch waits while it holds what another one waits for.
 
-use crate::base::memory::{Memory, Pool, Reservation};
+use etcd_base::memory::{Memory, Pool, Reservation};
 
 /// The room of one watch. It has none at first.
 #[derive(Debug, Default)]

@@ -3,6 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_base::util::blocking::{LONG_BYTES, busy};
+use etcd_cluster::peers::{HistoryRequest, Incoming, PeerRefusal, Response};
+use etcd_cluster::publishing::cursor::Cursor;
+use etcd_cluster::reads_and_writes::is_confirmed;
 use etcd_log::EventNumber;
 use etcd_projections::TreeEvent;
 use tokio::time::Instant;
@@ -10,10 +14,6 @@ use tokio::time::Instant;
 use super::first_index::FirstIndex;
 use super::handle::Past;
 use super::old_events::{EventSource, Wanted};
-use crate::base::util::blocking::{LONG_BYTES, busy};
-use crate::cluster::peers::{HistoryRequest, Incoming, PeerRefusal, Response};
-use crate::cluster::publishing::cursor::Cursor;
-use crate::cluster::reads_and_writes::is_confirmed;
 
 /// The interval of the progress signals while no event is found.
 const SIGN_OF_LIFE: Duration = Duration::from_secs(5);

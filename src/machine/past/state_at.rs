@@ -10,6 +10,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_base::memory::{Hold, Reservation};
+use etcd_base::util::blocking::spawn_busy;
+use etcd_cluster::publishing::replay::{ReplayError, SecondState};
+use etcd_cluster::reads_and_writes::View;
 use etcd_log::{
     Batch, Entry, Index, KeyPath, KeyRange, LeaseId, LogTime, Payload, Revision, Ttl, Value,
 };
@@ -29,11 +33,7 @@ use super::mirror_gaps::check_complete;
 use super::moment::{PointInTime, Reached};
 use super::reader::Reader;
 use super::tree_view::{Traversal, TreeView};
-use crate::base::memory::{Hold, Reservation};
-use crate::base::util::blocking::spawn_busy;
-use crate::cluster::publishing::replay::{ReplayError, SecondState};
-use crate::cluster::reads_and_writes::View;
-use crate::machine::upkeep::{ReplayStart, next_entry};
+use crate::upkeep::{ReplayStart, next_entry};
 
 /// The timeout of each use of the event store.
 const TIMEOUT: Duration = Duration::from_mins(5);
@@ -44,24 +44,24 @@ const ALLOWANCE_BYTES: u64 = 16 << 20;
 /// What the newest state knows about an earlier one.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct LaterFacts {
+pub struct LaterFacts {
     /// Its revision.
-    pub(crate) revision: Revision,
+    pub revision: Revision,
     /// Whether the keys are those of another etcd, which has other accounts.
-    pub(crate) is_mirror: bool,
+    pub is_mirror: bool,
     /// Whether their clients now need credentials.
-    pub(crate) is_protected: bool,
+    pub is_protected: bool,
     /// Whether a mirror is known to log in to its source.
     #[serde(default)]
-    pub(crate) has_password: bool,
+    pub has_password: bool,
     /// The last time at which a mirror had all changes, if it has not caught up since.
-    pub(crate) behind_since: Option<LogTime>,
+    pub behind_since: Option<LogTime>,
     /// The lifetimes of leases that the mirror has learnt since.
-    pub(crate) lifetimes: Vec<(LeaseId, Ttl)>,
+    pub lifetimes: Vec<(LeaseId, Ttl)>,
 }
 
 impl LaterFacts {
-    pub(crate) fn of(newest: &State, then: &KeyTree) -> Self {
+    pub fn of(newest: &State, then: &KeyTree) -> Self {
         let (mirror, leases) = (newest.tree().mirror(), then.leases());
         let assumed = leases.ids().filter(|id| leases.is_assumed(*id));
         let lifetime = |id| Some((id, newest.tree().leases().get(id)?.ttl));
@@ -83,17 +83,17 @@ impl LaterFacts {
 
 /// What precedes the items of a state.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct StateHeader {
-    pub(crate) state: SnapshotHeader,
+pub struct StateHeader {
+    pub state: SnapshotHeader,
     /// The time for which expiries are computed.
-    pub(crate) time: LogTime,
+    pub time: LogTime,
     #[serde(rename = "hindsight")]
-    pub(crate) later_facts: LaterFacts,
+    pub later_facts: LaterFacts,
 }
 
 /// Why there is no state.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum StateError {
+pub enum StateError {
     #[error(transparent)]
     Past(#[from] PastError),
     #[error(transparent)]
@@ -107,14 +107,14 @@ pub(crate) enum StateError {
 
 impl StateError {
     /// Returns whether every machine would fail, however often it is asked.
-    pub(crate) fn is_permanent(&self) -> bool {
+    pub fn is_permanent(&self) -> bool {
         matches!(self, Self::InsideBatch(_))
     }
 }
 
 /// Which state is wanted.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum StatePoint {
+pub enum StatePoint {
     /// The oldest that is kept when its replay begins.
     Oldest,
     /// The one at a position.
@@ -122,8 +122,8 @@ pub(crate) enum StatePoint {
 }
 
 /// A state of the past.
-pub(crate) struct PastState {
-    pub(crate) header: StateHeader,
+pub struct PastState {
+    pub header: StateHeader,
     replayed: SecondState,
     values: TreeView,
     _memory: Reservation,
@@ -131,7 +131,7 @@ pub(crate) struct PastState {
 
 impl Past {
     /// Returns the state at a point in time, or the newest one. A relative point refers to `now`.
-    pub(crate) async fn state_at(
+    pub async fn state_at(
         &self,
         at: Option<PointInTime>,
         now: LogTime,
@@ -255,7 +255,7 @@ impl Past {
 
 impl CommitStream {
     /// Computes a first state. Pass it to [`Self::continue_after`].
-    pub(crate) fn first_state(
+    pub fn first_state(
         &self,
         point: StatePoint,
     ) -> impl Future<Output = Result<PastState, StateError>> + Send + use<> {
@@ -269,19 +269,19 @@ impl CommitStream {
     }
 
     /// Continues with the commits after a first state. Returns its bookmark.
-    pub(crate) fn continue_after(&mut self, state: &PastState) -> Bookmark {
+    pub fn continue_after(&mut self, state: &PastState) -> Bookmark {
         self.skip_to(state.replayed.state().bookmark())
     }
 }
 
 impl PastState {
     /// Returns the memory of the reader.
-    pub(crate) fn hold(&self) -> Hold {
+    pub fn hold(&self) -> Hold {
         self.values.hold()
     }
 
     /// Returns the items that the header counts, with placeholders for erased values. Blocks on disk reads.
-    pub(crate) fn items(&self) -> impl Iterator<Item = Result<CheckpointItem, StateError>> {
+    pub fn items(&self) -> impl Iterator<Item = Result<CheckpointItem, StateError>> {
         let mut value_of = self.values_from(b"");
         self.replayed.state().checkpoint_items().filter_map(move |item| match item {
             CheckpointItem::File { key, deadline, revisions, .. } if !is_reserved(&key) => {
@@ -297,7 +297,7 @@ impl PastState {
     }
 
     /// Returns the keys of clients that begin with a prefix, likewise.
-    pub(crate) fn keys<'s>(
+    pub fn keys<'s>(
         &'s self,
         prefix: &'s [u8],
     ) -> impl Iterator<Item = Result<KeyState, StateError>> {

@@ -8,10 +8,9 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use etcd_base::util::pacer::Pacer;
 use etcd_log::Index;
 use tokio::time::Instant;
-
-use crate::base::util::pacer::Pacer;
 
 /// From this number of commands a second, reads are throttled. A single connection can write more,
 /// and so can all together beside unthrottled readers.
@@ -87,8 +86,9 @@ impl ThrottleState {
 
 #[cfg(test)]
 mod tests {
+    use etcd_base::util::timeout;
+
     use super::*;
-    use crate::base::util::timeout;
 
     const MS: Duration = Duration::from_millis(1);
 

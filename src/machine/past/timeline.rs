@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use etcd_cluster::reads_and_writes::Permit;
 use etcd_log::{Index, KeyPath, LogTime};
 use etcd_projections::{Position, Skipped};
 
@@ -11,13 +12,12 @@ use super::error::PastError;
 use super::handle::Past;
 use super::history::HistoryQuery;
 use super::moment::{PointInTime, Reached};
-use crate::cluster::reads_and_writes::Permit;
 
 /// The maximum number of events to count one by one. Parts beyond it have no count.
 const COUNTED: u64 = 200_000;
 
 /// The end of a part, and the number of changes in it; `None` if there are too many to count.
-pub type TimelinePart = (Position, Option<u64>);
+pub(crate) type TimelinePart = (Position, Option<u64>);
 
 impl Past {
     /// Divides the kept history into parts, and counts the permitted changes at and below a key.
@@ -25,7 +25,7 @@ impl Past {
     /// # Errors
     ///
     /// If the events are not stored, or not read within `timeout`.
-    pub(crate) async fn timeline(
+    pub async fn timeline(
         &self,
         prefix: KeyPath,
         parts: usize,

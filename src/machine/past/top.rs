@@ -16,21 +16,21 @@ mod writes;
 
 use std::time::Duration;
 
+use etcd_base::memory::Hold;
+use etcd_cluster::reads_and_writes::View;
 use etcd_log::{Index, KeyRange, LogId, LogTime};
 use etcd_projections::Position;
+use etcd_storage::events::EventStore;
 
 use super::deadline::Deadline;
 use super::error::PastError;
 use super::handle::Past;
 use super::moment::{PointInTime, Reached};
-use crate::base::memory::Hold;
-use crate::cluster::reads_and_writes::View;
-use crate::storage::events::EventStore;
 use writes::{Bound, TimedSpan};
 
-pub(crate) use counter::Measure;
-pub(crate) use query::TopQuery;
-pub(crate) use report::{DataReport, TopReport, WritesReport};
+pub use counter::Measure;
+pub use query::TopQuery;
+pub use report::{DataReport, TopReport, WritesReport};
 
 /// The length of a span without a given beginning, in nanoseconds: five minutes.
 const DEFAULT_SPAN: u64 = 300 * 1_000_000_000;
@@ -43,12 +43,12 @@ const BYTES_PER_NAME_BYTE: usize = 13;
 
 /// A report, with the state that it was made from.
 #[derive(Debug)]
-pub(crate) struct Top {
-    pub(crate) report: TopReport,
-    pub(crate) position: Position,
-    pub(crate) applied: Option<LogId>,
+pub struct Top {
+    pub report: TopReport,
+    pub position: Position,
+    pub applied: Option<LogId>,
     /// The memory for encoding the report.
-    pub(crate) hold: Hold,
+    pub hold: Hold,
 }
 
 impl Past {
@@ -58,7 +58,7 @@ impl Past {
     /// # Errors
     ///
     /// If a point in time is in the future, or no longer kept, or if the second is before the first.
-    pub(crate) async fn top(
+    pub async fn top(
         &self,
         query: TopQuery,
         ranges: Vec<KeyRange>,

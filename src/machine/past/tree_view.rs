@@ -4,8 +4,12 @@ use std::borrow::Cow;
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use etcd_base::memory::Hold;
+use etcd_base::util::scope::Scope;
+use etcd_cluster::reads_and_writes::View;
 use etcd_log::{EventNumber, KeyPath, KeyRange, LeaseId, LogId, LogTime};
 use etcd_projections::{KeyTree, KeyedEntry, LeaseOffset, Position, TreeEntry, lease_key};
+use etcd_storage::events::{ChangedKey, ChangedKeys, Effect, EventSpan, KeyEvent, Subject};
 use itertools::{Either, Itertools as _};
 
 use super::deadline::Deadline;
@@ -13,10 +17,6 @@ use super::error::PastError;
 use super::handle::Past;
 use super::moment::{PointInTime, Reached};
 use super::reader::{Items, Reader, Refreshes, Unread, merge};
-use crate::base::memory::Hold;
-use crate::base::util::scope::Scope;
-use crate::cluster::reads_and_writes::View;
-use crate::storage::events::{ChangedKey, ChangedKeys, Effect, EventSpan, KeyEvent, Subject};
 
 /// A step of a traversal: an entry, or `None` for something that was passed.
 pub type Step<'a> = Option<(KeyPath, Cow<'a, TreeEntry>)>;
@@ -78,7 +78,7 @@ impl Past {
     /// # Errors
     ///
     /// If the point in time is in the future, or no longer kept, or the view is not ready within `timeout`.
-    pub(crate) async fn view_at<T>(
+    pub async fn view_at<T>(
         &self,
         (moment, now): (PointInTime, LogTime),
         scope: &Scope,
@@ -107,7 +107,7 @@ impl TreeView {
     }
 
     /// Returns the keys of a scope as a view has them.
-    pub(crate) fn of_scope(now: View, scope: &Scope) -> Self {
+    pub fn of_scope(now: View, scope: &Scope) -> Self {
         Self::current(now, scope.directory()).within(scope)
     }
 
@@ -145,7 +145,7 @@ impl TreeView {
     }
 
     /// Lets the entries be read for this long, whatever the timeout of the request is.
-    pub(crate) fn lasting(mut self, timeout: Duration) -> Self {
+    pub fn lasting(mut self, timeout: Duration) -> Self {
         if let Some(since) = &mut self.since {
             since.reader.deadline = Deadline::after(timeout);
         }
@@ -153,7 +153,7 @@ impl TreeView {
     }
 
     /// Waits until a traversal that has failed can be repeated, with the same steps.
-    pub(crate) async fn recover(&mut self, past: &Past, error: PastError) -> Result<(), PastError> {
+    pub async fn recover(&mut self, past: &Past, error: PastError) -> Result<(), PastError> {
         let Some(since) = &mut self.since else { return Err(error) };
         if let Some(Err(_)) = since.refreshes.get() {
             since.refreshes.take();
@@ -167,7 +167,7 @@ impl TreeView {
     }
 
     /// Returns the range to which the view is limited, if it is that of a prefix.
-    pub(crate) fn range(&self) -> Option<&KeyRange> {
+    pub fn range(&self) -> Option<&KeyRange> {
         self.range.as_ref()
     }
 
@@ -182,7 +182,7 @@ impl TreeView {
     }
 
     /// Returns whether it is read from the event store.
-    pub(crate) fn is_past(&self) -> bool {
+    pub fn is_past(&self) -> bool {
         self.since.is_some()
     }
 
@@ -197,12 +197,12 @@ impl TreeView {
     }
 
     /// Returns the memory of the reader.
-    pub(crate) fn hold(&self) -> Hold {
+    pub fn hold(&self) -> Hold {
         self.now.hold()
     }
 
     /// Returns the value of the key, if it has one.
-    pub(crate) fn own_file(&self, shows_leases: bool) -> Result<Step<'_>, PastError> {
+    pub fn own_file(&self, shows_leases: bool) -> Result<Step<'_>, PastError> {
         Ok(self.file(&self.key, shows_leases)?.map(|file| (self.key.clone(), Cow::Owned(file))))
     }
 

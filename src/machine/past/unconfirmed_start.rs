@@ -5,11 +5,11 @@
 
 use std::time::Duration;
 
+use etcd_cluster::publishing::published::StateReader;
+use etcd_cluster::reads_and_writes::read_barrier::Barrier;
 use etcd_log::EventNumber;
 
 use super::watch_error::WatchError;
-use crate::cluster::publishing::published::StateReader;
-use crate::cluster::reads_and_writes::read_barrier::Barrier;
 
 /// The time to apply what the leader has named. Another attempt has a later goal, so this is long.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_hours(1);

@@ -20,6 +20,11 @@ use std::collections::VecDeque;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 
+use etcd_cluster::publishing::cursor::Cursor;
+use etcd_cluster::publishing::filter::Filter;
+use etcd_cluster::publishing::watch_hub::Listener;
+use etcd_cluster::reads_and_writes::read_barrier::Barrier;
+use etcd_cluster::reads_and_writes::{Permit, Shutdown};
 use etcd_log::{EventNumber, Index};
 use etcd_projections::{KeyTree, Position, Skipped, TreeChange, TreeEvent, WatchRing};
 use tokio::sync::futures::Notified;
@@ -30,11 +35,6 @@ use super::mirror_gaps::gap_from_cursor;
 use super::old_events::{EventPart, EventSource, OldEvents, Wanted};
 use super::unconfirmed_start::UnconfirmedStart;
 use super::watch_error::{WatchError, check_after_skipped};
-use crate::cluster::publishing::cursor::Cursor;
-use crate::cluster::publishing::filter::Filter;
-use crate::cluster::publishing::watch_hub::Listener;
-use crate::cluster::reads_and_writes::read_barrier::Barrier;
-use crate::cluster::reads_and_writes::{Permit, Shutdown};
 
 /// Where a watch starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -168,7 +168,7 @@ impl Watch {
     /// # Errors
     ///
     /// If it is beyond the newest event, or the machine shuts down.
-    pub(crate) async fn confirm_start(&mut self) -> Result<(), WatchError> {
+    pub async fn confirm_start(&mut self) -> Result<(), WatchError> {
         if let Some(start) = &self.unconfirmed {
             tokio::select! {
                 confirmed = Box::pin(start.confirm(&self.past.published)) => confirmed?,
@@ -231,7 +231,7 @@ impl Watch {
 
     /// As [`Self::next`], but returns `None` once the watch has passed the event `end`, or would have to wait for a
     /// new event.
-    pub(crate) async fn next_upto(
+    pub async fn next_upto(
         &mut self,
         end: EventNumber,
     ) -> Result<Option<Arc<TreeEvent>>, WatchError> {
@@ -250,7 +250,7 @@ impl Watch {
     }
 
     /// Returns the newest event of this machine.
-    pub(crate) fn newest(&self) -> EventNumber {
+    pub fn newest(&self) -> EventNumber {
         self.past.published.position().event
     }
 
@@ -267,7 +267,7 @@ impl Watch {
     }
 
     /// Returns whether the watch will end at a gap of a mirror.
-    pub(crate) fn has_gap_ahead(&self) -> bool {
+    pub fn has_gap_ahead(&self) -> bool {
         gap_from_cursor(self.past.published.now().state.tree(), self.cursor).is_some()
     }
 

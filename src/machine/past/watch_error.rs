@@ -2,15 +2,13 @@
 
 use std::sync::Arc;
 
+use etcd_cluster::publishing::cursor::Cursor;
+use etcd_cluster::publishing::replay::ReplayError;
 use etcd_log::{EventNumber, Index, Revision};
 use etcd_projections::{Denied, Gap, Skipped};
 
-use crate::cluster::publishing::cursor::Cursor;
-use crate::cluster::publishing::replay::ReplayError;
-
 /// Why a watch ended.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum WatchError {
     /// The machine is shutting down.
     #[error("the machine is shutting down")]

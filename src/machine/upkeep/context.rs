@@ -1,11 +1,12 @@
 //! What the jobs work on.
 
+use etcd_cluster::consensus::Consensus;
+use etcd_cluster::peers::Peers;
+use etcd_cluster::reads_and_writes::Shutdown;
+use etcd_storage::directory::machine_storage::MachineStorage;
+use etcd_storage::events::EventStore;
+
 use super::handle::Upkeep;
-use crate::cluster::consensus::Consensus;
-use crate::cluster::peers::Peers;
-use crate::cluster::reads_and_writes::Shutdown;
-use crate::storage::directory::machine_storage::MachineStorage;
-use crate::storage::events::EventStore;
 
 /// The parts of the machine that jobs use. Clones refer to the same ones.
 #[derive(Clone, Debug)]

@@ -4,12 +4,12 @@
 
 use std::time::Duration;
 
+use etcd_base::retention_types::Point;
 use etcd_log::{Index, LogTime};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
 use super::handle::Upkeep;
-use crate::base::retention_types::Point;
 
 /// The interval at which a request looks whether the files are gone.
 const INTERVAL: Duration = Duration::from_millis(100);
@@ -17,18 +17,18 @@ const INTERVAL: Duration = Duration::from_millis(100);
 /// The history that has to go with a damaged file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct DamagedHistory {
+pub struct DamagedHistory {
     /// The name of the newest damaged file.
-    pub(crate) file: String,
+    pub file: String,
     /// The last command that goes: that of the next checkpoint.
-    pub(crate) last_index: Index,
+    pub last_index: Index,
     /// Its logged time.
-    pub(crate) last_time: LogTime,
+    pub last_time: LogTime,
 }
 
 /// Why history cannot be given up.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum DamageError {
+pub enum DamageError {
     #[error("no sealed file is known to be damaged")]
     NoDamage,
     #[error("no checkpoint and no sealed file follow the damage yet; try again after more writes")]

@@ -3,17 +3,17 @@
 use std::ops::Deref;
 use std::sync::Arc;
 
+use etcd_cluster::publishing::cursor::Cursor;
+use etcd_cluster::publishing::published::StateReader;
 use etcd_log::{Index, RaftIndex};
+use etcd_storage::checkpoint::CheckpointStore;
+use etcd_storage::directory::log_stream::LogSource;
+use etcd_storage::events::EventStore;
 use tokio::sync::watch;
 
 use super::refill::{RefillQueue, Unfillable};
 use super::starts::WrongCheckpoints;
 use super::status::Status;
-use crate::cluster::publishing::cursor::Cursor;
-use crate::cluster::publishing::published::StateReader;
-use crate::storage::checkpoint::CheckpointStore;
-use crate::storage::directory::log_stream::LogSource;
-use crate::storage::events::EventStore;
 
 /// The upkeep of a running machine. Clones share it.
 #[derive(Clone, Debug)]

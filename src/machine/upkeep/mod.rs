@@ -30,10 +30,12 @@ mod status;
 mod task;
 mod trim;
 
-pub(crate) use damage::{DamageError, DamagedHistory};
+pub(crate) use damage::DamageError;
+pub use damage::DamagedHistory;
 pub use fetch::{BackfillSource, FillHistory};
 pub(crate) use handle::Upkeep;
 pub(crate) use refill::Unfillable;
 pub(crate) use starts::{ReplayStart, next_entry};
 pub(crate) use task::UpkeepOptions;
-pub(crate) use trim::{Situation, Trimmer, free_without_log};
+pub use trim::free_without_log;
+pub(crate) use trim::{Situation, Trimmer};

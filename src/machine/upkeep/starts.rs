@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::time::Duration;
 
+use etcd_base::util::lock::lock;
+use etcd_cluster::publishing::replay::{ReplayError, SecondState};
 use etcd_log::{EventNumber, Index, LogId, RaftIndex};
 use etcd_projections::Position;
+use etcd_storage::checkpoint::{self, CheckpointFile};
 use tokio::time::Instant;
 
 use super::handle::Upkeep;
-use crate::base::util::lock::lock;
-use crate::cluster::publishing::replay::{ReplayError, SecondState};
-use crate::storage::checkpoint::{self, CheckpointFile};
 
 /// How long a wrong checkpoint is ignored. Then it is tried again, as the state of this machine may
 /// have been wrong instead.
@@ -20,8 +20,8 @@ const IGNORED: Duration = Duration::from_mins(10);
 /// The state from which a replay starts.
 pub(crate) struct ReplayStart {
     /// The last entry of its checkpoint; `None` for the start of the log.
-    pub(crate) applied: Option<LogId>,
-    pub(crate) state: SecondState,
+    pub applied: Option<LogId>,
+    pub state: SecondState,
 }
 
 impl ReplayStart {

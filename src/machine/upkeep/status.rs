@@ -4,15 +4,15 @@
 
 use std::time::Duration;
 
+use etcd_base::health::DiskForData;
+use etcd_base::retention_types::{HistoryLimit, HistoryStatus, Point};
 use etcd_log::Index;
+use etcd_storage::erasure_pass::LogFiles;
 use tokio::time::Instant;
 
 use super::handle::Upkeep;
 use super::phase::Erasing;
 use super::plan::Loss;
-use crate::base::health::DiskForData;
-use crate::base::retention_types::{HistoryLimit, HistoryStatus, Point};
-use crate::storage::erasure_pass::LogFiles;
 
 /// What readers need to know of the files.
 #[derive(Debug)]

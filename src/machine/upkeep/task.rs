@@ -7,7 +7,21 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_base::retention_types::HistoryStatus;
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_base::util::rate_limit::RateLimit;
+use etcd_base::util::task;
+use etcd_cluster::consensus::Consensus;
+use etcd_cluster::peers::Peers;
+use etcd_cluster::publishing::log_clock::LogClock;
+use etcd_cluster::publishing::published::StateReader;
+use etcd_cluster::reads_and_writes::Shutdown;
 use etcd_log::{Index, LogStorage};
+use etcd_storage::backup::BackupTask;
+use etcd_storage::directory::log_stream::LogSource;
+use etcd_storage::directory::machine_storage::MachineStorage;
+use etcd_storage::erasure_pass::Progress;
+use etcd_storage::events::{EventFiller, EventStore};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
@@ -24,20 +38,6 @@ use super::refill::{RefillQueue, Refiller};
 use super::starts::WrongCheckpoints;
 use super::status::Status;
 use super::trim::{TrimError, TrimJobs, Trimmed, Trimmer};
-use crate::base::retention_types::HistoryStatus;
-use crate::base::util::error_chain::ErrorChain;
-use crate::base::util::rate_limit::RateLimit;
-use crate::base::util::task;
-use crate::cluster::consensus::Consensus;
-use crate::cluster::peers::Peers;
-use crate::cluster::publishing::log_clock::LogClock;
-use crate::cluster::publishing::published::StateReader;
-use crate::cluster::reads_and_writes::Shutdown;
-use crate::storage::backup::BackupTask;
-use crate::storage::directory::log_stream::LogSource;
-use crate::storage::directory::machine_storage::MachineStorage;
-use crate::storage::erasure_pass::Progress;
-use crate::storage::events::{EventFiller, EventStore};
 
 /// The interval of [`Event::Tick`], at which the facts are seen that announce no change, such as the free space.
 const TICK: Duration = Duration::from_secs(1);
@@ -58,11 +58,11 @@ pub(crate) struct UpkeepOptions<L> {
     /// Restores what is missing from the log.
     pub backfill: BackfillSource,
     /// Deletes what is not kept.
-    pub trimmer: Trimmer<L>,
+    pub(crate) trimmer: Trimmer<L>,
     /// The backup of the log.
     pub backup: Option<BackupTask>,
     /// The applied state.
-    pub published: StateReader,
+    pub(crate) published: StateReader,
     /// The log clock.
     pub clock: LogClock,
     /// The consensus engine, which knows the voters.

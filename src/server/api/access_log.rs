@@ -14,6 +14,10 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use etcd_base::metrics::Metrics;
+use etcd_base::util::printable::Printable;
+use etcd_base::util::rate_limit::RateLimit;
+use etcd_machine::operations::Client;
 use hyper::header::{HeaderName, HeaderValue};
 use hyper::http::uri::PathAndQuery;
 use hyper::{Method, Request, StatusCode};
@@ -21,10 +25,6 @@ use prometheus::Histogram;
 
 use super::v1::below;
 use super::v1::idempotency::X_REQUEST_ID;
-use crate::base::metrics::Metrics;
-use crate::base::util::printable::Printable;
-use crate::base::util::rate_limit::RateLimit;
-use crate::machine::operations::Client;
 
 /// The routes that are counted separately; the last one stands for all others.
 pub(super) const ROUTES: [&str; 42] = [

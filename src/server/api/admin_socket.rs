@@ -5,6 +5,10 @@
 use std::convert::Infallible;
 use std::pin::pin;
 
+use etcd_base::util::accept::accept_next;
+use etcd_base::util::rate_limit::RateLimit;
+use etcd_base::util::task;
+use etcd_machine::operations::Node;
 use hyper::Request;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -16,13 +20,13 @@ use tokio::task::JoinSet;
 use super::clients::{Clients, Service};
 use super::dispatch::respond;
 use super::v1::idempotency::RequestIdUse;
-use crate::base::util::accept::accept_next;
-use crate::base::util::rate_limit::RateLimit;
-use crate::base::util::task;
-use crate::machine::operations::Node;
 
 /// Serves the admin socket until the machine closes.
-pub async fn serve_admin_socket(listener: UnixListener, node: Node, request_id_use: RequestIdUse) {
+pub(crate) async fn serve_admin_socket(
+    listener: UnixListener,
+    node: Node,
+    request_id_use: RequestIdUse,
+) {
     let mut shutdown = node.shutdown();
     let clients = Clients::for_owner(node, request_id_use);
     let (mut connections, failed) = (JoinSet::new(), RateLimit::default());

@@ -2,16 +2,17 @@
 
 use std::time::Duration;
 
+use etcd_base::metrics::ShedReason;
+use etcd_base::util::network::network;
+use etcd_cluster::authentication::{LoginError, Principal};
+use etcd_machine::operations::Client;
+
 use super::clients::{Clients, Port};
 use super::transport::error_code::ErrorCode;
 use super::transport::grpc::{Code, Failure};
 use super::transport::limits::RateKey;
 use super::v1::problem::Problem;
 use super::v3;
-use crate::base::metrics::ShedReason;
-use crate::base::util::network::network;
-use crate::cluster::authentication::{LoginError, Principal};
-use crate::machine::operations::Client;
 
 impl Clients {
     /// Authenticates a client by the credentials that it shows, and counts its request. Without valid

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use etcd_base::metrics::CountedCall;
 use hyper::body::Incoming;
 use hyper::{Request, Response};
 
@@ -14,7 +15,6 @@ use super::transport::connection_state::ConnectionState;
 use super::transport::grpc::{self, Code, Failure, GrpcBody};
 use super::transport::grpc_request::GrpcRequest;
 use super::v3::{self, Call, Metadata, Protobuf, Stream, StreamSettings};
-use crate::base::metrics::CountedCall;
 
 const CROSS_SITE: Failure = Failure(
     Code::PermissionDenied,

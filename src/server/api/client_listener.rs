@@ -8,11 +8,11 @@ use std::os::fd::AsFd as _;
 use std::path::PathBuf;
 use std::task::{Context, Poll};
 
+use etcd_base::util::accept::{accept_last, accept_next};
+use etcd_base::util::rate_limit::RateLimit;
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 
 use super::transport::socket::{Socket, Wire};
-use crate::base::util::accept::{accept_last, accept_next};
-use crate::base::util::rate_limit::RateLimit;
 
 /// The port at which clients look for etcd.
 pub const ETCD_PORT: u16 = 2379;
@@ -106,7 +106,7 @@ impl ClientListener {
     }
 
     /// Returns a second handle, so that the machine can take the socket over without closing it.
-    pub fn share(&self) -> io::Result<Self> {
+    pub(crate) fn share(&self) -> io::Result<Self> {
         Ok(match self {
             Self::Tcp(port, role) => {
                 Self::Tcp(TcpListener::from_std(port.as_fd().try_clone_to_owned()?.into())?, *role)

@@ -3,19 +3,20 @@
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
+use etcd_base::tls::{CommonName, ReloadableTls, Session};
+use etcd_cluster::authentication::{Principal, Proof};
+
 use super::client_listener::Accepted;
 use super::same_origin::SameOrigin;
 use super::transport::limits::Limits;
 use super::v1::idempotency::RequestIdUse;
 use super::v3::RequestLimits;
-use crate::base::tls::{CommonName, ReloadableTls, Session};
-use crate::cluster::authentication::{Principal, Proof};
 
 /// The configuration of a client port.
 #[derive(Clone, Debug)]
 pub struct ClientPort {
     /// The rules for web pages of other origins.
-    pub same_origin: SameOrigin,
+    pub(crate) same_origin: SameOrigin,
     /// The TLS configuration; `None` for plain HTTP.
     pub tls: Option<ReloadableTls>,
     /// The name in a client's certificate that is its user; `None` if certificates are no users.
@@ -31,7 +32,7 @@ pub struct ClientPort {
     /// Whether the web page is served.
     pub has_page: bool,
     /// Whether the JSON gateway of etcd v3 is served.
-    pub has_gateway: bool,
+    pub(crate) has_gateway: bool,
     /// The use of `X-Request-Id` in writes.
     pub request_id_use: RequestIdUse,
     /// Whether clients on other hosts are refused while authentication is disabled.

@@ -18,6 +18,12 @@ use std::net::Ipv4Addr;
 use std::pin::pin;
 use std::sync::Arc;
 
+use etcd_base::metrics::ShedReason;
+use etcd_base::tls::{HandshakeAddresses, PortKind, RefusalCause, ReloadableTls, Session};
+use etcd_base::util::rate_limit::RateLimit;
+use etcd_base::util::task;
+use etcd_cluster::authentication::Principal;
+use etcd_machine::operations::{Node, Shutdown, Visitor};
 use futures_util::future::Either;
 use hyper::Request;
 use hyper::header::HeaderValue;
@@ -41,12 +47,6 @@ use super::transport::socket::{Socket, Wire};
 use super::v1::idempotency::RequestIdUse;
 use super::v1::problem::Problem;
 use super::v3::CallCounters;
-use crate::base::metrics::ShedReason;
-use crate::base::tls::{HandshakeAddresses, PortKind, RefusalCause, ReloadableTls, Session};
-use crate::base::util::rate_limit::RateLimit;
-use crate::base::util::task;
-use crate::cluster::authentication::Principal;
-use crate::machine::operations::{Node, Shutdown, Visitor};
 
 /// Which requests a connection may send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,15 +5,15 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, LazyLock};
 
+use etcd_base::util::rate_limit::RateLimit;
+use etcd_cluster::authentication::Principal;
+use etcd_cluster::peers::FrameError;
+use etcd_machine::operations::{Member, Node};
 use serde::Serialize;
 use tokio::net::TcpStream;
 
 use super::transport::response::Response;
 use super::v1::problem::Problem;
-use crate::base::util::rate_limit::RateLimit;
-use crate::cluster::authentication::Principal;
-use crate::cluster::peers::FrameError;
-use crate::machine::operations::{Member, Node};
 
 /// The rate limit of the warning. etcd retries ten times a second.
 static LIMIT: LazyLock<RateLimit> = LazyLock::new(RateLimit::default);

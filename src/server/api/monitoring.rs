@@ -5,19 +5,19 @@
 //! restricting access to it is up to the operator. With TLS, it requires the certificates that the client
 //! port requires.
 
+use etcd_base::tls::ReloadableTls;
+use etcd_machine::operations::Node;
 use tokio::net::TcpListener;
 
 use super::client_listener::ClientListener;
 use super::client_port::ClientPort;
 use super::clients::{ClientSlots, Clients, serve_port};
-use crate::base::tls::ReloadableTls;
-use crate::machine::operations::Node;
 
 /// The connections of these ports. A browser opens only a few.
 const SLOTS: ClientSlots = ClientSlots { regular: 32, reserve: 4 };
 
 /// Serves metrics and health without authentication, until the machine closes.
-pub async fn serve_monitoring(
+pub(crate) async fn serve_monitoring(
     listeners: Vec<ClientListener>,
     node: Node,
     tls: Option<ReloadableTls>,
@@ -27,7 +27,7 @@ pub async fn serve_monitoring(
 }
 
 /// Serves the same API as the client port, for users of the web page, until the machine closes.
-pub async fn serve_page(listener: TcpListener, node: Node, port: ClientPort) {
+pub(crate) async fn serve_page(listener: TcpListener, node: Node, port: ClientPort) {
     serve_port(vec![listener.into()], "web page connections", SLOTS, Clients::new(node, port))
         .await;
 }

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::SystemTime;
 
+use etcd_base::metrics::ShedReason;
+use etcd_machine::operations::Shutdown;
 use http_body_util::{BodyExt as _, Either, Full, StreamBody};
 use hyper::body::{Body as _, Incoming};
 use hyper::header::{self, HeaderValue};
@@ -19,8 +21,6 @@ use super::transport::response::Body;
 use super::transport::slow_readers::{PIECE_BYTES, pieces_of};
 use super::transport::socket::Socket;
 use super::{calls, dispatch};
-use crate::base::metrics::ShedReason;
-use crate::machine::operations::Shutdown;
 
 /// Serves an HTTP/2 connection until it ends.
 pub(super) async fn serve_multiplexed(

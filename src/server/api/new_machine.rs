@@ -9,6 +9,14 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use etcd_base::tls::{HandshakeAddresses, PortKind, RefusalCause, peer_tls_flags};
+use etcd_base::util::accept::accept_any;
+use etcd_base::util::rate_limit::RateLimit;
+use etcd_base::util::task;
+use etcd_cluster::peers::{
+    self, ConnectionSlot, ConnectionSlots, Handler, Incoming, PeerRefusal, Request, Response,
+    Stream,
+};
 use etcd_log::{ClusterId, NodeId};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -16,14 +24,6 @@ use super::etcd_peer::PeerCaller;
 use super::peer_port::PeerPort;
 use super::transport::protocol_detection::{HANDSHAKE, HANDSHAKE_FAILURE, close_with, first_byte};
 use super::transport::socket::prepare;
-use crate::base::tls::{HandshakeAddresses, PortKind, RefusalCause, peer_tls_flags};
-use crate::base::util::accept::accept_any;
-use crate::base::util::rate_limit::RateLimit;
-use crate::base::util::task;
-use crate::cluster::peers::{
-    self, ConnectionSlot, ConnectionSlots, Handler, Incoming, PeerRefusal, Request, Response,
-    Stream,
-};
 
 /// The maximum number of connections. Each carries one short request.
 const SLOTS: usize = 128;

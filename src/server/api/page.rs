@@ -7,13 +7,13 @@
 use std::io::Read as _;
 use std::sync::OnceLock;
 
+use etcd_base::util::printable::Printable;
 use flate2::Compression;
 use flate2::bufread::GzEncoder;
 use hyper::header::{self, HeaderMap, HeaderValue};
 use hyper::{Method, Request};
 
 use super::transport::response::Response;
-use crate::base::util::printable::Printable;
 
 /// The content security policy: load these files, and send requests to this port.
 const POLICY: HeaderValue = HeaderValue::from_static(

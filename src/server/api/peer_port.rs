@@ -10,7 +10,19 @@ use std::future::{pending, ready};
 use std::io;
 use std::sync::Arc;
 
+use etcd_base::memory::Memory;
+use etcd_base::tls::{
+    HandshakeAddresses, PortKind, RefusalCause, ReloadableTls, Session, peer_tls_flags,
+};
+use etcd_base::util::accept::accept_any;
+use etcd_base::util::rate_limit::RateLimit;
+use etcd_base::util::task;
+use etcd_cluster::peers::{
+    self, ConnectionSlot, ConnectionSlots, FrameError, Handler, Incoming, PeerRefusal, Request,
+    Response, SAME_PROTOCOL, Secret, Stream,
+};
 use etcd_log::{ClusterId, Machine, NodeId};
+use etcd_machine::operations::{Node, Shutdown};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
@@ -25,22 +37,10 @@ use super::transport::protocol_detection::{
 use super::transport::response;
 use super::transport::socket::{Socket, Wire, prepare};
 use super::v1::problem::Problem;
-use crate::base::memory::Memory;
-use crate::base::tls::{
-    HandshakeAddresses, PortKind, RefusalCause, ReloadableTls, Session, peer_tls_flags,
-};
-use crate::base::util::accept::accept_any;
-use crate::base::util::rate_limit::RateLimit;
-use crate::base::util::task;
-use crate::cluster::peers::{
-    self, ConnectionSlot, ConnectionSlots, FrameError, Handler, Incoming, PeerRefusal, Request,
-    Response, SAME_PROTOCOL, Secret, Stream,
-};
-use crate::machine::operations::{Node, Shutdown};
 
 /// The protocols of the peer port.
 #[derive(Clone, Debug, Default)]
-pub enum PeerPort {
+pub(crate) enum PeerPort {
     /// Without TLS.
     #[default]
     Plain,
@@ -67,7 +67,7 @@ impl PeerPort {
 
 /// Serves the peer port until `shutdown`. That comes after the machine has closed: the last writes of its
 /// clients are only answered when the leader has sent their entries.
-pub async fn serve_peers(
+pub(crate) async fn serve_peers(
     listeners: Vec<TcpListener>,
     node: Node,
     port: PeerPort,

@@ -3,13 +3,13 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use etcd_base::util::task;
+use etcd_machine::operations::Shutdown;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
 use super::client_listener::Accepted;
 use super::clients::{Clients, Service};
-use crate::base::util::task;
-use crate::machine::operations::Shutdown;
 
 /// How long a connection on a reserve slot may take to send its request.
 const RESERVE_TIMEOUT: Duration = Duration::from_secs(2);

@@ -66,7 +66,7 @@ impl FromStr for Origin {
 
 /// The rules for web pages that use a port.
 #[derive(Clone, Debug, Default)]
-pub struct SameOrigin {
+pub(crate) struct SameOrigin {
     /// The allowed origins.
     origins: Arc<[Origin]>,
     /// The allowed host names, besides addresses and `localhost`; `None` allows any.
@@ -76,7 +76,7 @@ pub struct SameOrigin {
 impl SameOrigin {
     /// Creates the rules of a port from its allowed origins and host names. Unless it is on a
     /// loopback address, a port without configured names accepts any.
-    pub fn new(origins: Vec<Origin>, hosts: Vec<String>, is_loopback: bool) -> Self {
+    pub(crate) fn new(origins: Vec<Origin>, hosts: Vec<String>, is_loopback: bool) -> Self {
         let hosts = (is_loopback || !hosts.is_empty()).then(|| hosts.into());
         Self { origins: origins.into(), hosts }
     }
@@ -87,7 +87,7 @@ impl SameOrigin {
     /// # Errors
     ///
     /// If the host is not allowed, or a page of another origin tries to write.
-    pub(in crate::server::api) fn check<B>(
+    pub(in crate::api) fn check<B>(
         &self,
         request: &Request<B>,
     ) -> Result<Option<HeaderValue>, Problem> {
@@ -99,10 +99,7 @@ impl SameOrigin {
     }
 
     /// As [`Self::check`], for a gRPC call.
-    pub(in crate::server::api) fn check_call<B>(
-        &self,
-        request: &Request<B>,
-    ) -> Result<(), Problem> {
+    pub(in crate::api) fn check_call<B>(&self, request: &Request<B>) -> Result<(), Problem> {
         let is_of_page = request.headers().contains_key(header::ORIGIN);
         if is_of_page { self.check(request) } else { self.check_origin(request) }.map(drop)
     }
@@ -162,7 +159,7 @@ fn wrong_host(host: &str) -> Problem {
 }
 
 /// Returns whether a request is a CORS preflight.
-pub(in crate::server::api) fn is_preflight<B>(request: &Request<B>) -> bool {
+pub(in crate::api) fn is_preflight<B>(request: &Request<B>) -> bool {
     request.method() == Method::OPTIONS
         && request.headers().contains_key(header::ACCESS_CONTROL_REQUEST_METHOD)
 }

@@ -13,6 +13,13 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_base::memory::Memory;
+use etcd_base::metrics::{Metrics, Readings};
+use etcd_base::tls::ReloadableTls;
+use etcd_base::util::rate_limit::RateLimit;
+use etcd_base::util::task;
+use etcd_cluster::authentication::Principal;
+use etcd_machine::operations::{Node, Shutdown, Visitor};
 use futures_util::FutureExt as _;
 use hyper::Request;
 use hyper::body::Incoming;
@@ -34,13 +41,6 @@ use super::v1::Probe;
 use super::v1::problem::Problem;
 use super::v1::request::REQUEST_TIMEOUT;
 use super::v3;
-use crate::base::memory::Memory;
-use crate::base::metrics::{Metrics, Readings};
-use crate::base::tls::ReloadableTls;
-use crate::base::util::rate_limit::RateLimit;
-use crate::base::util::task;
-use crate::cluster::authentication::Principal;
-use crate::machine::operations::{Node, Shutdown, Visitor};
 
 /// The maximum number of connections.
 const SLOTS: usize = 64;
@@ -56,7 +56,7 @@ const JOINING_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The stage of the start.
 #[derive(Clone, Debug, Default)]
-pub enum Stage {
+pub(crate) enum Stage {
     /// The machine reads its certificates and its log.
     #[default]
     Recovering,
@@ -70,7 +70,7 @@ pub enum Stage {
 
 impl Stage {
     /// Returns the node, once the machine is a member of its cluster.
-    pub fn node(&self) -> Option<&Node> {
+    pub(crate) fn node(&self) -> Option<&Node> {
         match self {
             Self::Recovering | Self::Joining => None,
             Self::CatchingUp(node) | Self::Serving(node) => Some(node),
@@ -90,19 +90,19 @@ impl Stage {
 
 /// The start of a machine. Clones share the state.
 #[derive(Clone, Debug, Default)]
-pub struct Startup {
+pub(crate) struct Startup {
     stage: Arc<watch::Sender<Stage>>,
     shutdown: Arc<watch::Sender<bool>>,
 }
 
 impl Startup {
     /// Sets the stage.
-    pub fn reach(&self, stage: Stage) {
+    pub(crate) fn reach(&self, stage: Stage) {
         self.stage.send_replace(stage);
     }
 
     /// Returns a receiver of the stage.
-    pub fn stages(&self) -> watch::Receiver<Stage> {
+    pub(crate) fn stages(&self) -> watch::Receiver<Stage> {
         self.stage.subscribe()
     }
 
@@ -111,17 +111,22 @@ impl Startup {
     }
 
     /// Signals that the machine stops.
-    pub fn close(&self) {
+    pub(crate) fn close(&self) {
         self.shutdown.send_replace(true);
     }
 
     /// Returns the shutdown signal, which works in every stage.
-    pub fn shutdown(&self) -> Shutdown {
+    pub(crate) fn shutdown(&self) -> Shutdown {
         Shutdown::from(self.shutdown.subscribe())
     }
 
     /// Serves the client port until the machine takes it over, and completes the accepted requests.
-    pub async fn serve_clients(self, listener: ClientListener, port: ClientPort, metrics: Metrics) {
+    pub(crate) async fn serve_clients(
+        self,
+        listener: ClientListener,
+        port: ClientPort,
+        metrics: Metrics,
+    ) {
         let early = EarlyPort {
             startup: self,
             tls: port.tls.clone(),
@@ -134,7 +139,7 @@ impl Startup {
     }
 
     /// Serves the monitoring port until the machine takes it over.
-    pub async fn serve_monitoring(
+    pub(crate) async fn serve_monitoring(
         self,
         listener: ClientListener,
         tls: Option<ReloadableTls>,
@@ -281,10 +286,10 @@ impl EarlyPort {
 
 #[cfg(test)]
 mod tests {
+    use etcd_base::util::timeout;
     use tokio::net::{TcpListener, TcpStream};
 
     use super::*;
-    use crate::base::util::timeout;
 
     /// Otherwise a client that connects once the machine is ready could get only one response.
     #[tokio::test]

@@ -5,12 +5,12 @@ use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
+use etcd_base::util::task;
+use etcd_machine::operations::Node;
+use etcd_storage::directory::data_dir::admin_socket_path;
 use tokio::net::UnixListener;
 
-use crate::base::util::task;
-use crate::machine::operations::Node;
-use crate::server::api::{RequestIdUse, serve_admin_socket};
-use crate::storage::directory::data_dir::admin_socket_path;
+use crate::api::{RequestIdUse, serve_admin_socket};
 
 /// The admin socket. Dropping it removes the file.
 pub(super) struct AdminSocket(PathBuf);

@@ -22,11 +22,11 @@ use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use etcd_base::memory::{cached_blocks, limit};
 use rustix::param::linux_execfn;
 use tokio::signal::unix::SignalKind;
 
 use super::signals::survive;
-use crate::base::memory::{cached_blocks, limit};
 
 const ARENAS: &str = "MALLOC_ARENA_MAX";
 

@@ -7,10 +7,11 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use etcd_base::tls::{CertError, CertFolder, TlsFiles, client_folder};
+use etcd_base::util::blocking::blocking;
+use etcd_base::util::error_chain::ErrorChain;
+
 use super::error::ServeError;
-use crate::base::tls::{CertError, CertFolder, TlsFiles, client_folder};
-use crate::base::util::blocking::blocking;
-use crate::base::util::error_chain::ErrorChain;
 
 /// The maximum interval of the checks, because the clock may be adjusted and computers sleep.
 const CHECK_INTERVAL: Duration = Duration::from_hours(1);

@@ -5,21 +5,21 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use etcd_cluster::peers::Connect;
 use etcd_log::{ClusterId, LogError, LogReader, MemberRole, sync_dir};
+use etcd_machine::join::{Accepted, Applicant};
+use etcd_storage::checkpoint::CheckpointStore;
+use etcd_storage::directory::data_dir::{DataDir, DataDirError, Identity};
+use etcd_storage::directory::founding_file::{Founding, FoundingFile};
+use etcd_storage::directory::marker::is_unstarted;
+use etcd_storage::directory::recovery::RecoveryError;
+use etcd_storage::directory::restored_file::RestoredFile;
 
 use super::error::{ServeError, system};
 use super::founding::{BootstrapMode, Search};
 use super::hidden_data::check_hides_no_data;
 use super::listen::{Listeners, describe};
 use super::options::Options;
-use crate::cluster::peers::Connect;
-use crate::machine::join::{Accepted, Applicant};
-use crate::storage::checkpoint::CheckpointStore;
-use crate::storage::directory::data_dir::{DataDir, DataDirError, Identity};
-use crate::storage::directory::founding_file::{Founding, FoundingFile};
-use crate::storage::directory::marker::is_unstarted;
-use crate::storage::directory::recovery::RecoveryError;
-use crate::storage::directory::restored_file::RestoredFile;
 
 /// Makes a machine that `etcd restore` has prepared join the members that were named there. Refuses
 /// to start one that was restored alone among others, which would each be a cluster, unless that is

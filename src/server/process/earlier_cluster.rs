@@ -8,15 +8,14 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_cluster::peers::{CallError, Connect, PeerRefusal, Peers, Request};
 use etcd_log::{ClusterId, LogReader, NodeId, Payload, RaftIndex};
+use etcd_machine::join::speaks_http;
+use etcd_storage::checkpoint::CheckpointStore;
+use etcd_storage::directory::data_dir::DataDir;
+use etcd_storage::directory::recovery::RecoveryError;
 use futures_util::future::join_all;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-
-use crate::cluster::peers::{CallError, Connect, PeerRefusal, Peers, Request};
-use crate::machine::join::speaks_http;
-use crate::storage::checkpoint::CheckpointStore;
-use crate::storage::directory::data_dir::DataDir;
-use crate::storage::directory::recovery::RecoveryError;
 
 /// How long a member may take to respond.
 const TIMEOUT: Duration = Duration::from_secs(2);

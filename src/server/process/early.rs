@@ -3,13 +3,14 @@
 //! A start may take hours while the cluster is down, or minutes to read a long log; health checks
 //! are answered meanwhile.
 
+use etcd_base::metrics::Metrics;
+use etcd_base::tls::ReloadableTls;
+use etcd_base::util::task;
+
 use super::error::{ServeError, system};
 use super::listen::{Ports, client_port, listen_address};
 use super::options::Options;
-use crate::base::metrics::Metrics;
-use crate::base::tls::ReloadableTls;
-use crate::base::util::task;
-use crate::server::api::{ClientListener, Startup};
+use crate::api::{ClientListener, Startup};
 
 /// The ports of a starting machine.
 pub(super) struct EarlyPorts<'a> {

@@ -9,23 +9,22 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_base::health::remedy::START_EMPTY;
+use etcd_base::tls::{CertError, TlsFileError};
+use etcd_base::util::error_chain::{ErrorChain, print_error};
+use etcd_base::util::stderr;
+use etcd_cluster::consensus::{Consensus, ConsensusError, Exclusion};
 use etcd_log::LogError;
+use etcd_machine::join::JoinRefused;
+use etcd_storage::directory::data_dir::{DataDir, DataDirError};
+use etcd_storage::directory::marker;
+use etcd_storage::directory::recovery::RecoveryError;
+use etcd_storage::directory::release::Release;
 
 use super::plan::PlanError;
-use crate::base::health::remedy::START_EMPTY;
-use crate::base::tls::{CertError, TlsFileError};
-use crate::base::util::error_chain::{ErrorChain, print_error};
-use crate::base::util::stderr;
-use crate::cluster::consensus::{Consensus, ConsensusError, Exclusion};
-use crate::machine::join::JoinRefused;
-use crate::storage::directory::data_dir::{DataDir, DataDirError};
-use crate::storage::directory::marker;
-use crate::storage::directory::recovery::RecoveryError;
-use crate::storage::directory::release::Release;
 
 /// Why a machine cannot start, or has stopped.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum ServeError {
     /// The name is not a valid part of a key.
     #[error("invalid machine name {0:?}: it must be one part of a key")]
@@ -194,7 +193,7 @@ pub(super) fn failed_start(data_dir: &DataDir, error: ConsensusError) -> ServeEr
 /// Ends the process after a failed write to the log. The content of the disk is then unknown, so
 /// nothing more may be acknowledged.
 #[expect(clippy::exit, reason = "a log that cannot be written leaves nothing to unwind for")]
-pub(crate) fn end_process(error: &LogError) {
+pub fn end_process(error: &LogError) {
     tracing::error!("cannot write the log, stopping this machine");
     print_error(error);
     stderr::flush();

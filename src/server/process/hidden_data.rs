@@ -6,10 +6,11 @@
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use etcd_storage::directory::data_dir::DataDirError;
+use etcd_storage::directory::marker;
+use etcd_storage::directory::other_etcd::OtherEtcd;
+
 use super::options::Options;
-use crate::storage::directory::data_dir::DataDirError;
-use crate::storage::directory::marker;
-use crate::storage::directory::other_etcd::OtherEtcd;
 
 /// Refuses a new cluster where the operator most likely means data that exists.
 pub(super) fn check_hides_no_data(options: &Options) -> Result<(), DataDirError> {

@@ -3,20 +3,20 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use etcd_base::memory::Memory;
+use etcd_base::tls::ReloadableTls;
+use etcd_base::util::error_chain::ErrorChain;
 use etcd_log::Machine;
+use etcd_storage::directory::data_dir::Identity;
 use tokio::net::{TcpListener, TcpSocket};
 
 use super::error::{ServeError, system};
 use super::options::{ListenAddresses, Options};
 use super::security::Security;
 use super::socket_file::SocketFile;
-use crate::base::memory::Memory;
-use crate::base::tls::ReloadableTls;
-use crate::base::util::error_chain::ErrorChain;
-use crate::server::api::{
+use crate::api::{
     ClientListener, ClientPort, ETCD_PORT, ListenAddress, PeerPort, PortRole, SameOrigin,
 };
-use crate::storage::directory::data_dir::Identity;
 
 /// The length of the accept queue, up to the limit of the system. A connection that does not fit is
 /// retried after a second, and the usual 128 are too few for many simultaneous clients.
@@ -27,7 +27,7 @@ pub(super) struct Ports {
     /// At least one. Ports come before Unix sockets.
     pub(super) clients: Vec<ClientListener>,
     /// At least one.
-    pub(crate) peers: Vec<TcpListener>,
+    pub peers: Vec<TcpListener>,
     /// For metrics and health only.
     pub(super) monitoring: Vec<ClientListener>,
     /// For the web page only.
@@ -137,7 +137,7 @@ pub(super) fn client_port(tls: Option<ReloadableTls>, options: &Options) -> Clie
 /// The ports of a machine, with their configuration and advertised addresses.
 pub(super) struct Listeners {
     pub(super) ports: Ports,
-    pub(crate) addresses: Addresses,
+    pub addresses: Addresses,
     /// The configuration of the client port.
     pub(super) client_port: ClientPort,
     /// The configuration of the peer port.
@@ -210,9 +210,9 @@ impl Listeners {
 #[derive(Clone, Debug)]
 pub(crate) struct Addresses {
     /// The URL for the other machines.
-    pub(crate) peers: Arc<str>,
+    pub peers: Arc<str>,
     /// The URL for clients.
-    pub(crate) clients: Arc<str>,
+    pub clients: Arc<str>,
 }
 
 /// Returns the description of a machine that is stored in the log.

@@ -3,7 +3,12 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use etcd_base::metrics::Metrics;
+use etcd_base::util::IS_DEV_BUILD;
+use etcd_cluster::peers::{Connect, PROTOCOL_VERSION};
 use etcd_log::{Machine, Recovered, Wal};
+use etcd_storage::directory::data_dir::{DataDir, DataDirError, Identity};
+use etcd_storage::directory::marker;
 use tokio::task::block_in_place;
 
 use super::bootstrap::{bootstrap, follow_restore, name_restored};
@@ -16,11 +21,7 @@ use super::plan::StartPlan;
 use super::prepare::{Preparation, StartTools};
 use super::recovery::open_log;
 use super::security::{self, Security, client_tls};
-use crate::base::metrics::Metrics;
-use crate::cluster::peers::{Connect, PROTOCOL_VERSION};
-use crate::server::api::{Stage, Startup};
-use crate::storage::directory::data_dir::{DataDir, DataDirError, Identity};
-use crate::storage::directory::marker;
+use crate::api::{Stage, Startup};
 
 /// The local parts of a machine, before it contacts the others.
 pub(super) struct LocalParts {
@@ -150,7 +151,7 @@ fn announce(identity: &Identity, machine: &Machine, data_dir: &DataDir) {
     let path = data_dir.path().canonicalize().unwrap_or_else(|_| data_dir.path().to_owned());
     tracing::info!("data: {}", path.display());
     tracing::info!("using peer protocol {PROTOCOL_VERSION}");
-    if cfg!(dev_build) {
+    if IS_DEV_BUILD {
         tracing::info!(
             "this build is unoptimised, and several times slower; for real use, build with cargo build --release"
         );

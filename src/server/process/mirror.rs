@@ -5,22 +5,22 @@
 
 use std::path::Path;
 
+use etcd_base::tls::{PeerCheck, authorities_of};
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_base::util::printable::Printable;
 use etcd_log::{LogReader, Payload, RaftIndex};
+use etcd_machine::mirror::MirrorOptions;
+use etcd_machine::operations::Node;
 use etcd_projections::{KeyTree, State};
+use etcd_storage::checkpoint::CheckpointStore;
+use etcd_storage::directory::data_dir::{DataDir, DataDirError, Identity};
+use etcd_storage::directory::other_etcd::OtherEtcd;
+use etcd_storage::directory::recovery::RecoveryError;
 
 use super::earlier_cluster::stored_members;
 use super::error::ServeError;
 use super::options::Options;
 use super::plan::PlanError;
-use crate::base::tls::{PeerCheck, authorities_of};
-use crate::base::util::error_chain::ErrorChain;
-use crate::base::util::printable::Printable;
-use crate::machine::mirror::MirrorOptions;
-use crate::machine::operations::Node;
-use crate::storage::checkpoint::CheckpointStore;
-use crate::storage::directory::data_dir::{DataDir, DataDirError, Identity};
-use crate::storage::directory::other_etcd::OtherEtcd;
-use crate::storage::directory::recovery::RecoveryError;
 
 /// Refuses the directory of an etcd, which may be running. Call this before locking it, which changes it.
 pub(super) fn refuse_directory_of_etcd(options: &Options) -> Result<(), PlanError> {
@@ -69,7 +69,7 @@ pub(super) fn protect_peer_port(dir: &DataDir, options: &mut Options) -> Result<
 
 /// Returns whether a directory has a stopped machine that cannot become a mirror. One that cannot be read counts,
 /// so that its start reports that.
-pub(crate) fn is_ordinary_store(path: &Path) -> bool {
+pub fn is_ordinary_store(path: &Path) -> bool {
     match DataDir::open_read_only(path) {
         Ok(dir) => !dir.is_of_mirror() && has_other_data(&dir).unwrap_or(true),
         Err(DataDirError::InUse(_)) => false,

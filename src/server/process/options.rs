@@ -5,22 +5,22 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_base::tls::{ClientProtocols, ClusterSecret, CommonName, PeerCheck, TlsFiles};
+use etcd_base::util::task;
+use etcd_cluster::authentication::{JoinToken, LoginSettings};
+use etcd_cluster::consensus::Timing;
 use etcd_log::{LogFormat, MemberRole, Retain};
+use etcd_machine::mirror::MirrorOptions;
+use etcd_machine::operations::{AutoCompaction, JoinPolicy, MetricsPolicy, Node};
+use etcd_storage::backup::{Continuous, Recipient};
+use etcd_storage::checkpoint::CheckpointDistance;
+use etcd_storage::directory::data_dir::{DataDir, Identity};
+use etcd_storage::directory::disk_space::Reserve;
+use etcd_storage::directory::release::Release;
+use etcd_storage::directory::restored_file::RestoreOrigin;
 
 use super::error::ServeError;
-use crate::base::tls::{ClientProtocols, ClusterSecret, CommonName, PeerCheck, TlsFiles};
-use crate::base::util::task;
-use crate::cluster::authentication::{JoinToken, LoginSettings};
-use crate::cluster::consensus::Timing;
-use crate::machine::mirror::MirrorOptions;
-use crate::machine::operations::{AutoCompaction, JoinPolicy, MetricsPolicy, Node};
-use crate::server::api::{Limits, ListenAddress, Origin, PortRole, RequestIdUse, RequestLimits};
-use crate::storage::backup::{Continuous, Recipient};
-use crate::storage::checkpoint::CheckpointDistance;
-use crate::storage::directory::data_dir::{DataDir, Identity};
-use crate::storage::directory::disk_space::Reserve;
-use crate::storage::directory::release::Release;
-use crate::storage::directory::restored_file::RestoreOrigin;
+use crate::api::{Limits, ListenAddress, Origin, PortRole, RequestIdUse, RequestLimits};
 
 /// The addresses at which a machine listens. Port 0 stands for any free one.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -239,12 +239,12 @@ pub struct Options {
 
 impl Options {
     /// Returns where other machines reach this one: `host:port`.
-    pub(crate) fn peer_address(&self) -> String {
+    pub fn peer_address(&self) -> String {
         self.advertise_peer.clone().unwrap_or_else(|| self.listen.peers[0].to_string())
     }
 
     /// Returns whether the settings list other members than this machine.
-    pub(crate) fn lists_others(&self) -> bool {
+    pub fn lists_others(&self) -> bool {
         self.join.len() > usize::from(self.may_found)
     }
 

@@ -18,22 +18,22 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_base::tls::issuing::IssuedCertificate;
+use etcd_base::tls::{
+    Authorities, ClientTls, ClusterSecret, PeerCheck, Purpose, ReloadableTls,
+    SelfIssuedCertificates, authorities_of, fingerprint, only_certificate,
+};
+use etcd_cluster::authentication::JoinToken;
+use etcd_cluster::peers::{CallError, PeerRefusal, Peers, Request, Response, Secret, Sockets};
 use etcd_log::{ClusterId, NodeId};
+use etcd_machine::join::{JoinRefused, ask_until_response};
+use etcd_machine::operations::PeerAutoTls;
+use etcd_storage::directory::data_dir::DataDir;
 use rustls::pki_types::CertificateDer;
 
 use super::auto_tls::host_of;
 use super::error::ServeError;
 use super::options::{Options, TlsOptions};
-use crate::base::tls::issuing::IssuedCertificate;
-use crate::base::tls::{
-    Authorities, ClientTls, ClusterSecret, PeerCheck, Purpose, ReloadableTls,
-    SelfIssuedCertificates, authorities_of, fingerprint, only_certificate,
-};
-use crate::cluster::authentication::JoinToken;
-use crate::cluster::peers::{CallError, PeerRefusal, Peers, Request, Response, Secret, Sockets};
-use crate::machine::join::{JoinRefused, ask_until_response};
-use crate::machine::operations::PeerAutoTls;
-use crate::storage::directory::data_dir::DataDir;
 
 /// How long a response may take, including a request to another machine.
 const TIMEOUT: Duration = Duration::from_secs(5);

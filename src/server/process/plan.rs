@@ -13,17 +13,18 @@
 use std::error::Error;
 use std::path::{Path, PathBuf};
 
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_storage::directory::data_dir::{DataDirError, check_other_etcd, identity_of};
+use etcd_storage::directory::marker::was_forced;
+use etcd_storage::directory::restored_file::RestoredFile;
+use etcd_storage::etcd_files::member::{EtcdMember, RestoredMember, UnusableMember};
+
 use super::error::ServeError;
 use super::options::Options;
-use crate::base::util::error_chain::ErrorChain;
-use crate::storage::directory::data_dir::{DataDirError, check_other_etcd, identity_of};
-use crate::storage::directory::marker::was_forced;
-use crate::storage::directory::restored_file::RestoredFile;
-use crate::storage::etcd_files::member::{EtcdMember, RestoredMember, UnusableMember};
 
 /// What a start does with its data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum StartPlan {
+pub(crate) enum StartPlan {
     /// Create or join a cluster, as a new machine.
     New,
     /// Continue with the machine that is there.
@@ -37,7 +38,6 @@ pub enum StartPlan {
 /// Why a start cannot adopt a member of etcd, force a new cluster, or run a mirror. The data is unchanged, or the
 /// start can be repeated.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum PlanError {
     /// `member/` is not a fresh restore.
     #[error(
@@ -96,7 +96,7 @@ impl StartPlan {
     /// # Errors
     ///
     /// With the error of the start, if that refuses the directory.
-    pub fn of(options: &Options) -> Result<Self, ServeError> {
+    pub(crate) fn of(options: &Options) -> Result<Self, ServeError> {
         let dir = &options.data_dir;
         if options.start_empty {
             return Ok(Self::New);

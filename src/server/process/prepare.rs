@@ -13,6 +13,13 @@ use std::mem::take;
 use std::path::Path;
 use std::sync::Arc;
 
+use etcd_base::util::blocking::blocking;
+use etcd_base::util::printable::Printable;
+use etcd_cluster::peers::Connect;
+use etcd_storage::directory::adoption::Adoption;
+use etcd_storage::directory::data_dir::{DataDir, DataDirError, Identity, identity_of};
+use etcd_storage::directory::restored_file::RestoredFile;
+use etcd_storage::etcd_files::member::RestoredMember;
 use tokio::task::block_in_place;
 
 use super::bootstrap::{follow_restore, name_restored};
@@ -21,14 +28,7 @@ use super::error::ServeError;
 use super::listen::Listeners;
 use super::options::Options;
 use super::plan::{PlanError, StartPlan, forces_new_cluster};
-use crate::base::util::blocking::blocking;
-use crate::base::util::printable::Printable;
-use crate::cluster::peers::Connect;
-use crate::server::api::{NewMachine, PeerPort};
-use crate::storage::directory::adoption::Adoption;
-use crate::storage::directory::data_dir::{DataDir, DataDirError, Identity, identity_of};
-use crate::storage::directory::restored_file::RestoredFile;
-use crate::storage::etcd_files::member::RestoredMember;
+use crate::api::{NewMachine, PeerPort};
 
 /// The result of a tool.
 pub type ToolResult = Result<(), Box<dyn Error + Send + Sync>>;
@@ -46,7 +46,7 @@ pub struct StartTools {
 pub(super) struct Preparation<'a> {
     pub(super) data_dir: &'a DataDir,
     pub(super) listeners: &'a Listeners,
-    pub(crate) network: &'a Arc<dyn Connect>,
+    pub network: &'a Arc<dyn Connect>,
     pub(super) tools: StartTools,
 }
 

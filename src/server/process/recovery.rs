@@ -5,17 +5,17 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytesize::ByteSize;
+use etcd_base::metrics::Metrics;
+use etcd_base::retention_types::retain_text;
+use etcd_base::util::error_chain::ErrorChain;
 use etcd_log::{Index, LogError, Notice, Recovered, Retain, Wal, WalOptions};
+use etcd_machine::join::warn_of_missing_list;
+use etcd_machine::operations::Node;
+use etcd_machine::upkeep::free_without_log;
+use etcd_storage::directory::data_dir::{DataDir, Identity};
 
 use super::error::{ServeError, end_process};
 use super::options::Options;
-use crate::base::metrics::Metrics;
-use crate::base::retention_types::retain_text;
-use crate::base::util::error_chain::ErrorChain;
-use crate::machine::join::warn_of_missing_list;
-use crate::machine::operations::Node;
-use crate::machine::upkeep::free_without_log;
-use crate::storage::directory::data_dir::{DataDir, Identity};
 
 /// Opens the log, and logs truncated or unreadable parts.
 pub(crate) fn open_log(
@@ -83,12 +83,12 @@ fn retention(retain: Retain) -> String {
 
 /// What was recovered at the start, to be logged when the machine is ready.
 pub(crate) struct Recovery {
-    pub(crate) recovered: Recovered,
+    pub recovered: Recovered,
     /// The last command in the checkpoint.
-    pub(crate) from: Index,
-    pub(crate) started: Instant,
+    pub from: Index,
+    pub started: Instant,
     /// Whether the machine has joined a cluster that another one created.
-    pub(crate) joined: bool,
+    pub joined: bool,
     /// Whether the machine was started with `-C`.
     pub(crate) has_list: bool,
 }

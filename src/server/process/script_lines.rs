@@ -4,8 +4,9 @@
 //! a connection means that the member stays. After any other, the script deletes the data and adds the member again,
 //! so of those only the one about a removal is logged: another cluster at the same addresses needs an operator.
 
+use etcd_machine::operations::Node;
+
 use super::error::ServeError;
-use crate::machine::operations::Node;
 
 /// Logs that a machine serves. A leader has confirmed by then that it is a member.
 pub(super) fn log_ready(node: &Node) {

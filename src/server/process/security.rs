@@ -2,21 +2,22 @@
 
 use std::time::Duration;
 
+use etcd_base::metrics::Metrics;
+use etcd_base::tls::{
+    FlagNames, PeerCheck, PortKind, Purpose, ReloadableTls, TlsFileError, TlsFiles,
+};
+use etcd_base::util::blocking::blocking;
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_base::util::task;
+use etcd_cluster::peers::Sockets;
+use etcd_machine::operations::{Node, PeerAutoTls};
+use etcd_storage::directory::data_dir::DataDir;
+
 use super::auto_tls::{AutoTls, check_interval, host_of, keep_renewing};
 use super::error::ServeError;
 use super::options::Options;
 use super::peer_auto_tls;
-use crate::base::metrics::Metrics;
-use crate::base::tls::{
-    FlagNames, PeerCheck, PortKind, Purpose, ReloadableTls, TlsFileError, TlsFiles,
-};
-use crate::base::util::blocking::blocking;
-use crate::base::util::error_chain::ErrorChain;
-use crate::base::util::task;
-use crate::cluster::peers::Sockets;
-use crate::machine::operations::{Node, PeerAutoTls};
-use crate::server::api::PeerPort;
-use crate::storage::directory::data_dir::DataDir;
+use crate::api::PeerPort;
 
 /// The TLS configuration of the ports.
 #[derive(Clone, Debug)]
@@ -139,14 +140,14 @@ impl Security {
 }
 
 /// Reads the TLS files of the client port, if they are given.
-pub(crate) fn client_tls(options: &Options) -> Result<Option<ReloadableTls>, TlsFileError> {
+pub fn client_tls(options: &Options) -> Result<Option<ReloadableTls>, TlsFileError> {
     let files = options.tls.clients.clone();
     let purpose = Purpose::Clients(options.tls.protocols.clone());
     files.map(|files| ReloadableTls::open(files, purpose)).transpose()
 }
 
 /// Reads the TLS files of the peer port.
-pub(crate) fn peer_tls(options: &Options, files: TlsFiles) -> Result<ReloadableTls, TlsFileError> {
+pub fn peer_tls(options: &Options, files: TlsFiles) -> Result<ReloadableTls, TlsFileError> {
     let check = &options.tls.peer_check;
     let purpose = Purpose::Peers { check: check.clone(), allow_joining: false };
     ReloadableTls::open(files, purpose).inspect(|_| log_relaxed_check(check))

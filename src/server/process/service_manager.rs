@@ -10,12 +10,12 @@
 
 use std::time::Duration;
 
+use etcd_cluster::authentication::Principal;
+use etcd_machine::operations::Unavailable;
 use sd_notify::NotifyState;
 use tokio::time::Instant;
 
-use crate::cluster::authentication::Principal;
-use crate::machine::operations::Unavailable;
-use crate::server::api::{Stage, Startup};
+use crate::api::{Stage, Startup};
 
 /// The time after which a machine counts as started, even if it does not serve yet.
 const MAX_START_TIME: Duration = Duration::from_mins(1);
@@ -92,8 +92,9 @@ fn send(state: NotifyState<'_>) {
 mod tests {
     use std::sync::{Arc, Mutex};
 
+    use etcd_base::util::timeout;
+
     use super::*;
-    use crate::base::util::timeout;
 
     /// Runs in paused time.
     #[tokio::test(start_paused = true)]

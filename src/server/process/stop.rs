@@ -12,14 +12,14 @@
 
 use std::time::Duration;
 
+use etcd_base::util::pauses::running_timeout;
+use etcd_cluster::consensus::Consensus;
+use etcd_machine::operations::Node;
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::Instant;
 
-use crate::base::util::pauses::running_timeout;
-use crate::cluster::consensus::Consensus;
-use crate::machine::operations::Node;
-use crate::server::api::Startup;
+use crate::api::Startup;
 
 /// How long a leader may take to hand over.
 const HANDOVER_TIMEOUT: Duration = Duration::from_millis(1500);
@@ -36,7 +36,7 @@ const CONSENSUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// The tasks that serve the ports of a machine.
 pub(super) struct OpenPorts {
     pub(super) clients: JoinSet<()>,
-    pub(crate) peers: JoinHandle<()>,
+    pub peers: JoinHandle<()>,
     pub(super) close_peers: watch::Sender<bool>,
 }
 

@@ -12,10 +12,10 @@ use std::{fmt, iter};
 
 use age::secrecy::ExposeSecret as _;
 use age::{Decryptor, Encryptor, pq, x25519};
+use etcd_base::util::files::if_found;
 use etcd_log::{DurableFile, IoError, write_durably};
 
 use super::BackupError;
-use crate::base::util::files::if_found;
 
 /// How an encrypted file begins.
 const MAGIC: [u8; 14] = *b"age-encryption";
@@ -41,12 +41,12 @@ impl Recipient {
     }
 
     /// Returns the file with the recipient of a stopped machine, if it had one.
-    pub(crate) fn file_in(data_dir: &Path) -> Option<PathBuf> {
+    pub fn file_in(data_dir: &Path) -> Option<PathBuf> {
         Some(data_dir.join(OF_MACHINE)).filter(|path| path.exists())
     }
 
     /// Writes or removes that file.
-    pub(crate) fn record(recipient: Option<&Self>, data_dir: &Path) -> Result<(), IoError> {
+    pub fn record(recipient: Option<&Self>, data_dir: &Path) -> Result<(), IoError> {
         let path = data_dir.join(OF_MACHINE);
         match recipient {
             Some(recipient) => write_durably(&path, |mut file| writeln!(file, "{recipient}")),

@@ -7,12 +7,11 @@ use etcd_log::{Index, IoError, LogError, RaftIndex};
 use rustix::io::Errno;
 
 use super::store::BackupUrl;
-use crate::storage::checkpoint::CheckpointError;
-use crate::storage::erasure_pass::EraseError;
+use crate::checkpoint::CheckpointError;
+use crate::erasure_pass::EraseError;
 
 /// The reason why a backup fails.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum BackupError {
     /// The log cannot be read, or has dropped the next entries.
     #[error(transparent)]
@@ -130,7 +129,7 @@ pub enum BackupError {
 
 impl BackupError {
     /// Returns whether the error is a missing file.
-    pub fn is_missing(&self) -> bool {
+    pub(crate) fn is_missing(&self) -> bool {
         match self {
             Self::Io(error) => error.source.kind() == io::ErrorKind::NotFound,
             #[cfg(feature = "s3")]
@@ -177,7 +176,7 @@ impl BackupError {
     }
 
     /// Returns whether a file of the backup is at fault, so that others may still be of use.
-    pub(crate) fn is_fault_of_file(&self) -> bool {
+    pub fn is_fault_of_file(&self) -> bool {
         self.is_damage() || matches!(self, Self::Unreadable { .. })
     }
 }

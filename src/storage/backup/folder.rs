@@ -5,13 +5,13 @@ use std::io::{self, Read as _};
 use std::os::unix::fs::{MetadataExt as _, fchown};
 use std::path::{Path, PathBuf};
 
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_base::util::files::if_found;
 use etcd_log::{DurableFile, IoError, create_dir_durably, sync_dir};
 
 use super::BackupError;
 use super::store::{BackupStore, PIECE_BYTES, Sink, StoredFile, read_pieces};
-use crate::base::util::error_chain::ErrorChain;
-use crate::base::util::files::if_found;
-use crate::storage::directory::file_system::measure_file_system;
+use crate::directory::file_system::measure_file_system;
 
 /// How many times a directory is listed until two lists in a row agree.
 const MAX_LISTS: usize = 1000;

@@ -6,32 +6,32 @@ use etcd_log::{Index, RaftIndex};
 
 use super::layout::commands_of;
 use super::store::StoredFile;
-use crate::storage::checkpoint::parse_name;
+use crate::checkpoint::parse_name;
 
 /// A sealed file of a series.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Part {
-    pub(crate) file: StoredFile,
+pub struct Part {
+    pub file: StoredFile,
     /// The last command before it. An erasure may have cut off more.
-    pub(crate) before: Index,
-    pub(crate) last: Index,
+    pub before: Index,
+    pub last: Index,
 }
 
 /// A checkpoint of a series.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Base {
-    pub(crate) file: StoredFile,
+pub struct Base {
+    pub file: StoredFile,
     /// Its last command.
-    pub(crate) index: Index,
+    pub index: Index,
     /// The first entry after it.
-    pub(crate) next: RaftIndex,
+    pub next: RaftIndex,
 }
 
 /// The files of a series, oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Listing {
-    pub(crate) parts: Vec<Part>,
-    pub(crate) bases: Vec<Base>,
+pub struct Listing {
+    pub parts: Vec<Part>,
+    pub bases: Vec<Base>,
     /// The last command of the base at which retention has let it begin; 0 if it was never shortened.
     pub(super) start: Index,
     /// Files whose deletion was interrupted or refused: they precede the start, or a longer part replaces them.
@@ -40,12 +40,12 @@ pub(crate) struct Listing {
 
 /// Parts without a gap, and the bases among them. A base that touches no part is a run of its own.
 #[derive(Clone, Debug)]
-pub(crate) struct Run {
-    pub(crate) parts: Vec<Part>,
-    pub(crate) bases: Vec<Base>,
+pub struct Run {
+    pub parts: Vec<Part>,
+    pub bases: Vec<Base>,
     /// The last command before it.
-    pub(crate) before: Index,
-    pub(crate) last: Index,
+    pub before: Index,
+    pub last: Index,
 }
 
 impl Listing {
@@ -80,37 +80,37 @@ impl Listing {
     }
 
     /// Returns all parts and bases.
-    pub(crate) fn files(&self) -> impl Iterator<Item = &StoredFile> {
+    pub fn files(&self) -> impl Iterator<Item = &StoredFile> {
         self.parts.iter().map(|part| &part.file).chain(self.bases.iter().map(|base| &base.file))
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.files().next().is_none()
     }
 
-    pub(crate) fn bytes(&self) -> u64 {
+    pub fn bytes(&self) -> u64 {
         self.files().map(|file| file.bytes).sum()
     }
 
     /// Returns the last command in any file.
-    pub(crate) fn last(&self) -> Index {
+    pub fn last(&self) -> Index {
         let of_base = self.bases.last().map(|base| base.index);
         self.parts.last().map(|part| part.last).max(of_base).unwrap_or_default()
     }
 
     /// Returns whether the newest parts are missing. Only the first base is stored before a later command.
-    pub(crate) fn lacks_end(&self, expected_reach: Option<Index>) -> bool {
+    pub fn lacks_end(&self, expected_reach: Option<Index>) -> bool {
         let first_base = expected_reach.or(self.reach());
         self.parts.last().map(|part| part.last).or(first_base).is_some_and(|it| it < self.last())
     }
 
     /// Returns the command after which it has its oldest state.
-    pub(crate) fn reach(&self) -> Option<Index> {
+    pub fn reach(&self) -> Option<Index> {
         self.runs().iter().find_map(Run::reach)
     }
 
     /// Returns the part with a command.
-    pub(crate) fn part_of(&self, command: Index) -> Option<&Part> {
+    pub fn part_of(&self, command: Index) -> Option<&Part> {
         let at = self.parts.partition_point(|part| part.last < command);
         self.parts.get(at).filter(|part| part.before < command)
     }
@@ -124,7 +124,7 @@ impl Listing {
     }
 
     /// Returns the runs, oldest first. An intact series has one.
-    pub(crate) fn runs(&self) -> Vec<Run> {
+    pub fn runs(&self) -> Vec<Run> {
         let mut runs = Vec::new();
         for parts in self.parts.chunk_by(|part, next| next.before <= part.last) {
             let before = parts[0].before;
@@ -151,24 +151,24 @@ impl Run {
     }
 
     /// Returns where a replay can start, oldest first. `None` is the empty state.
-    pub(crate) fn starts(&self) -> impl DoubleEndedIterator<Item = Option<&Base>> {
+    pub fn starts(&self) -> impl DoubleEndedIterator<Item = Option<&Base>> {
         let beginning = (self.before == Index(0)).then_some(None);
         beginning.into_iter().chain(self.bases.iter().map(Some))
     }
 
     /// Returns the command after which it has every state; `None` if no replay can start.
-    pub(crate) fn reach(&self) -> Option<Index> {
+    pub fn reach(&self) -> Option<Index> {
         let oldest = self.starts().next()?;
         Some(oldest.map_or(Index(0), |base| base.index))
     }
 
     /// Returns the parts with commands after one.
-    pub(crate) fn parts_after(&self, command: Index) -> &[Part] {
+    pub fn parts_after(&self, command: Index) -> &[Part] {
         &self.parts[self.parts.partition_point(|part| part.last <= command)..]
     }
 
     /// Returns about how many bytes the log between two commands has.
-    pub(crate) fn log_bytes(&self, after: Index, upto: Index) -> u64 {
+    pub fn log_bytes(&self, after: Index, upto: Index) -> u64 {
         let share = |part: &Part| {
             let commands = part.last.min(upto).0.saturating_sub(part.before.max(after).0);
             let all = part.last.0.saturating_sub(part.before.0).max(1);
@@ -194,10 +194,10 @@ impl Run {
     }
 }
 
-#[cfg(test)]
+#[cfg(any(test, feature = "test-kits"))]
 impl Listing {
     /// Parses parts like `1-5`, with 10 bytes for each command, and bases like `@5`, with 100 bytes.
-    pub(crate) fn parse(text: &str, start: u64) -> Self {
+    pub fn parse(text: &str, start: u64) -> Self {
         let file = |word: &str| {
             let written = std::time::UNIX_EPOCH;
             if let Some(index) = word.strip_prefix('@') {
@@ -205,7 +205,7 @@ impl Listing {
                 return StoredFile { name, bytes: 100, written };
             }
             let name = format!("{word}.sealed");
-            let (first, last) = commands_of(&name).unwrap();
+            let (first, last) = commands_of(&name).expect("a part is like 1-5");
             StoredFile { name, bytes: 10 * (last.0 + 1 - first.0), written }
         };
         Self::of(text.split(' ').map(file).collect(), Index(start))

@@ -130,7 +130,7 @@ impl StoredSeries {
     }
 
     /// Returns the command after which it should have every state, if that is recorded.
-    pub(crate) fn expected_reach(&self) -> Result<Option<Index>, BackupError> {
+    pub fn expected_reach(&self) -> Result<Option<Index>, BackupError> {
         let Some(reach) = self.read_index(REACH)? else { return Ok(None) };
         Ok(Some(reach.max(self.start()?)))
     }
@@ -139,7 +139,7 @@ impl StoredSeries {
         self.write_text(REACH, &reach.0.to_string())
     }
 
-    pub(crate) fn erased(&self) -> Result<Index, BackupError> {
+    pub fn erased(&self) -> Result<Index, BackupError> {
         let Some(erased) = self.read_index(ERASED)? else { return Ok(Index(0)) };
         Ok(self.done()?.map_or(erased, |done| erased.min(done.newest)))
     }
@@ -184,7 +184,7 @@ impl StoredSeries {
     }
 
     /// Fails while the destination keeps versions from before the end of an erasure.
-    pub(crate) fn check_old_versions(&self) -> Result<(), BackupError> {
+    pub fn check_old_versions(&self) -> Result<(), BackupError> {
         match self.old_versions()?.first() {
             Some(oldest) => Err(BackupError::OldVersions(self.location.clone(), oldest.after)),
             None => Ok(()),

@@ -4,13 +4,13 @@ use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
 
+use etcd_base::util::error_chain::ErrorChain;
 use etcd_log::{CopiedFile, CopyWriter, Entry, Index, IoError, LogError, RaftIndex};
 use itertools::Itertools as _;
 use tempfile::TempPath;
 
 use super::BackupError;
 use super::record::{Extent, Mark};
-use crate::base::util::error_chain::ErrorChain;
 
 /// The sizes of parts, in bytes.
 #[derive(Clone, Copy, Debug)]
@@ -33,8 +33,8 @@ impl PartSizes {
 
 /// A part in plain text.
 #[derive(Debug)]
-pub(crate) struct LocalPart {
-    pub(crate) file: CopiedFile,
+pub struct LocalPart {
+    pub file: CopiedFile,
     /// Its name in the series.
     pub(super) name: String,
     /// How messages call it.
@@ -44,7 +44,7 @@ pub(crate) struct LocalPart {
 
 /// A part that is being written.
 #[derive(Debug)]
-pub(crate) struct PartWriter {
+pub struct PartWriter {
     file: CopyWriter,
     draft: TempPath,
 }
@@ -56,12 +56,12 @@ impl LocalPart {
         Ok(Self { file, name: name.to_owned(), location, draft })
     }
 
-    pub(crate) fn verify(&self) -> Result<(), BackupError> {
+    pub fn verify(&self) -> Result<(), BackupError> {
         self.file.verify().map_err(|error| at_location(error, &self.location))
     }
 
     /// Returns the entries from one on, and ends after an error.
-    pub(crate) fn into_entries(
+    pub fn into_entries(
         self,
         mut next: RaftIndex,
     ) -> impl Iterator<Item = Result<Arc<Entry>, BackupError>> {
@@ -103,29 +103,29 @@ impl LocalPart {
     }
 
     /// Syncs the file, and moves it to a directory on the same volume.
-    pub(crate) fn keep_in(self, dir: &Path) -> Result<(), IoError> {
+    pub fn keep_in(self, dir: &Path) -> Result<(), IoError> {
         keep(self.draft, &dir.join(self.name))
     }
 }
 
 impl PartWriter {
     /// Begins a part whose entries follow the command `before`. A directory has room for one.
-    pub(crate) fn create(dir: &Path, before: Index) -> Result<Self, BackupError> {
+    pub fn create(dir: &Path, before: Index) -> Result<Self, BackupError> {
         let file = CopyWriter::create(dir, before)?;
         let draft = TempPath::try_from_path(file.path()).map_err(IoError::at("find", dir))?;
         Ok(Self { file, draft })
     }
 
-    pub(crate) fn push(&mut self, entry: &Entry) -> Result<(), BackupError> {
+    pub fn push(&mut self, entry: &Entry) -> Result<(), BackupError> {
         Ok(self.file.push(entry)?)
     }
 
     /// Returns the last command so far.
-    pub(crate) fn last(&self) -> Index {
+    pub fn last(&self) -> Index {
         self.file.last()
     }
 
-    pub(crate) fn finish(self) -> Result<LocalPart, BackupError> {
+    pub fn finish(self) -> Result<LocalPart, BackupError> {
         let file = self.file.finish()?;
         let location = self.draft.display().to_string();
         Ok(LocalPart { name: file.name(), file, location, draft: self.draft })

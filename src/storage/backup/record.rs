@@ -71,9 +71,9 @@ pub(super) struct Extent {
 /// The id of its entry is not enough: a machine whose directory was put back uses the same terms again. But it
 /// does not log the same nanosecond again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Mark {
-    pub(crate) id: LogId,
-    pub(crate) time: LogTime,
+pub struct Mark {
+    pub id: LogId,
+    pub time: LogTime,
 }
 
 impl Mark {
@@ -100,16 +100,12 @@ impl StoredSeries {
     }
 
     /// Returns the logged time of a base, if it is recorded.
-    pub(crate) fn time_of(&self, base: &Base) -> Result<Option<LogTime>, BackupError> {
+    pub fn time_of(&self, base: &Base) -> Result<Option<LogTime>, BackupError> {
         Ok(self.record(&base.file.name)?.time)
     }
 
     /// Returns the mark of a command, if a listed part has it and can be read, or its record tells it.
-    pub(crate) fn mark_of(
-        &self,
-        listing: &Listing,
-        command: Index,
-    ) -> Result<Option<Mark>, BackupError> {
+    pub fn mark_of(&self, listing: &Listing, command: Index) -> Result<Option<Mark>, BackupError> {
         let Some(part) = listing.part_of(command) else { return Ok(None) };
         match self.fetch_part_or_successor(part).and_then(|part| part.mark_of(command)) {
             Err(error)

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use etcd_base::util::error_chain::ErrorChain;
 use etcd_log::{Index, IoError, LogTime};
 use tempfile::{NamedTempFile, TempPath};
 
@@ -18,9 +19,8 @@ use super::mount::Mount;
 use super::part::{LocalPart, keep};
 use super::record::{Record, hash_of, hash_of_file};
 use super::store::{BackupStore, BackupUrl, Sink, StoredFile};
-use crate::base::util::error_chain::ErrorChain;
-use crate::storage::checkpoint::{CheckpointError, check_hash};
-use crate::storage::directory::disk_space::DiskSpace;
+use crate::checkpoint::{CheckpointError, check_hash};
+use crate::directory::disk_space::DiskSpace;
 
 /// The number of refused deletions after which no more are tried.
 const MAX_REFUSALS: usize = 8;
@@ -30,24 +30,24 @@ pub(crate) type OnProgress = Arc<dyn Fn(&'static str, u64, u64) + Send + Sync>;
 
 /// A series, and all that it takes to work on it. Its methods block.
 #[derive(Clone)]
-pub(crate) struct StoredSeries {
-    pub(crate) destination: Arc<dyn BackupStore>,
+pub struct StoredSeries {
+    pub destination: Arc<dyn BackupStore>,
     /// Where the destination has to be mounted for a write.
     pub(super) mount: Option<Mount>,
     /// Its directory at the destination.
-    pub(crate) folder: String,
+    pub folder: String,
     /// The URL of that directory.
-    pub(crate) location: String,
+    pub location: String,
     /// The public key for which it is encrypted.
     pub(super) recipient: Option<Recipient>,
-    pub(crate) identities: Identities,
+    pub identities: Identities,
     /// A local directory for temporary files, which no other thread uses.
-    pub(crate) drafts: PathBuf,
+    pub drafts: PathBuf,
     /// The disk with that directory.
     pub(super) disk: DiskSpace,
     /// The time that each MiB of a file takes at least to read.
     pub(super) time_per_mib: Duration,
-    pub(crate) on_progress: OnProgress,
+    pub on_progress: OnProgress,
 }
 
 /// What becomes of a file that has the name of a new one.
@@ -59,7 +59,7 @@ pub(super) enum Existing {
 
 impl StoredSeries {
     /// Opens a series, which need not exist.
-    pub(crate) fn open(
+    pub fn open(
         destination: Arc<dyn BackupStore>,
         url: &BackupUrl,
         folder: String,
@@ -94,11 +94,11 @@ impl StoredSeries {
     }
 
     /// Returns the URL of a part or a base.
-    pub(crate) fn location_of(&self, name: &str) -> String {
+    pub fn location_of(&self, name: &str) -> String {
         format!("{}/{}", self.location, path_of(name))
     }
 
-    pub(crate) fn list(&self) -> Result<Listing, BackupError> {
+    pub fn list(&self) -> Result<Listing, BackupError> {
         // In this order, the parts reach as far as the bases, although the machine adds both.
         let mut files = self.destination.list(&self.below("checkpoints"))?;
         files.extend(self.destination.list(&self.below("archive"))?);
@@ -154,7 +154,7 @@ impl StoredSeries {
     }
 
     /// Fetches a part, or the one that has replaced it since it was listed.
-    pub(crate) fn fetch_part_or_successor(&self, listed: &Part) -> Result<LocalPart, BackupError> {
+    pub fn fetch_part_or_successor(&self, listed: &Part) -> Result<LocalPart, BackupError> {
         let mut part = listed.clone();
         loop {
             let error = match self.fetch_part(&part.file) {
@@ -169,7 +169,7 @@ impl StoredSeries {
     }
 
     /// Fetches a base, and verifies its hash.
-    pub(crate) fn fetch_base(&self, file: &StoredFile) -> Result<TempPath, BackupError> {
+    pub fn fetch_base(&self, file: &StoredFile) -> Result<TempPath, BackupError> {
         self.require_space(file.bytes, "a copy of a checkpoint")?;
         let draft = self.fetch(file)?;
         let fault = match check_hash(&draft) {
@@ -182,7 +182,7 @@ impl StoredSeries {
     }
 
     /// Fetches a base into a directory on the volume of the drafts.
-    pub(crate) fn keep_base_in(&self, base: &Base, dir: &Path) -> Result<(), BackupError> {
+    pub fn keep_base_in(&self, base: &Base, dir: &Path) -> Result<(), BackupError> {
         Ok(keep(self.fetch_base(&base.file)?, &dir.join(&base.file.name))?)
     }
 

@@ -2,12 +2,12 @@
 
 use std::sync::{Mutex, MutexGuard};
 
+use etcd_base::util::lock::lock;
 use etcd_log::{Index, LogTime};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use super::layout::Series;
-use crate::base::util::lock::lock;
 
 /// How far a continuous backup is with the erasures.
 #[derive(Clone, Debug, Default)]

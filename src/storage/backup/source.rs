@@ -4,6 +4,7 @@ use std::fs;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
+use etcd_base::util::files::if_found;
 use etcd_log::{
     ClusterId, Digest, Index, IoError, LogError, LogReader, LogTime, NodeId, RaftIndex,
 };
@@ -12,9 +13,8 @@ use tempfile::TempPath;
 use super::BackupError;
 use super::part::{LocalPart, PartWriter};
 use super::record::Mark;
-use crate::base::util::files::if_found;
-use crate::storage::checkpoint::{CheckpointError, CheckpointFile, CheckpointStore, leads_into};
-use crate::storage::erasure_pass::Progress;
+use crate::checkpoint::{CheckpointError, CheckpointFile, CheckpointStore, leads_into};
+use crate::erasure_pass::Progress;
 
 /// A machine, running or stopped. Its methods block.
 #[derive(Clone, Debug)]

@@ -15,7 +15,7 @@ use super::part::LocalPart;
 use super::series::StoredSeries;
 
 /// The parts of a run after some state.
-pub(crate) struct Parts {
+pub struct Parts {
     series: StoredSeries,
     unread: VecDeque<Part>,
     /// The last command that was read, and the next entry.
@@ -28,7 +28,7 @@ pub(crate) struct Parts {
 
 impl Parts {
     /// Begins after a state with the command `last`, which the entry `next` follows.
-    pub(crate) fn after(series: &StoredSeries, run: &Run, last: Index, next: RaftIndex) -> Self {
+    pub fn after(series: &StoredSeries, run: &Run, last: Index, next: RaftIndex) -> Self {
         // Releases before 0.8.0 have let parts end with entries without commands.
         let unread = run.parts_after(Index(last.0.saturating_sub(1)));
         Self {
@@ -43,7 +43,7 @@ impl Parts {
     }
 
     /// Begins after a base, or else with the first entry of the log.
-    pub(crate) fn after_start(series: &StoredSeries, run: &Run, start: Option<&Base>) -> Self {
+    pub fn after_start(series: &StoredSeries, run: &Run, start: Option<&Base>) -> Self {
         match start {
             Some(base) => Self::after(series, run, base.index, base.next),
             None => Self::after(series, run, Index(0), RaftIndex(0)),
@@ -51,7 +51,7 @@ impl Parts {
     }
 
     /// Fetches the next part. Returns it with the first of its entries that is new.
-    pub(crate) fn next_part(&mut self) -> Result<Option<(LocalPart, RaftIndex)>, BackupError> {
+    pub fn next_part(&mut self) -> Result<Option<(LocalPart, RaftIndex)>, BackupError> {
         let mut unreadable = None;
         while let Some(part) = self.unread.pop_front() {
             (self.series.on_progress)("the log", self.read_bytes, self.total_bytes);
@@ -86,9 +86,7 @@ impl Parts {
     }
 
     /// Returns all entries, and ends after an error.
-    pub(crate) fn entries(
-        mut self,
-    ) -> impl Iterator<Item = Result<Arc<Entry>, BackupError>> + Send {
+    pub fn entries(mut self) -> impl Iterator<Item = Result<Arc<Entry>, BackupError>> + Send {
         let parts = std::iter::from_fn(move || self.next_part().transpose());
         let entries = parts.flat_map(|fetched| match fetched {
             Ok((part, from)) => Either::Left(part.into_entries(from)),

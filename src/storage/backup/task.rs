@@ -19,7 +19,7 @@ use super::series::StoredSeries;
 use super::shared::{BackupState, Checked, Cleanliness};
 use super::source::BackupSource;
 use super::store::{BackupStore, BackupUrl};
-use crate::storage::directory::release::Release;
+use crate::directory::release::Release;
 
 /// Opens a destination.
 type Open = fn(&BackupUrl) -> Result<Arc<dyn BackupStore>, BackupError>;
@@ -46,9 +46,9 @@ pub struct BackupTask {
     /// The directory for temporary files.
     pub(super) drafts: PathBuf,
     /// The public key for which the files are encrypted, if they are.
-    pub(crate) recipient: Option<Recipient>,
-    pub(crate) continuous: Option<Continuous>,
-    pub(crate) started: Instant,
+    pub recipient: Option<Recipient>,
+    pub continuous: Option<Continuous>,
+    pub started: Instant,
     pub(super) shared: Arc<BackupState>,
     pub(super) sizes: PartSizes,
     pub(super) open: Open,
@@ -118,7 +118,7 @@ impl BackupTask {
     }
 
     /// Makes the continuous backup copy at once.
-    pub(crate) fn wake(&self) {
+    pub fn wake(&self) {
         self.shared.wake.notify_one();
     }
 

@@ -11,7 +11,7 @@ use etcd_log::{LogFormat, LogId, Membership, RaftIndex};
 use etcd_projections::{CheckpointItem, Position, Redaction, RestoreError, SnapshotHeader, State};
 
 use super::pace::Pace;
-use crate::storage::directory::disk_space::DiskSpace;
+use crate::directory::disk_space::DiskSpace;
 
 /// The bytes between two syncs. Syncing a whole checkpoint at once would stall the log's writes.
 const SYNC_BYTES: usize = 2 << 20;
@@ -131,13 +131,13 @@ pub(super) fn read<S>(
 }
 
 /// Returns the last entry and the position of a checkpoint, without verifying it.
-pub(crate) fn read_position(path: &Path) -> Result<(RaftIndex, Position), CheckpointError> {
+pub fn read_position(path: &Path) -> Result<(RaftIndex, Position), CheckpointError> {
     let meta: Meta<SnapshotHeader> = read_meta(path)?;
     Ok((meta.applied.unwrap_or_default().index, meta.summary.position))
 }
 
 /// Returns the id of the last entry of a checkpoint, without verifying it.
-pub(crate) fn read_last_entry(path: &Path) -> Result<Option<LogId>, CheckpointError> {
+pub fn read_last_entry(path: &Path) -> Result<Option<LogId>, CheckpointError> {
     let meta: Meta<SnapshotHeader> = read_meta(path)?;
     Ok(meta.applied)
 }

@@ -9,12 +9,13 @@ mod schedule;
 mod store;
 mod writer;
 
+pub use etcd_log::checkpoint::check_hash;
+pub(crate) use etcd_log::checkpoint::parse_name;
 pub use etcd_log::checkpoint::{CheckpointError, CheckpointFile, FIRST_FORMAT, FORMAT, leads_into};
-pub(crate) use etcd_log::checkpoint::{check_hash, parse_name};
 pub use file::{Checkpoint, Contents};
-pub(crate) use file::{read_last_entry, read_position};
+pub use file::{read_last_entry, read_position};
 pub use schedule::CheckpointDistance;
-pub(crate) use schedule::MAX_REPLAY;
+pub use schedule::MAX_REPLAY;
 pub use store::CheckpointStore;
 pub use writer::CheckpointWriter;
-pub(crate) use writer::max_checkpoint_bytes;
+pub use writer::max_checkpoint_bytes;

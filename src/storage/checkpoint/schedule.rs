@@ -22,7 +22,7 @@
 use etcd_log::{Batch, LogTime, Retain};
 
 /// The largest distance between checkpoints, in commands: about ten seconds of replay.
-pub(crate) const MAX_REPLAY: u64 = 5_000_000;
+pub const MAX_REPLAY: u64 = 5_000_000;
 
 /// A change takes about as long to replay as this much of the footprint takes to write and to read.
 const BYTES_PER_CHANGE: u64 = 256;

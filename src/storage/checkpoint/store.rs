@@ -9,6 +9,9 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_base::util::files::{if_found, paths_in};
+use etcd_base::util::lock::lock;
 use etcd_log::checkpoint::{CheckpointError, CheckpointFile, check_hash, parse_name};
 use etcd_log::{EventNumber, Index, IoError, RaftIndex, Value, sync_dir, write_durably};
 use etcd_projections::{CheckpointItem, Position, Redaction, RestoreError, State, is_reserved};
@@ -16,12 +19,9 @@ use tokio::sync::Notify;
 
 use super::file::{self, Checkpoint, Contents};
 use super::pace::Pace;
-use crate::base::util::error_chain::ErrorChain;
-use crate::base::util::files::{if_found, paths_in};
-use crate::base::util::lock::lock;
-use crate::storage::directory::disk_space::DiskSpace;
-use crate::storage::directory::identity::RequiredFormat;
-use crate::storage::directory::value_file::ValueFile;
+use crate::directory::disk_space::DiskSpace;
+use crate::directory::identity::RequiredFormat;
+use crate::directory::value_file::ValueFile;
 
 /// The extension of a checkpoint that was received from another machine and is not in use yet.
 const RECEIVED: &str = "received";
@@ -66,7 +66,7 @@ impl CheckpointStore {
 
     /// Opens all checkpoints. The result lists and reads these, even after another process has removed
     /// them. Its clones share the positions in the files, so only one may read at a time.
-    pub(crate) fn pinned(self) -> Result<Self, CheckpointError> {
+    pub fn pinned(self) -> Result<Self, CheckpointError> {
         let mut files = BTreeMap::new();
         for CheckpointFile { path, .. } in self.list()? {
             let file = if_found(File::open(&path)).map_err(IoError::at("open", &path))?;
@@ -76,7 +76,7 @@ impl CheckpointStore {
     }
 
     /// Gives the states that are read a ring of `ring_capacity` events.
-    pub(crate) fn with_ring_capacity(self, ring_capacity: usize) -> Self {
+    pub fn with_ring_capacity(self, ring_capacity: usize) -> Self {
         Self { ring_capacity, ..self }
     }
 
@@ -252,7 +252,7 @@ impl CheckpointStore {
     }
 
     /// Returns a temporary file, which is removed on drop or at the next start.
-    pub(crate) fn draft(&self) -> Result<tempfile::NamedTempFile, CheckpointError> {
+    pub fn draft(&self) -> Result<tempfile::NamedTempFile, CheckpointError> {
         self.make()?;
         let draft = tempfile::Builder::new().suffix(".tmp").tempfile_in(&self.dir);
         Ok(draft.map_err(IoError::at("create a file in", &self.dir))?)
@@ -260,11 +260,7 @@ impl CheckpointStore {
 
     /// Verifies a synced checkpoint from another machine. Puts it into use if it is the one after this entry
     /// and command, and returns whether it is.
-    pub(crate) fn adopt(
-        &self,
-        path: &Path,
-        after: (RaftIndex, Index),
-    ) -> Result<bool, CheckpointError> {
+    pub fn adopt(&self, path: &Path, after: (RaftIndex, Index)) -> Result<bool, CheckpointError> {
         check_hash(path)?;
         let (raft_index, Position { index, event, .. }) = file::read_position(path)?;
         let is_expected = (raft_index, index) == after;
@@ -344,7 +340,7 @@ impl CheckpointStore {
 
     /// Ensures that no further checkpoint from before an erasure appears: waits for the one that is being
     /// written, and removes those that were received in vain.
-    pub(crate) fn refuse_before(&self, erasure: Index) -> Result<(), CheckpointError> {
+    pub fn refuse_before(&self, erasure: Index) -> Result<(), CheckpointError> {
         *self.take_turn() = erasure;
         for path in
             paths_in(&self.dir)?.iter().filter(|it| it.extension().is_some_and(|it| it == RECEIVED))
@@ -359,7 +355,7 @@ impl CheckpointStore {
     }
 
     /// Replaces a checkpoint by what an erasure leaves of it, unless it is deleted.
-    pub(crate) fn redact(
+    pub fn redact(
         &self,
         file: &CheckpointFile,
         redaction: &Redaction,
@@ -374,7 +370,7 @@ impl CheckpointStore {
     }
 
     /// Deletes some checkpoints, durably.
-    pub(crate) fn remove(
+    pub fn remove(
         &self,
         is_unwanted: impl Fn(&CheckpointFile) -> bool,
     ) -> Result<(), CheckpointError> {
@@ -386,12 +382,12 @@ impl CheckpointStore {
     }
 
     /// Waits until a checkpoint was added since the last call.
-    pub(crate) async fn until_added(&self) {
+    pub async fn until_added(&self) {
         self.added.notified().await;
     }
 
     /// Limits the log between two checkpoints, in bytes.
-    pub(crate) fn set_max_distance(&self, bytes: u64) {
+    pub fn set_max_distance(&self, bytes: u64) {
         self.max_distance.store(bytes, Ordering::Relaxed);
     }
 
@@ -401,12 +397,12 @@ impl CheckpointStore {
     }
 
     /// Returns the directory.
-    pub(crate) fn dir(&self) -> &Path {
+    pub fn dir(&self) -> &Path {
         &self.dir
     }
 
     /// Returns the free space of its disk.
-    pub(crate) fn disk(&self) -> &DiskSpace {
+    pub fn disk(&self) -> &DiskSpace {
         &self.disk
     }
 

@@ -7,6 +7,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use etcd_base::memory::{Hold, Memory};
+use etcd_base::util::blocking::blocking;
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_base::util::files::if_found;
+use etcd_base::util::task;
 use etcd_log::{Batch, IoError, LogStorage, RaftIndex};
 use etcd_projections::{Position, State};
 use tokio::sync::mpsc;
@@ -15,14 +20,9 @@ use super::file::RING_BYTES;
 use super::pace::{LoggedBytes, Pace};
 use super::schedule::{CheckpointDistance, Schedule};
 use super::{Checkpoint, CheckpointError, CheckpointFile, CheckpointStore};
-use crate::base::memory::{Hold, Memory};
-use crate::base::util::blocking::blocking;
-use crate::base::util::error_chain::ErrorChain;
-use crate::base::util::files::if_found;
-use crate::base::util::task;
-use crate::storage::directory::log_stream::LogSource;
-use crate::storage::directory::machine_storage::MachineStorage;
-use crate::storage::events::EventWriter;
+use crate::directory::log_stream::LogSource;
+use crate::directory::machine_storage::MachineStorage;
+use crate::events::EventWriter;
 
 /// A larger state does not wait for the writer. It would keep the values that are overwritten meanwhile,
 /// as the one being written does, and the data limit leaves memory for only one of them.
@@ -209,7 +209,7 @@ impl fmt::Debug for CheckpointWriter {
 }
 
 /// Returns the size that a checkpoint of a state has at most.
-pub(crate) fn max_checkpoint_bytes(state: &State) -> u64 {
+pub fn max_checkpoint_bytes(state: &State) -> u64 {
     /// What the header, and each stored response, takes besides its texts.
     const RECORD_BYTES: usize = 256;
 
@@ -246,12 +246,12 @@ fn write(
 mod tests {
     use std::time::Duration;
 
+    use etcd_base::util::timeout;
     use etcd_log::{Command, Index, KeyPath, LogId, LogTime, MemoryLog, Write};
     use tempfile::TempDir;
 
     use super::*;
-    use crate::base::util::timeout;
-    use crate::storage::directory::disk_space::{DiskSpace, Reserve};
+    use crate::directory::disk_space::{DiskSpace, Reserve};
 
     #[tokio::test]
     async fn checkpoint_is_not_written_into_the_reserve() {

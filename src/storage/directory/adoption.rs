@@ -12,15 +12,15 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use etcd_base::util::files::if_found;
 use etcd_log::{IoError, sync_dir};
 
 use super::data_dir::{CONTENTS, DataDir};
 use super::etcd_guard::{self, MEMBER};
-use crate::base::util::files::if_found;
 
 /// The directory in which `member/` is converted. Dropping it removes what is left there.
 #[derive(Debug)]
-pub(crate) struct Adoption<'d> {
+pub struct Adoption<'d> {
     data_dir: &'d DataDir,
 }
 
@@ -29,20 +29,20 @@ type Move<'p> = (&'static str, &'p Path, &'p Path);
 
 impl<'d> Adoption<'d> {
     /// Removes what an interrupted adoption has left.
-    pub(crate) fn begin(data_dir: &'d DataDir) -> Result<Self, IoError> {
+    pub fn begin(data_dir: &'d DataDir) -> Result<Self, IoError> {
         let drafts = data_dir.drafts();
         if_found(fs::remove_dir_all(&drafts)).map_err(IoError::at("remove", &drafts))?;
         Ok(Self { data_dir })
     }
 
     /// Returns where the new machine has to be created.
-    pub(crate) fn draft(&self) -> PathBuf {
+    pub fn draft(&self) -> PathBuf {
         self.data_dir.drafts().join("adopted")
     }
 
     /// Puts the new machine in place. Returns the directory with `member/` and the earlier data. If a file
     /// cannot be moved, the others are moved back.
-    pub(crate) fn finish(self) -> Result<PathBuf, IoError> {
+    pub fn finish(self) -> Result<PathBuf, IoError> {
         let (dir, draft) = (self.data_dir.path(), self.draft());
         // Without `guarded`, a start after a crash would take `member/` for data that it has ignored.
         etcd_guard::write(dir)?;

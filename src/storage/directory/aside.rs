@@ -4,11 +4,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use chrono::Utc;
+use etcd_base::util::files::paths_in;
 use etcd_log::{IoError, sync_dir};
 
 use super::data_dir::{CONTENTS, DataDir, DataDirError};
 use super::other_etcd::OtherEtcd;
-use crate::base::util::files::paths_in;
 
 /// How the names of the subdirectories with data that was moved aside begin.
 pub(super) const ASIDE_PREFIX: &str = "replaced-";

@@ -4,11 +4,10 @@ use std::fs::{self, File};
 use std::io;
 use std::path::PathBuf;
 
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_base::util::files::if_found;
+use etcd_base::util::rate_limit::RateLimit;
 use rustix::fs::{FallocateFlags, fallocate};
-
-use crate::base::util::error_chain::ErrorChain;
-use crate::base::util::files::if_found;
-use crate::base::util::rate_limit::RateLimit;
 
 /// A preallocated file that can be deleted to free space.
 #[derive(Debug)]

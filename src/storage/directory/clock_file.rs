@@ -12,12 +12,11 @@ use std::fs::{self, File};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_base::util::files::if_found;
 use etcd_log::{IoError, LogTime, format_of, sync_dir, write_durably};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
-
-use crate::base::util::error_chain::ErrorChain;
-use crate::base::util::files::if_found;
 
 const FORMAT: u32 = 1;
 

@@ -40,13 +40,13 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
+use etcd_base::util::files::if_found;
 use etcd_log::{IoError, LogFormat, sync_dir, write_durably};
 
 use super::etcd_guard;
 use super::identity::{self, NewerLogFormat};
 use super::lock::{lock_now, lock_to_read};
 use super::marker::Marker;
-use crate::base::util::files::if_found;
 
 pub use super::data_dir_error::DataDirError;
 pub use super::etcd_guard::check_other_etcd;
@@ -176,7 +176,7 @@ impl DataDir {
     }
 
     /// Returns where a machine has data, its identity first.
-    pub(crate) fn data_paths(&self) -> impl Iterator<Item = PathBuf> {
+    pub fn data_paths(&self) -> impl Iterator<Item = PathBuf> {
         CONTENTS.into_iter().chain([Self::DRAFTS]).map(|name| self.path.join(name))
     }
 
@@ -206,17 +206,17 @@ impl DataDir {
     }
 
     /// Returns whether [`Self::note_mirror`] has marked it. Unlike the log, this can be read before ports are bound.
-    pub(crate) fn is_of_mirror(&self) -> bool {
+    pub fn is_of_mirror(&self) -> bool {
         self.path.join(MIRROR).exists()
     }
 
     /// Returns whether the source of that mirror needs credentials.
-    pub(crate) fn is_of_protected_mirror(&self) -> bool {
+    pub fn is_of_protected_mirror(&self) -> bool {
         self.path.join(PROTECTED).exists()
     }
 
     /// Records durably that the machine is of a mirror, and if its source needs credentials, that too.
-    pub(crate) fn note_mirror(&self, is_protected: bool) -> Result<(), DataDirError> {
+    pub fn note_mirror(&self, is_protected: bool) -> Result<(), DataDirError> {
         let note = |name: &str, text: &str| {
             let path = self.path.join(name);
             if path.exists() {
@@ -236,7 +236,7 @@ impl DataDir {
     }
 
     /// Records whether the peer port is closed to machines without TLS, so that an outdated URL does not open it.
-    pub(crate) fn note_tls_only(&self, is_tls_only: bool) -> Result<(), IoError> {
+    pub fn note_tls_only(&self, is_tls_only: bool) -> Result<(), IoError> {
         let path = self.path.join(TLS_ONLY);
         match (path.exists(), is_tls_only) {
             (false, true) => write_durably(&path, |_: &File| Ok(())),
@@ -345,7 +345,7 @@ pub fn identity_of(dir: &Path) -> Result<Option<Identity>, DataDirError> {
 }
 
 /// Returns whether a directory has a machine, and no mark that it needs TLS between machines.
-pub(crate) fn may_have_plain_peers(dir: &Path) -> bool {
+pub fn may_have_plain_peers(dir: &Path) -> bool {
     let is_marked = [TLS_REQUIRED, TLS_ONLY, PROTECTED].iter().any(|mark| dir.join(mark).exists());
     !is_marked && matches!(identity_of(dir), Ok(Some(_)))
 }

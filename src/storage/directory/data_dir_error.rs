@@ -9,7 +9,6 @@ use super::other_etcd::OtherEtcd;
 
 /// The reason why a data directory cannot be used.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum DataDirError {
     /// Another process has locked it.
     #[error("{} is in use by another process; stop it, or choose another directory", .0.display())]

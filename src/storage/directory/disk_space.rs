@@ -25,12 +25,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use etcd_base::util::blocking::blocking;
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_base::util::rate_limit::RateLimit;
+use etcd_base::util::task;
+
 use super::ballast::Ballast;
 use super::file_system::FileSystem;
-use crate::base::util::blocking::blocking;
-use crate::base::util::error_chain::ErrorChain;
-use crate::base::util::rate_limit::RateLimit;
-use crate::base::util::task;
 
 /// The interval between checks. Even the fastest writers need seconds to fill the reserve.
 const INTERVAL: Duration = Duration::from_millis(200);
@@ -46,7 +47,7 @@ const AMPLE_BYTES: u64 = 16 << 30;
 const UNKNOWN_WARNING_INTERVAL: Duration = Duration::from_hours(24);
 
 /// The name of the ballast file.
-pub(crate) const BALLAST: &str = "ballast";
+pub const BALLAST: &str = "ballast";
 
 /// The disk space that is kept free.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -71,7 +72,7 @@ pub struct Volume {
 }
 
 /// Returns the free bytes of the volume with a directory, and its size.
-pub type Measure = fn(&Path) -> io::Result<(u64, u64)>;
+pub(crate) type Measure = fn(&Path) -> io::Result<(u64, u64)>;
 
 /// The free space of a disk. Clones share their state.
 #[derive(Clone, Debug, Default)]
@@ -204,8 +205,8 @@ impl DiskSpace {
     }
 
     /// Creates a monitor whose reserve exceeds the disk, before any check has noticed it.
-    #[cfg(test)]
-    pub(crate) fn with_reserve_of_all(dir: &Path) -> Self {
+    #[cfg(any(test, feature = "test-kits"))]
+    pub fn with_reserve_of_all(dir: &Path) -> Self {
         let reserve = u64::MAX;
         let gauge = Some(Arc::new(Gauge::real(dir.to_owned(), reserve)));
         Self { monitor: Arc::new(Monitor { reserve, gauge, ..Monitor::default() }) }
@@ -229,7 +230,7 @@ impl DiskSpace {
     }
 
     /// Returns the free space, as far as it was checked or counted; `None` if it is unknown.
-    pub(crate) fn free_bytes(&self) -> Option<u64> {
+    pub fn free_bytes(&self) -> Option<u64> {
         Some(self.monitor.free.load(Ordering::Relaxed)).filter(|free| *free < u64::MAX)
     }
 
@@ -247,7 +248,7 @@ impl DiskSpace {
     /// Returns whether the reserve stays free after writing a checkpoint of this size. Other than
     /// [`Self::has_space_besides_reserve`], this may hold while writes are refused: the checkpoint
     /// then uses the space of the deleted ballast.
-    pub fn has_space_for_checkpoint(&self, bytes: u64) -> bool {
+    pub(crate) fn has_space_for_checkpoint(&self, bytes: u64) -> bool {
         let free = self.monitor.free.load(Ordering::Relaxed);
         free.saturating_sub(self.monitor.reserve) >= bytes
     }
@@ -266,7 +267,7 @@ impl DiskSpace {
     }
 
     /// Measures the volume; `None` if its size is unknown. May block.
-    pub(crate) fn volume(&self) -> Option<Volume> {
+    pub fn volume(&self) -> Option<Volume> {
         let Monitor { gauge, reserve, ballast, .. } = &*self.monitor;
         let gauge = gauge.as_ref()?;
         let (free, total) = gauge.measure().ok()?;
@@ -276,7 +277,7 @@ impl DiskSpace {
     }
 
     /// Counts what a cache has written. Otherwise it could use up the reserve and the ballast before the next check.
-    pub(crate) fn note_used(&self, bytes: u64) {
+    pub fn note_used(&self, bytes: u64) {
         let lower = |free: u64| (free < u64::MAX).then(|| free.saturating_sub(bytes));
         // An unknown free space stays unknown.
         let _before = self.monitor.free.fetch_update(Ordering::Relaxed, Ordering::Relaxed, lower);
@@ -331,10 +332,10 @@ impl DiskSpace {
 
 #[cfg(test)]
 mod tests {
+    use etcd_base::util::timeout;
     use tempfile::TempDir;
 
     use super::*;
-    use crate::base::util::timeout;
 
     #[test]
     fn writes_are_refused_below_the_reserve_until_the_ballast_is_restored() {

@@ -99,6 +99,6 @@ pub(super) fn was_written(dir: &Path) -> bool {
 }
 
 /// Returns the paths of the files in a directory.
-pub(crate) fn paths(dir: &Path) -> [PathBuf; 2] {
+pub fn paths(dir: &Path) -> [PathBuf; 2] {
     FILES.map(|(name, _)| dir.join(name))
 }

@@ -27,12 +27,11 @@ use std::time::Duration;
 use std::{fs, io};
 
 use bytesize::ByteSize;
+use etcd_base::util::lock::lock;
+use etcd_base::util::os::{self, FileSystemKind};
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::process::{Resource, getrlimit};
 use tokio::time::Instant;
-
-use crate::base::util::lock::lock;
-use crate::base::util::os::{self, FileSystemKind};
 
 /// How many reserves a probe allocates, and below how many btrfs has to commit. The fastest writers take less than
 /// that between two checks.
@@ -256,7 +255,7 @@ fn write_probe(dir: &Path, bytes: u64) -> io::Result<()> {
 }
 
 /// Returns the free bytes and the size of the volume with a directory, as it reports them.
-pub(crate) fn measure_file_system(dir: &Path) -> io::Result<(u64, u64)> {
+pub fn measure_file_system(dir: &Path) -> io::Result<(u64, u64)> {
     let disk = rustix::fs::statvfs(dir)?;
     // Such as ramfs, and some file systems in user space or on the network.
     if disk.f_blocks == 0 {

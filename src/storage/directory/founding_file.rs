@@ -12,10 +12,9 @@ use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
+use etcd_base::util::files::if_found;
 use etcd_log::{ClusterId, IoError, sync_dir, write_durably};
 use serde::{Deserialize, Serialize};
-
-use crate::base::util::files::if_found;
 
 const FORMAT: u32 = 1;
 

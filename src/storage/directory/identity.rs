@@ -14,12 +14,12 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
+use etcd_base::util::files::if_found;
+use etcd_base::util::lock::lock;
 use etcd_log::{ClusterId, IoError, LogFormat, NodeId, format_of, write_durably};
 use serde::{Deserialize, Serialize};
 
 use super::data_dir::DataDirError;
-use crate::base::util::files::if_found;
-use crate::base::util::lock::lock;
 
 /// The first format of `node.json`.
 pub const FIRST_FORMAT: u32 = 1;
@@ -88,7 +88,7 @@ impl Identity {
     }
 
     /// Checks that a program that reads log formats up to `reads` may open the directory.
-    pub(crate) fn check(&self, reads: LogFormat, path: &Path) -> Result<(), DataDirError> {
+    pub fn check(&self, reads: LogFormat, path: &Path) -> Result<(), DataDirError> {
         let Some(found) = self.log_format.filter(|format| *format > reads) else { return Ok(()) };
         let too_new = NewerLogFormat { found, reads, read_by: self.written_by.clone() };
         Err(DataDirError::NewerLogFormat { path: path.to_owned(), too_new })
@@ -107,7 +107,7 @@ pub struct NewerLogFormat {
     /// The newest format that this program reads.
     pub reads: LogFormat,
     /// A version that reads the log's format, if known.
-    pub read_by: Option<Arc<str>>,
+    pub(crate) read_by: Option<Arc<str>>,
 }
 
 impl NewerLogFormat {
@@ -183,7 +183,7 @@ impl RequiredFormat {
 }
 
 /// Reads an identity; `None` if the file does not exist.
-pub(crate) fn read(path: PathBuf) -> Result<Option<Identity>, DataDirError> {
+pub fn read(path: PathBuf) -> Result<Option<Identity>, DataDirError> {
     let text = if_found(fs::read(&path)).map_err(IoError::at("read", &path))?;
     let Some(text) = text else { return Ok(None) };
     let identity = serde_json::from_slice::<Identity>(&text);

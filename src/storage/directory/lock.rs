@@ -10,11 +10,11 @@ use std::fs::{File, TryLockError};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_base::util::files::if_found;
 use etcd_log::IoError;
 
 use super::data_dir::DataDirError;
-use crate::base::util::error_chain::ErrorChain;
-use crate::base::util::files::if_found;
 
 /// How long [`is_in_use`] may hold the lock on a busy computer.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(200);

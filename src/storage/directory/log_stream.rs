@@ -5,11 +5,10 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use etcd_base::util::blocking::blocking;
 use etcd_log::{
     Entry, EntryStream, Index, LogError, LogFile, LogId, LogState, LogStorage, RaftIndex,
 };
-
-use crate::base::util::blocking::blocking;
 
 /// The bytes of entries per read. Bounds the memory that a reader uses.
 const CHUNK_BYTES: usize = 1 << 20;

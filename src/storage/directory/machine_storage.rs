@@ -1,7 +1,7 @@
 //! The storage of a machine: its log, its checkpoints and the disk that both use.
 
 use super::disk_space::DiskSpace;
-use crate::storage::checkpoint::CheckpointStore;
+use crate::checkpoint::CheckpointStore;
 
 /// The storage of a machine. Clones refer to the same files.
 #[derive(Clone, Debug)]

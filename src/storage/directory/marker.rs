@@ -9,16 +9,16 @@ use std::fs::{self, File};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
+use etcd_base::util::files::{if_found, paths_in};
 use etcd_log::{ClusterId, IoError, sync_dir, write_durably};
 
 use super::aside::ASIDE_PREFIX;
 use super::data_dir::{DataDir, DataDirError};
 use super::restored_file::RestoredFile;
-use crate::base::util::files::{if_found, paths_in};
 
 /// A marker file.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Marker {
+pub enum Marker {
     /// The directory was found to be an older copy, or the second one of a machine.
     ///
     /// Only a running leader can prove that, and it may be gone at the next start. So the finding is recorded, and no
@@ -48,7 +48,7 @@ pub(crate) enum Marker {
 
 impl Marker {
     /// Returns the name of the file.
-    pub(crate) const fn name(self) -> &'static str {
+    pub const fn name(self) -> &'static str {
         match self {
             Self::Excluded => "excluded",
             Self::Forced => "forced",
@@ -59,7 +59,7 @@ impl Marker {
     }
 
     /// Removes the file, if there is one.
-    pub(crate) fn remove(self, dir: &Path) -> Result<(), IoError> {
+    pub fn remove(self, dir: &Path) -> Result<(), IoError> {
         let path = self.path(dir);
         if if_found(fs::remove_file(&path)).map_err(IoError::at("remove", &path))?.is_some() {
             sync_dir(dir)?;
@@ -84,7 +84,7 @@ impl Marker {
 }
 
 /// Records that the machine is excluded, and why.
-pub(crate) fn record_exclusion(dir: &Path, reason: &dyn Display) -> Result<(), IoError> {
+pub fn record_exclusion(dir: &Path, reason: &dyn Display) -> Result<(), IoError> {
     let mut file = Marker::Excluded.create(dir)?;
     // The file counts without its text, for which a full disk has no space.
     let _written = writeln!(file, "{reason}").and_then(|()| file.sync_all());
@@ -92,7 +92,7 @@ pub(crate) fn record_exclusion(dir: &Path, reason: &dyn Display) -> Result<(), I
 }
 
 /// Returns the recorded reason; `None` if the machine is not excluded.
-pub(crate) fn exclusion_reason(dir: &Path) -> Result<Option<String>, IoError> {
+pub fn exclusion_reason(dir: &Path) -> Result<Option<String>, IoError> {
     let path = Marker::Excluded.path(dir);
     let text = if_found(fs::read(&path)).map_err(IoError::at("read", &path))?;
     Ok(text.map(|text| match String::from_utf8_lossy(&text).trim() {
@@ -102,7 +102,7 @@ pub(crate) fn exclusion_reason(dir: &Path) -> Result<Option<String>, IoError> {
 }
 
 /// Records whether this start has `--force-new-cluster`.
-pub(crate) fn record_forced(dir: &Path, is_forced: bool) -> Result<(), IoError> {
+pub fn record_forced(dir: &Path, is_forced: bool) -> Result<(), IoError> {
     if is_forced == was_forced(dir) {
         Ok(())
     } else if is_forced {
@@ -113,38 +113,38 @@ pub(crate) fn record_forced(dir: &Path, is_forced: bool) -> Result<(), IoError> 
 }
 
 /// Returns whether the last start had `--force-new-cluster`.
-pub(crate) fn was_forced(dir: &Path) -> bool {
+pub fn was_forced(dir: &Path) -> bool {
     Marker::Forced.path(dir).exists()
 }
 
 /// Adds a cluster to those that the machine replaces.
-pub(crate) fn record_replaced(dir: &Path, cluster: ClusterId) -> Result<(), IoError> {
+pub fn record_replaced(dir: &Path, cluster: ClusterId) -> Result<(), IoError> {
     let mut lines: Vec<_> = replaced_clusters(dir).iter().map(ToString::to_string).collect();
     lines.push(cluster.to_string());
     Marker::Replaces.write(dir, &lines.join("\n"))
 }
 
 /// Returns the clusters that the machine replaces.
-pub(crate) fn replaced_clusters(dir: &Path) -> Vec<ClusterId> {
+pub fn replaced_clusters(dir: &Path) -> Vec<ClusterId> {
     let text = fs::read_to_string(Marker::Replaces.path(dir)).unwrap_or_default();
     text.lines().filter_map(|line| line.parse().ok()).collect()
 }
 
 /// Records that a restore begins to fill a directory. Returns the path of the marker.
-pub(crate) fn record_restoring(dir: &Path) -> Result<PathBuf, IoError> {
+pub fn record_restoring(dir: &Path) -> Result<PathBuf, IoError> {
     Marker::Restoring.create(dir)?;
     sync_dir(dir)?;
     Ok(Marker::Restoring.path(dir))
 }
 
 /// Returns whether a restore has begun to fill a directory, and has not finished.
-pub(crate) fn is_unfinished(dir: &Path) -> bool {
+pub fn is_unfinished(dir: &Path) -> bool {
     // The identity is written last. With one, the marker is only left over.
     Marker::Restoring.path(dir).is_file() && !dir.join("node.json").exists()
 }
 
 /// Fails if the restore into a locked directory is unfinished. Removes a marker that is left over.
-pub(crate) fn refuse_unfinished(dir: &Path) -> Result<(), DataDirError> {
+pub fn refuse_unfinished(dir: &Path) -> Result<(), DataDirError> {
     if is_unfinished(dir) {
         return Err(DataDirError::Unfinished(dir.to_owned()));
     }
@@ -152,7 +152,7 @@ pub(crate) fn refuse_unfinished(dir: &Path) -> Result<(), DataDirError> {
 }
 
 /// Removes the files of a machine if its restore is unfinished. All others stay, and so does the marker.
-pub(crate) fn remove_unfinished_files(dir: &DataDir) -> Result<(), IoError> {
+pub fn remove_unfinished_files(dir: &DataDir) -> Result<(), IoError> {
     if !is_unfinished(dir.path()) {
         return Ok(());
     }
@@ -165,26 +165,26 @@ pub(crate) fn remove_unfinished_files(dir: &DataDir) -> Result<(), IoError> {
 }
 
 /// Records that a directory was restored from a backup.
-pub(crate) fn record_unstarted(dir: &Path) -> Result<(), IoError> {
+pub fn record_unstarted(dir: &Path) -> Result<(), IoError> {
     let text = "This directory was restored from a backup. The first start removes this file.";
     Marker::Unstarted.write(dir, text)
 }
 
 /// Removes the records of a restore, from a backup or from a snapshot, if there are any.
-pub(crate) fn clear_unstarted(dir: &Path) -> Result<(), IoError> {
+pub fn clear_unstarted(dir: &Path) -> Result<(), IoError> {
     Marker::Unstarted.remove(dir)?;
     RestoredFile::remove(dir)
 }
 
 /// Returns whether a directory was restored and never started.
-pub(crate) fn is_unstarted(dir: &Path) -> bool {
+pub fn is_unstarted(dir: &Path) -> bool {
     // The start of an earlier release leaves the file, but creates the event store.
     RestoredFile::exists(dir)
         || (Marker::Unstarted.path(dir).is_file() && !dir.join("events").exists())
 }
 
 /// Returns an unstarted directory directly above or inside this one. Data that was moved aside does not count.
-pub(crate) fn unstarted_next_to(dir: &Path) -> Option<PathBuf> {
+pub fn unstarted_next_to(dir: &Path) -> Option<PathBuf> {
     let dir = dir.canonicalize().ok()?;
     let mut inside = paths_in(&dir).unwrap_or_default();
     inside.retain(|it| {

@@ -22,7 +22,7 @@ pub struct OtherEtcd {
     /// The versions that write such data.
     version: &'static str,
     /// The files and directories that belong to it.
-    pub(crate) names: Vec<&'static str>,
+    pub names: Vec<&'static str>,
 }
 
 impl OtherEtcd {

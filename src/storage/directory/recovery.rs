@@ -11,13 +11,10 @@ use etcd_projections::State;
 
 use super::data_dir::DataDir;
 use super::identity::NewerLogFormat;
-use crate::storage::checkpoint::{
-    self, Checkpoint, CheckpointError, CheckpointFile, CheckpointStore,
-};
+use crate::checkpoint::{self, Checkpoint, CheckpointError, CheckpointFile, CheckpointStore};
 
 /// The reason why recovery fails.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum RecoveryError {
     /// The log cannot be read.
     #[error(transparent)]

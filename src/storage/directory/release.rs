@@ -25,7 +25,7 @@ pub struct Release {
     /// Whether it can use a backup with several checkpoints, or one that `--backup-retain` has shortened.
     pub has_backup_retention: bool,
     /// Whether it reads a backup while one file replaces several.
-    pub has_joined_backup_parts: bool,
+    pub(crate) has_joined_backup_parts: bool,
     /// Whether it can be a mirror.
     pub has_mirror: bool,
 }

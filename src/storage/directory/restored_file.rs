@@ -11,11 +11,10 @@ use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
+use etcd_base::util::files::if_found;
 use etcd_log::{ClusterId, IoError, Revision, sync_dir, write_durably};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
-
-use crate::base::util::files::if_found;
 
 const FORMAT: u32 = 1;
 

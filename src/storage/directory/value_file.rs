@@ -11,12 +11,12 @@ use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
+use etcd_base::util::lock::lock;
 use etcd_log::{IoError, Value};
 use etcd_projections::ValueStore;
 use zstd::bulk::{Compressor, Decompressor};
 
 use super::disk_space::DiskSpace;
-use crate::base::util::lock::lock;
 
 /// The compression level of zstd.
 const LEVEL: i32 = 1;

@@ -10,25 +10,25 @@ use etcd_log::{Entry, Index, LogError, LogStorage, RaftIndex, Redact};
 use etcd_projections::{Bookmark, Erasure, Erasures, PartialState, Redaction};
 
 use super::{EraseError, Files, Pace, Replayed, Span, SpanEnd, SpanReplay, erased_upto, run_pass};
-use crate::storage::checkpoint::{CheckpointFile, CheckpointStore, Contents, leads_into};
-use crate::storage::directory::value_file::ValueFile;
+use crate::checkpoint::{CheckpointFile, CheckpointStore, Contents, leads_into};
+use crate::directory::value_file::ValueFile;
 
 /// The size of the entries that are read at once.
 const CHUNK_BYTES: usize = 1 << 20;
 
 /// The files of a machine during a pass. The methods block.
-pub(crate) struct LocalFiles<'p, L> {
-    pub(crate) log: &'p L,
-    pub(crate) checkpoints: &'p CheckpointStore,
-    pub(crate) pace: &'p mut Pace,
+pub struct LocalFiles<'p, L> {
+    pub log: &'p L,
+    pub checkpoints: &'p CheckpointStore,
+    pub pace: &'p mut Pace,
     /// The erasures to carry out.
-    pub(crate) pending: &'p Erasures,
+    pub pending: &'p Erasures,
     /// The last entry to redact.
-    pub(crate) applied: RaftIndex,
+    pub applied: RaftIndex,
     /// The state after that entry.
-    pub(crate) state: Bookmark,
+    pub state: Bookmark,
     /// What the pass has discarded so far.
-    pub(crate) unerasable: Unerasable,
+    pub unerasable: Unerasable,
 }
 
 /// What an erasure cannot redact, and therefore has to go.
@@ -42,7 +42,7 @@ pub struct Unerasable {
 
 impl<L: LogStorage> LocalFiles<'_, L> {
     /// Returns the first command that the pending erasures have to look at, after those that are `done`.
-    pub(crate) fn floor(&mut self, done: &[Erasure]) -> Result<Index, EraseError> {
+    pub fn floor(&mut self, done: &[Erasure]) -> Result<Index, EraseError> {
         let pending = self.pending;
         let reached = |erasure: &Erasure| erased_upto(done, erasure);
         let bounds =
@@ -67,7 +67,7 @@ impl<L: LogStorage> LocalFiles<'_, L> {
     }
 
     /// Runs the pass, and returns its result with what it cannot redact, which the caller has to delete.
-    pub(crate) fn redact(mut self, floor: Index) -> Result<(RaftIndex, Unerasable), EraseError> {
+    pub fn redact(mut self, floor: Index) -> Result<(RaftIndex, Unerasable), EraseError> {
         let pending = self.pending;
         let first = run_pass(&mut self, pending, floor, BTreeSet::new())?;
         Ok((first, self.unerasable))

@@ -40,9 +40,9 @@ mod span;
 use etcd_log::{IoError, LogError, RaftIndex};
 use etcd_projections::ReplayError;
 
-use crate::storage::checkpoint::CheckpointError;
+use crate::checkpoint::CheckpointError;
 
-pub(crate) use local::LocalFiles;
+pub use local::LocalFiles;
 pub use local::Unerasable;
 pub use pace::Pace;
 pub(crate) use pass::{Files, Replayed, SpanEnd, erased_upto, run_pass};
@@ -51,7 +51,6 @@ pub(crate) use span::{Span, SpanReplay};
 
 /// Why erased values are still in some files.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum EraseError {
     /// The log cannot be read or written.
     #[error(transparent)]

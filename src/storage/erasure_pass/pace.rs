@@ -3,10 +3,10 @@
 use std::time::{Duration, Instant};
 use std::{fmt, thread};
 
+use etcd_base::util::pacer::Pacer;
 use etcd_log::LogId;
 
 use super::EraseError;
-use crate::base::util::pacer::Pacer;
 
 /// How many times as long as the work a pause is.
 const PAUSE_FACTOR: u32 = 11;
@@ -57,7 +57,7 @@ impl Pace {
     }
 
     /// Fails if the work has to stop.
-    pub(crate) fn check(&self) -> Result<(), EraseError> {
+    pub fn check(&self) -> Result<(), EraseError> {
         if (self.must_stop)() { Err(EraseError::Stopped) } else { Ok(()) }
     }
 }

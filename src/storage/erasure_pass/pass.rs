@@ -75,9 +75,9 @@ pub(crate) trait Files {
 
 /// The checkpoint that was rewritten last, at which the next span ends.
 pub(crate) struct SpanEnd<C> {
-    pub(crate) checkpoint: C,
+    pub checkpoint: C,
     /// The state that a replay must reach there.
-    pub(crate) state: Bookmark,
+    pub state: Bookmark,
 }
 
 /// The result of a replay from one start.

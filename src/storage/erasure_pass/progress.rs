@@ -9,7 +9,7 @@ use etcd_log::{Index, IoError, RaftIndex, write_durably};
 use etcd_projections::{Erasure, Erasures};
 use serde::{Deserialize, Serialize};
 
-use crate::storage::checkpoint::CheckpointStore;
+use crate::checkpoint::CheckpointStore;
 
 /// The number of passes that are remembered.
 const MAX_PASSES: usize = 256;

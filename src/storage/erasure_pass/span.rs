@@ -6,15 +6,15 @@ use std::ops::Range;
 use etcd_log::{Entry, IoError, RaftIndex};
 use etcd_projections::{Bookmark, PartialState, Redaction, ReplayError, Survey};
 
-use crate::storage::directory::value_file::ValueFile;
+use crate::directory::value_file::ValueFile;
 
 /// The entries that were replayed from one start.
 pub(crate) struct Span {
-    pub(crate) entries: Range<RaftIndex>,
+    pub entries: Range<RaftIndex>,
     /// The state before the entries.
-    pub(crate) start: Bookmark,
+    pub start: Bookmark,
     /// The state after them.
-    pub(crate) end: Bookmark,
+    pub end: Bookmark,
     /// Whether the state before them has staged changes.
     pub(super) has_staged: bool,
     survey: Survey,

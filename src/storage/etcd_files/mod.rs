@@ -2,4 +2,4 @@
 
 pub mod member;
 pub mod names;
-pub(crate) mod snapshot;
+pub mod snapshot;

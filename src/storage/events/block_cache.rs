@@ -10,9 +10,10 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, OnceLock};
 
+use etcd_base::memory::{Memory, Pool};
+use etcd_base::util::lock::lock;
+
 use super::decoded::DecodedBlock;
-use crate::base::memory::{Memory, Pool};
-use crate::base::util::lock::lock;
 
 /// The approximate limit on a large machine, in bytes.
 const MAX_BYTES: usize = 32 << 20;
@@ -52,7 +53,7 @@ struct CacheState {
     /// That number at the last call of `evict_unused`.
     swept: u64,
     memory: Option<Memory>,
-    #[cfg(test)]
+    #[cfg(any(test, feature = "test-kits"))]
     misses: usize,
 }
 
@@ -127,7 +128,7 @@ impl BlockCache {
     }
 
     /// Returns the number of blocks that were decoded for the cache.
-    #[cfg(test)]
+    #[cfg(any(test, feature = "test-kits"))]
     pub(super) fn misses(&self) -> usize {
         lock(&self.state).misses
     }
@@ -178,7 +179,7 @@ impl CacheState {
 
     /// Counts a decoded block of some size, or forgets one that cannot be read.
     fn filled(&mut self, id: EntryId, bytes: Option<usize>) {
-        #[cfg(test)]
+        #[cfg(any(test, feature = "test-kits"))]
         {
             self.misses += 1;
         }
@@ -221,8 +222,8 @@ mod tests {
     use etcd_projections::Position;
 
     use super::*;
-    use crate::storage::events::encoding::encode;
-    use crate::storage::events::fixtures::{history, stored};
+    use crate::events::encoding::encode;
+    use crate::events::fixtures::{history, stored};
 
     /// Returns a block that sets a value of this size.
     fn decode(bytes: usize) -> Option<DecodedBlock> {

@@ -4,6 +4,8 @@
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_base::util::lock::lock;
 use etcd_log::{KeyPath, Value};
 use etcd_projections::Position;
 
@@ -15,8 +17,6 @@ use super::large_events::MIN_LARGE_BYTES;
 use super::record::{Interest, Record};
 use super::store::{EventStore, repair};
 use super::value_ref::ValueRef;
-use crate::base::util::error_chain::ErrorChain;
-use crate::base::util::lock::lock;
 
 /// A decoded block, and where it is from.
 pub(super) struct OpenBlock {

@@ -10,7 +10,7 @@ use super::files::Repair;
 use super::fixtures::{CLUSTER, fixed_history, open, push, read_all, record, recorder, stored};
 use super::store::repair;
 use super::{EventStore, Interest, Record};
-use crate::storage::directory::disk_space::DiskSpace;
+use crate::directory::disk_space::DiskSpace;
 
 /// Creates a small file of a few blocks, closed or not. Returns its path and its records.
 fn small_file(dir: &Path, is_closed: bool) -> (PathBuf, Vec<Record>) {

@@ -17,7 +17,7 @@ use super::files::Run;
 use super::record::{Record, RecordKind};
 use super::store::EventStore;
 use super::value_ref::ValueRef;
-use crate::storage::directory::disk_space::DiskSpace;
+use crate::directory::disk_space::DiskSpace;
 
 /// The number of erased directories up to which the filters of blocks are worth reading.
 const MAX_FILTERS: usize = 16;
@@ -44,13 +44,13 @@ struct Needed {
 
 impl EventStore {
     /// Returns whether all events that some erasures cover have left the memory.
-    pub(crate) fn has_written(&self, erasures: &Erasures) -> bool {
+    pub fn has_written(&self, erasures: &Erasures) -> bool {
         self.pending().first().event >= last_covered(erasures)
     }
 
     /// Removes the values of some erasures from all files. Before the command `floor`, only those are left that
     /// later ones replace. The events must be [written](Self::has_written), and no gap may be filled meanwhile.
-    pub(crate) fn erase<E: From<IoError>>(
+    pub fn erase<E: From<IoError>>(
         &self,
         erasures: &Erasures,
         floor: Index,

@@ -16,6 +16,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use etcd_base::util::lock::lock;
 use etcd_log::{ClusterId, IoError, LogTime, NodeId, Revision, Value};
 use etcd_projections::{EventRevisions, KeyChange, Position, TreeChange, TreeEvent, Undo};
 
@@ -28,8 +29,7 @@ use super::origin::Origin;
 use super::record::{Record, RecordKind};
 use super::store::{EventStore, repair};
 use super::value_ref::ValueRef;
-use crate::base::util::lock::lock;
-use crate::storage::directory::disk_space::DiskSpace;
+use crate::directory::disk_space::DiskSpace;
 
 /// The extension of a base file, and of one that is being written.
 const BASE: &str = "values";
@@ -86,7 +86,7 @@ fn open_base(path: &Path, open_files: &OpenFiles, cluster: ClusterId) -> Option<
 impl EventStore {
     /// Returns the size that the files will have once a compaction that is due has ended. `values` is the size
     /// of one value of each key.
-    pub(crate) fn lasting_bytes(&self, values: u64) -> u64 {
+    pub fn lasting_bytes(&self, values: u64) -> u64 {
         let files = self.files();
         let (kept, expired) = (files.kept_bytes(), &files.expired);
         let passing = expired.bytes().saturating_sub(values.min(kept));
@@ -94,7 +94,7 @@ impl EventStore {
     }
 
     /// Frees space without needing any. What is lost is restored from the log when it is read.
-    pub(crate) fn shed(&self) {
+    pub fn shed(&self) {
         let _compacting = lock(&self.compacting);
         let repairs = self.files().shed();
         repairs.into_iter().for_each(repair);

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use etcd_base::util::os::start_writeback;
 use etcd_log::{ClusterId, IoError, KeyPath, NodeId};
 use etcd_projections::Position;
 use xxhash_rust::xxh3::xxh3_64;
@@ -19,7 +20,6 @@ use super::block::{
 use super::decoded::DecodedBlock;
 use super::filter::may_hold;
 use super::open_files::{NamedFile, OpenFiles};
-use crate::base::util::os::start_writeback;
 
 const MAGIC: &[u8; 8] = b"etcdevts";
 const END: &[u8; 8] = b"etcdends";

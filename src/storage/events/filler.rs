@@ -6,7 +6,7 @@ use etcd_projections::Position;
 use super::record::Record;
 use super::recorder::Recorder;
 use super::store::EventStore;
-use crate::storage::directory::disk_space::DiskSpace;
+use crate::directory::disk_space::DiskSpace;
 
 /// Stores the records of a replay where they are missing. They must be right.
 pub struct EventFiller {

@@ -1,4 +1,6 @@
 //! Test fixtures: histories, and stores that contain them.
+#![allow(dead_code, reason = "some of it is only for the tests of this crate")]
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::path::Path;
 
@@ -7,7 +9,7 @@ use etcd_projections::{Position, State};
 
 use super::recorder::Recorder;
 use super::{Chunk, EventGap, EventReader, EventStore, Record};
-use crate::storage::directory::disk_space::DiskSpace;
+use crate::directory::disk_space::DiskSpace;
 
 pub(crate) const CLUSTER: ClusterId = ClusterId(7);
 
@@ -44,7 +46,7 @@ pub(super) fn stored(history: &[(Position, Vec<Record>)]) -> Vec<Record> {
 }
 
 /// Opens a store for a machine at the beginning of a history.
-pub(crate) fn open(dir: &Path, history: &[(Position, Vec<Record>)]) -> EventStore {
+pub fn open(dir: &Path, history: &[(Position, Vec<Record>)]) -> EventStore {
     let at = history.first().map_or(Position::default(), |(before, _)| *before);
     EventStore::open(dir, CLUSTER, at).unwrap()
 }
@@ -53,14 +55,14 @@ pub(super) fn recorder(store: &EventStore) -> Recorder {
     Recorder::new(store.clone(), DiskSpace::default(), Position::default()).unwrap()
 }
 
-pub(crate) fn push(store: &EventStore, history: &[(Position, Vec<Record>)]) {
+pub fn push(store: &EventStore, history: &[(Position, Vec<Record>)]) {
     for (before, records) in history {
         store.push(*before, records.clone());
     }
 }
 
 /// Writes all pending records of a store to files.
-pub(crate) fn flush_all(store: &EventStore) {
+pub fn flush_all(store: &EventStore) {
     recorder(store).finish();
 }
 

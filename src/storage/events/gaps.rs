@@ -8,7 +8,7 @@ use super::store::EventStore;
 
 impl EventStore {
     /// Returns the gaps before the newest position, oldest first.
-    pub(crate) fn gaps(&self) -> Vec<Range<Position>> {
+    pub fn gaps(&self) -> Vec<Range<Position>> {
         let newest = self.newest();
         let mut gaps = Vec::new();
         let mut end = Position::default();

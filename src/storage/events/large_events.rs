@@ -5,10 +5,10 @@
 
 use std::sync::{Arc, Mutex, Weak};
 
+use etcd_base::util::lock::lock;
 use etcd_projections::{KeyChange, TreeEvent};
 
 use super::record::{Record, RecordKind};
-use crate::base::util::lock::lock;
 
 /// The size from which an event or a block is large. Only raised limits of requests permit that.
 pub(super) const MIN_LARGE_BYTES: usize = 4 << 20;

@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use etcd_base::util::lock::lock;
 use etcd_log::{Index, KeyRange};
 use etcd_projections::{Erasures, Position};
 
@@ -11,7 +12,6 @@ use super::index::EventSpan;
 use super::reader::EventGap;
 use super::record::{Record, RecordKind};
 use super::store::EventStore;
-use crate::base::util::lock::lock;
 
 /// The erasures that the files do not reflect yet.
 #[derive(Debug, Default)]
@@ -23,13 +23,13 @@ pub(super) struct Masks {
 
 impl EventStore {
     /// Hides the values of these erasures, which must be all that there are.
-    pub(crate) fn note_erasures(&self, erasures: &Erasures) {
+    pub fn note_erasures(&self, erasures: &Erasures) {
         let mut masks = lock(&self.masks);
         masks.pending = Arc::new(erasures.after(masks.done));
     }
 
     /// Notes that the values of an erasure and of all earlier ones have left the files.
-    pub(crate) fn note_erased(&self, done: Index) {
+    pub fn note_erased(&self, done: Index) {
         let mut masks = lock(&self.masks);
         *masks = Masks { pending: Arc::new(masks.pending.after(done)), done };
     }

@@ -82,14 +82,14 @@ mod writes;
 
 #[cfg(test)]
 mod damage;
-#[cfg(test)]
-pub(crate) mod fixtures;
+#[cfg(any(test, feature = "test-kits"))]
+pub mod fixtures;
 #[cfg(test)]
 mod properties;
 #[cfg(test)]
 mod sizes;
-#[cfg(test)]
-pub(crate) mod test_store;
+#[cfg(any(test, feature = "test-kits"))]
+pub mod test_store;
 
 pub use file::{FIRST_FORMAT, FORMAT};
 pub use filler::EventFiller;
@@ -97,8 +97,9 @@ pub use index::{
     ChangeCursor, ChangedKey, ChangedKeys, Effect, EventSpan, KeyEvent, LookupError, Subject,
 };
 pub use origin::Origin;
-pub use reader::{Chunk, EventGap, EventReader};
-pub(crate) use record::Written;
+pub(crate) use reader::Chunk;
+pub use reader::{EventGap, EventReader};
+pub use record::Written;
 pub use record::{Interest, Record, RecordKind};
 pub use store::EventStore;
 pub use writer::EventWriter;

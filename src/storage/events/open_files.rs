@@ -7,7 +7,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, Weak};
 
-use crate::base::util::lock::lock;
+use etcd_base::util::lock::lock;
 
 /// The maximum number of open files, not counting those being read or written.
 const MAX_FILES: usize = 32;

@@ -203,7 +203,7 @@ impl EventStore {
 
     /// Returns the first revision whose changes all begin with an event or follow it; `None` if the event is
     /// not in the store. It must be the first of its command.
-    pub(crate) fn first_revision_from(&self, number: EventNumber) -> Option<Revision> {
+    pub fn first_revision_from(&self, number: EventNumber) -> Option<Revision> {
         let part = self.part_with(number, Caching::Outline)?;
         let revision = part.head(number)?.revision;
         Some(if part.is_internal(number) { revision.next() } else { revision })

@@ -13,6 +13,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 
+use etcd_base::memory::{Memory, Pool, Reservation};
 use etcd_log::Index;
 use etcd_projections::Position;
 use tokio::sync::watch;
@@ -21,7 +22,6 @@ use super::BLOCK_RECORDS;
 use super::block::is_block;
 use super::encoding::weight;
 use super::record::Record;
-use crate::base::memory::{Memory, Pool, Reservation};
 
 /// The approximate limit of the backlog on a large machine, in bytes.
 const MAX_BYTES: usize = 64 << 20;

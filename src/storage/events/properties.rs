@@ -12,7 +12,7 @@ use proptest::sample::Index as Any;
 
 use super::fixtures::{history, open, push, read_all, record, recorder, stored};
 use super::{EventStore, Interest, Record};
-use crate::storage::directory::disk_space::DiskSpace;
+use crate::directory::disk_space::DiskSpace;
 use arbitrary_logs::{log, prefix};
 
 fn interest() -> impl Strategy<Value = Interest> {

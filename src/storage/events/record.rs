@@ -32,7 +32,7 @@ pub struct Record {
 // A command may delete or revert all keys. Each then takes these at once.
 const _: () = {
     let bytes = size_of::<TreeEvent>() + size_of::<KeyChange>() + size_of::<Record>();
-    assert!(bytes as u64 <= crate::base::memory::CHANGE_BYTES);
+    assert!(bytes as u64 <= etcd_base::memory::CHANGE_BYTES);
 };
 
 /// The kinds of records.
@@ -50,11 +50,11 @@ pub enum RecordKind {
 
 /// A change of a key that has, or had, a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Written<'a> {
-    pub(crate) key: &'a [u8],
+pub struct Written<'a> {
+    pub key: &'a [u8],
     /// The length of the value that it sets, also if that is erased.
-    pub(crate) value_bytes: usize,
-    pub(crate) by: Option<&'a str>,
+    pub value_bytes: usize,
+    pub by: Option<&'a str>,
 }
 
 impl Record {

@@ -12,6 +12,8 @@
 
 use std::sync::Arc;
 
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_base::util::rate_limit::RateLimit;
 use etcd_log::IoError;
 use etcd_projections::Position;
 use prometheus::Histogram;
@@ -26,9 +28,7 @@ use super::pending::{Batch, NextBlock};
 use super::record::Record;
 use super::store::{EventStore, repair};
 use super::value_ref::ValueRef;
-use crate::base::util::error_chain::ErrorChain;
-use crate::base::util::rate_limit::RateLimit;
-use crate::storage::directory::disk_space::DiskSpace;
+use crate::directory::disk_space::DiskSpace;
 
 /// Writes pending records to files.
 pub(super) struct Recorder {
@@ -78,7 +78,7 @@ impl Recorder {
     }
 
     /// Changes the size at which files are closed.
-    #[cfg(test)]
+    #[cfg(any(test, feature = "test-kits"))]
     pub(super) fn close_at(&mut self, bytes: u64) {
         self.file_bytes = bytes;
     }
@@ -274,8 +274,8 @@ fn agrees(stored: Entry<'_>, applied: &Record) -> bool {
 mod tests {
     use etcd_log::Index;
 
-    use crate::storage::events::fixtures::{fixed_history, open, push, recorder};
-    use crate::storage::events::test_store::{TestStore, put};
+    use crate::events::fixtures::{fixed_history, open, push, recorder};
+    use crate::events::test_store::{TestStore, put};
 
     #[test]
     fn file_that_is_shed_while_it_is_written_costs_no_later_event() {

@@ -10,7 +10,7 @@ use super::encoding::encode;
 use super::fixtures::{read_all, stored};
 use super::test_store::{TestStore, noise, put};
 use super::{Effect, EventSpan, EventStore, Interest};
-use crate::storage::directory::disk_space::DiskSpace;
+use crate::directory::disk_space::DiskSpace;
 
 const KEYS: usize = 300;
 const VALUE_BYTES: usize = 8000;

@@ -10,6 +10,10 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use etcd_base::memory::Memory;
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_base::util::files::paths_in;
+use etcd_base::util::lock::lock;
 use etcd_log::{ClusterId, EventNumber, Index, IoError, LogTime};
 use etcd_projections::{KeyTree, Mirror, Position};
 use prometheus::Histogram;
@@ -29,10 +33,6 @@ use super::pending::{Batch, NextBlock, Pending};
 use super::reader::EventReader;
 use super::record::{Interest, Record};
 use super::verified::VerifiedIndex;
-use crate::base::memory::Memory;
-use crate::base::util::error_chain::ErrorChain;
-use crate::base::util::files::paths_in;
-use crate::base::util::lock::lock;
 
 /// A machine's event store, for reading. Clones refer to the same store.
 #[derive(Clone, Debug)]
@@ -143,12 +143,12 @@ impl EventStore {
     }
 
     /// Returns a store that records how long it takes to write each block.
-    pub(crate) fn timed(self, write_times: Histogram) -> Self {
+    pub fn timed(self, write_times: Histogram) -> Self {
         Self { write_times: Some(write_times), ..self }
     }
 
     /// Lets its buffers keep to their pools.
-    pub(crate) fn use_memory(&self, memory: &Memory) {
+    pub fn use_memory(&self, memory: &Memory) {
         self.pending().use_memory(memory);
         self.cache.use_memory(memory);
     }

@@ -1,4 +1,6 @@
 //! A state with its event store, for tests that decide when blocks are written, indexed and deleted.
+#![allow(dead_code, reason = "some of it is only for the tests of this crate")]
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::path::PathBuf;
@@ -12,15 +14,15 @@ use tempfile::TempDir;
 use super::fixtures::{CLUSTER, History, open, recorder};
 use super::recorder::Recorder;
 use super::{EventStore, Record};
-use crate::storage::directory::disk_space::DiskSpace;
+use crate::directory::disk_space::DiskSpace;
 
 /// A state and its store.
-pub(crate) struct TestStore {
+pub struct TestStore {
     dir: TempDir,
-    pub(crate) store: EventStore,
-    pub(crate) state: State,
+    pub store: EventStore,
+    pub state: State,
     /// All records so far.
-    pub(crate) history: History,
+    pub history: History,
     recorder: Recorder,
     file_bytes: u64,
     /// The oldest position before the last restart. Expired files count as kept again until the next flush,
@@ -30,7 +32,7 @@ pub(crate) struct TestStore {
 
 impl TestStore {
     /// Creates a cluster, whose files are closed at a size.
-    pub(crate) fn new(file_bytes: u64) -> Self {
+    pub fn new(file_bytes: u64) -> Self {
         let dir = TempDir::new().unwrap();
         let store = open(dir.path(), &[]);
         let mut recorder = recorder(&store);
@@ -43,7 +45,7 @@ impl TestStore {
     }
 
     /// Applies a batch, a quarter of a second after the last one, and writes the full blocks.
-    pub(crate) fn apply(&mut self, commands: Vec<Command>) {
+    pub fn apply(&mut self, commands: Vec<Command>) {
         let before = self.state.position();
         let batch = Batch::new(LogTime(before.time.0 + 250_000_000), commands);
         let commits = self.state.commit(&batch);
@@ -54,21 +56,21 @@ impl TestStore {
     }
 
     /// Writes all pending records, and deletes the history before a command.
-    pub(crate) fn flush(&mut self, oldest: Index) {
+    pub fn flush(&mut self, oldest: Index) {
         self.store.remove_before(oldest);
         self.store.pending().request_flush();
         self.recorder.run();
     }
 
     /// Does all background work, with this many blocks in a new run.
-    pub(crate) fn keep_up(&self, blocks: usize) {
+    pub fn keep_up(&self, blocks: usize) {
         let disk = DiskSpace::default();
         self.store.compact_expired(&disk, &|| false).unwrap();
         while self.store.index_by(blocks, &disk, &|| false).unwrap() {}
     }
 
     /// Restarts like a machine that was killed, and applies its last batches again: at least `replayed`.
-    pub(crate) fn restart(&mut self, replayed: usize) {
+    pub fn restart(&mut self, replayed: usize) {
         self.retained = self.oldest();
         let written = self.store.pending().first();
         let first = self.history.partition_point(|(before, _)| *before < written);
@@ -83,20 +85,20 @@ impl TestStore {
     }
 
     /// Restarts with an earlier state, whatever the files contain after it.
-    pub(crate) fn restart_with(&mut self, state: State) {
+    pub fn restart_with(&mut self, state: State) {
         self.history.retain(|(before, _)| *before < state.position());
         self.state = state;
         self.restart(0);
     }
 
     /// Returns the position from which all records are stored.
-    pub(crate) fn oldest(&self) -> Position {
+    pub fn oldest(&self) -> Position {
         let stored = self.store.ranges().pop().map_or(self.state.position(), |range| range.start);
         stored.max(self.retained)
     }
 
     /// Returns the files with an extension, sorted by name.
-    pub(crate) fn files(&self, extension: &str) -> Vec<PathBuf> {
+    pub fn files(&self, extension: &str) -> Vec<PathBuf> {
         let paths = fs::read_dir(self.dir.path()).unwrap().map(|entry| entry.unwrap().path());
         let mut paths: Vec<_> =
             paths.filter(|path| path.extension().is_some_and(|it| it == extension)).collect();
@@ -105,7 +107,7 @@ impl TestStore {
     }
 
     /// Returns the size of the directory.
-    pub(crate) fn disk_bytes(&self) -> usize {
+    pub fn disk_bytes(&self) -> usize {
         let entries = fs::read_dir(self.dir.path()).unwrap();
         let bytes: u64 = entries.map(|entry| entry.unwrap().metadata().unwrap().len()).sum();
         usize::try_from(bytes).unwrap()
@@ -113,7 +115,7 @@ impl TestStore {
 
     /// Empties the cache, and runs some reads. Returns how many blocks and nodes of the index they have
     /// read.
-    pub(crate) fn cost_of(&self, read: impl FnOnce()) -> (usize, usize) {
+    pub fn cost_of(&self, read: impl FnOnce()) -> (usize, usize) {
         self.store.cache.evict_unused();
         self.store.cache.evict_unused();
         let used = || (self.store.cache.misses(), self.store.index_usage().1);
@@ -124,18 +126,18 @@ impl TestStore {
 }
 
 /// Returns the step that sets a key without a lease.
-pub(crate) fn put_step(key: &str, value: &str) -> TxnStep {
+pub fn put_step(key: &str, value: &str) -> TxnStep {
     let key = KeyPath::exact(key).unwrap();
     TxnStep::Put { key, value: Some(value.into()), lease: PutLease::None }
 }
 
 /// Returns the command that sets a key.
-pub(crate) fn put(key: &str, value: &str) -> Command {
+pub fn put(key: &str, value: &str) -> Command {
     Command::Txn(Txn::of(vec![put_step(key, value)]))
 }
 
 /// Returns a text of hexadecimal digits that follows from a seed. It compresses to half.
-pub(crate) fn noise(seed: usize, length: usize) -> String {
+pub fn noise(seed: usize, length: usize) -> String {
     let word = |at: usize| xxhash_rust::xxh3::xxh3_64_with_seed(&at.to_le_bytes(), seed as u64);
     (0..length / 16).map(|at| format!("{:016x}", word(at))).collect::<Vec<_>>().concat()
 }

@@ -3,13 +3,13 @@
 
 use std::time::Duration;
 
+use etcd_base::util::blocking::blocking;
+use etcd_base::util::error_chain::ErrorChain;
 use etcd_log::IoError;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::store::EventStore;
-use crate::base::util::blocking::blocking;
-use crate::base::util::error_chain::ErrorChain;
-use crate::storage::directory::disk_space::DiskSpace;
+use crate::directory::disk_space::DiskSpace;
 
 /// The interval at which unused blocks are evicted from the cache.
 const EVICTION_INTERVAL: Duration = Duration::from_secs(10);
@@ -23,7 +23,7 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 impl EventStore {
     /// Does the background work until it is cancelled, with about half a core at most. Work on another
     /// thread ends soon once `must_stop` holds.
-    pub(crate) async fn keep_up(
+    pub async fn keep_up(
         &self,
         disk: DiskSpace,
         must_stop: impl Fn() -> bool + Clone + Send + 'static,

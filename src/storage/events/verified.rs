@@ -17,10 +17,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use etcd_base::util::files::if_found;
 use etcd_log::{ClusterId, Index, IoError, write_durably};
 use xxhash_rust::xxh3::xxh3_64;
-
-use crate::base::util::files::if_found;
 
 /// The last command up to which the stored events are verified. This is the command before the last
 /// check: an expiry has the index of the command before it, and may follow the check.

@@ -3,6 +3,10 @@
 
 use std::time::Duration;
 
+use etcd_base::util::blocking::blocking;
+use etcd_base::util::pauses::running_timeout;
+use etcd_base::util::rate_limit::RateLimit;
+use etcd_base::util::task;
 use etcd_log::{Index, IoError};
 use etcd_projections::{Erasures, KeyTree, Position};
 use tokio::sync::mpsc;
@@ -12,11 +16,7 @@ use super::pending::Pending;
 use super::record::Record;
 use super::recorder::Recorder;
 use super::store::{EventStore, PushResult};
-use crate::base::util::blocking::blocking;
-use crate::base::util::pauses::running_timeout;
-use crate::base::util::rate_limit::RateLimit;
-use crate::base::util::task;
-use crate::storage::directory::disk_space::DiskSpace;
+use crate::directory::disk_space::DiskSpace;
 
 /// The interval at which the disk space is checked while records wait for it.
 const SPACE_INTERVAL: Duration = Duration::from_secs(1);
@@ -154,10 +154,11 @@ impl EventWriter {
 
 #[cfg(test)]
 mod tests {
+    use etcd_base::util::timeout;
+
     use super::*;
-    use crate::base::util::timeout;
-    use crate::storage::events::Interest;
-    use crate::storage::events::fixtures::{CLUSTER, fixed_history, open, read_all, stored};
+    use crate::events::Interest;
+    use crate::events::fixtures::{CLUSTER, fixed_history, open, read_all, stored};
 
     #[tokio::test]
     async fn pushed_events_are_readable_before_they_are_in_files() {

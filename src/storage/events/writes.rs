@@ -6,6 +6,8 @@
 
 use std::ops::Range;
 
+use etcd_base::memory::{Hold, Shortage};
+use etcd_base::util::stride::Stride;
 use etcd_log::{KeyPath, KeyRange, UserName};
 use etcd_projections::{Position, TreeChange};
 
@@ -16,8 +18,6 @@ use super::file::EventFile;
 use super::reader::EventGap;
 use super::record::{Record, Written};
 use super::store::{EventStore, RecordLocation};
-use crate::base::memory::{Hold, Shortage};
-use crate::base::util::stride::Stride;
 
 /// The approximate number of filters that one sample reads at most.
 const MAX_FILTERS: u64 = 32 << 10;
@@ -33,17 +33,17 @@ const BYTES_PER_RECORD: u64 = 256;
 
 /// The parts of a span that are read in its place.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Sample {
+pub struct Sample {
     /// Each part, with the number of parts that it stands for.
-    pub(crate) parts: Vec<(Range<Position>, u64)>,
+    pub parts: Vec<(Range<Position>, u64)>,
     /// That number for blocks; 1 if no change is left out. Records in memory are never left out.
-    pub(crate) stride: u64,
+    pub stride: u64,
 }
 
 impl EventStore {
     /// Chooses parts evenly over a span, from those that may have keys in some ranges. Reading them takes
     /// about as long as `max_work` small records. `check` can end the search.
-    pub(crate) fn sample<E: From<EventGap>>(
+    pub fn sample<E: From<EventGap>>(
         &self,
         span: &Range<Position>,
         ranges: &[KeyRange],
@@ -100,7 +100,7 @@ impl EventStore {
     }
 
     /// Visits the changes of all keys in a span. The hold counts each block while it is decoded.
-    pub(crate) fn each_write<E: From<EventGap> + From<Shortage>>(
+    pub fn each_write<E: From<EventGap> + From<Shortage>>(
         &self,
         span: &Range<Position>,
         hold: &Hold,

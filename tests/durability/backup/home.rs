@@ -8,9 +8,9 @@ use std::process::Command;
 use std::time::Duration;
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
-use etcd::base::util::clock::Clock;
-use etcd::storage::directory::clock_file::{ClockFile, ClockReading};
+use etcd_base::util::clock::Clock;
 use etcd_log::LogTime;
+use etcd_storage::directory::clock_file::{ClockFile, ClockReading};
 use memchr::memmem;
 use tempfile::TempDir;
 

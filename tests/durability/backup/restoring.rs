@@ -6,9 +6,9 @@ use std::process::Command;
 use std::thread;
 use std::time::Duration;
 
-use etcd::base::util::clock::Clock;
-use etcd::storage::directory::clock_file::{ClockFile, ClockReading};
+use etcd_base::util::clock::Clock;
 use etcd_log::LogTime;
+use etcd_storage::directory::clock_file::{ClockFile, ClockReading};
 
 use super::home::{BASES, Home, flip_bit, get, index_of, set};
 use crate::support::Server;

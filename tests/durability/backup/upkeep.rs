@@ -6,9 +6,9 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, SystemTime};
 
-use etcd::base::util::clock::Clock;
-use etcd::storage::directory::clock_file::{ClockFile, ClockReading};
+use etcd_base::util::clock::Clock;
 use etcd_log::LogTime;
+use etcd_storage::directory::clock_file::{ClockFile, ClockReading};
 
 use super::home::{Home, SECRET, SHORT_HISTORY, files, get, index_of, set, with_secret};
 use crate::support::cluster::Cluster;

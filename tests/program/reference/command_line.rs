@@ -1,7 +1,7 @@
 //! Lists the commands and describes the settings of a machine, from the definition of the command line.
 
 use clap::{Arg, Command, CommandFactory as _};
-use etcd::commands::command_line::Cli;
+use etcd_commands::command_line::Cli;
 
 use super::markdown::{escaped, table};
 

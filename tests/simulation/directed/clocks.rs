@@ -4,7 +4,7 @@ use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use etcd::base::health::Code;
+use etcd_base::health::Code;
 
 use super::LONG;
 use crate::config::Config;

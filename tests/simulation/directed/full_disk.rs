@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use etcd::machine::operations::{Freshness, ReadError, Unavailable, WriteError};
 use etcd_log::{Command, KeyPath, LeaseId, Ttl};
+use etcd_machine::operations::{Freshness, ReadError, Unavailable, WriteError};
 
 use super::{LONG, TIMEOUT};
 use crate::faults::Fault;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use etcd::base::metrics::Readings;
-use etcd::machine::operations::{Client, MemberAction};
+use etcd_base::metrics::Readings;
+use etcd_machine::operations::{Client, MemberAction};
 
 use super::{LONG, TIMEOUT};
 use crate::config::Config;

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use etcd::storage::erasure_pass::{LogFiles, Progress};
 use etcd_log::{Command, Erase, KeyPath, KeyRange};
+use etcd_storage::erasure_pass::{LogFiles, Progress};
 
 use super::{LONG, TIMEOUT};
 use crate::faults::Fault;

@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use etcd::cluster::authentication::Principal;
-use etcd::cluster::consensus::Role;
+use etcd_cluster::authentication::Principal;
+use etcd_cluster::consensus::Role;
 use etcd_log::{KeyPath, PutLease, Txn, TxnStep, Value};
 use futures_util::FutureExt as _;
 

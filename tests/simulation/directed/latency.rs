@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use etcd::cluster::consensus::Timing;
+use etcd_cluster::consensus::Timing;
 
 use super::{LONG, TIMEOUT};
 use crate::config::Config;

@@ -18,7 +18,7 @@ impl Simulation {
     /// Returns the leases that any running machine has.
     fn leases(&self) -> BTreeSet<LeaseId> {
         let machines = self.world.machines_up().into_iter();
-        let of = |node: &etcd::machine::operations::Node| {
+        let of = |node: &etcd_machine::operations::Node| {
             node.now().state.tree().leases().ids().collect::<Vec<_>>()
         };
         machines.flat_map(|(_, node, _)| of(&node)).collect()

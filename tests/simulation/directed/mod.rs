@@ -17,10 +17,10 @@ mod set_back;
 
 use std::time::Duration;
 
-use etcd::base::health::Code;
-use etcd::cluster::authentication::Principal;
-use etcd::machine::operations::Client;
+use etcd_base::health::Code;
+use etcd_cluster::authentication::Principal;
 use etcd_log::{Command, KeyPath};
+use etcd_machine::operations::Client;
 use futures_util::FutureExt as _;
 
 use super::config::Config;

@@ -1,6 +1,6 @@
 //! A machine does not take its own pause for a fault of others.
 
-use etcd::base::health::Code;
+use etcd_base::health::Code;
 
 use super::LONG;
 use crate::faults::Fault;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use etcd::machine::operations::MemberAction;
+use etcd_machine::operations::MemberAction;
 
 use super::{LONG, TIMEOUT};
 use crate::faults::Fault;

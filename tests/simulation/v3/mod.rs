@@ -13,10 +13,10 @@ mod random;
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd::machine::operations::{
+use etcd_log::{KeyPath, KeyRange, LeaseId, PutLease, Revision, Ttl, Txn, TxnStep};
+use etcd_machine::operations::{
     Client, Freshness, PastError, TxnError, TxnReceipt, WatchError, WriteError,
 };
-use etcd_log::{KeyPath, KeyRange, LeaseId, PutLease, Revision, Ttl, Txn, TxnStep};
 use etcd_projections::{KeyChange, KeyState, Refusal, StepResult, TxnResult};
 
 use super::world::World;

@@ -6,9 +6,9 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd::cluster::consensus::Consensus;
-use etcd::machine::operations::Node;
+use etcd_cluster::consensus::Consensus;
 use etcd_log::{Batch, Command, LogFormat};
+use etcd_machine::operations::Node;
 use etcd_projections::{Position, State};
 
 use super::super::real_log::RealDisk;

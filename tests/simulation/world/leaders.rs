@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use etcd::cluster::consensus::Role;
+use etcd_cluster::consensus::Role;
 use etcd_log::Vote;
 
 use super::{Forgery, Inner, World};

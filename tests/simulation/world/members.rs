@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use etcd::machine::operations::{LeaveError, MemberAction, Node, WriteError};
 use etcd_log::{MemberRole, NodeId};
+use etcd_machine::operations::{LeaveError, MemberAction, Node, WriteError};
 
 use super::World;
 

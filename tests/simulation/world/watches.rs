@@ -3,8 +3,8 @@
 use std::sync::Mutex;
 use std::time::Duration;
 
-use etcd::machine::operations::WatchError;
 use etcd_log::EventNumber;
+use etcd_machine::operations::WatchError;
 use etcd_projections::TreeEvent;
 
 use super::World;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process;
 use std::time::Duration;
 
-use etcd::base::health::Code;
+use etcd_base::health::Code;
 use etcd_log::{Command, Retain};
 
 use super::destination::{CAPACITY, NO_DELETIONS};

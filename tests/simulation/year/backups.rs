@@ -8,13 +8,13 @@ use std::{fs, io};
 
 use age::secrecy::ExposeSecret as _;
 use age::x25519::Identity;
-use etcd::base::health::Code;
-use etcd::commands::backup::erase_all;
-use etcd::commands::log::{LogPath, replay};
-use etcd::commands::restore::{Restore, RestoreError, Room, Target, restore};
-use etcd::machine::operations::{Freshness, PointInTime};
-use etcd::storage::backup::{BackupUrl, Identities, Recipient};
+use etcd_base::health::Code;
+use etcd_commands::backup::erase_all;
+use etcd_commands::log::{LogPath, replay};
+use etcd_commands::restore::{Restore, RestoreError, Room, Target, restore};
 use etcd_log::Index;
+use etcd_machine::operations::{Freshness, PointInTime};
+use etcd_storage::backup::{BackupUrl, Identities, Recipient};
 
 use super::Year;
 use super::backup_faults::FAULTS;

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use etcd::machine::operations::{Freshness, HistoryQuery, PastError, PointInTime};
 use etcd_log::Retain;
+use etcd_machine::operations::{Freshness, HistoryQuery, PastError, PointInTime};
 
 use super::Year;
 use super::backups::follow_advice;

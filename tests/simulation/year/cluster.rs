@@ -5,10 +5,10 @@ use std::fmt::Debug;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use etcd::base::health::{Code, Condition};
-use etcd::cluster::authentication::Principal;
-use etcd::machine::operations::Client;
+use etcd_base::health::{Code, Condition};
+use etcd_cluster::authentication::Principal;
 use etcd_log::{Retain, Wal};
+use etcd_machine::operations::Client;
 use futures_util::FutureExt as _;
 use tokio::time::Instant;
 

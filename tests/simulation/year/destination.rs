@@ -5,8 +5,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use etcd::storage::backup::{BackupError, BackupStore, BackupUrl, Sink, StoredFile};
 use etcd_log::IoError;
+use etcd_storage::backup::{BackupError, BackupStore, BackupUrl, Sink, StoredFile};
 
 use super::volume::bytes_in;
 

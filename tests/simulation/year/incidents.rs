@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, thread};
 
-use etcd::commands::restore::Target;
-use etcd::machine::operations::LeaveError;
-use etcd::storage::backup::BackupUrl;
+use etcd_commands::restore::Target;
 use etcd_log::LogStorage as _;
+use etcd_machine::operations::LeaveError;
+use etcd_storage::backup::BackupUrl;
 
 use super::checks::read_history;
 use super::cluster::{Setup, TIMEOUT};

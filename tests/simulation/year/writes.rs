@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use etcd::machine::operations::{Freshness, WriteError};
 use etcd_log::{
     Command, Comparison, Condition, Erase, Index, KeyPath, KeyRange, PutLease, Target, Txn,
     TxnStep, Value,
 };
+use etcd_machine::operations::{Freshness, WriteError};
 
 use super::Year;
 use super::cluster::TIMEOUT;

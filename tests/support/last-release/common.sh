@@ -22,7 +22,7 @@ share_dependencies() {
   # Only its simulation needs turmoil, which would enable other features of tokio.
   sed -i 's/^turmoil.workspace.*/tokio = { workspace = true, features = ["io-util", "test-util"] }/' "$1"
   # Its own packages are not optimised. Its program accepts the flags of the tests only with debug assertions.
-  sed -n -e '/^etcd = /d' -e '/^etcd-/s/, opt-level.*/ }/' -e '/^\[profile/,$p' Cargo.toml >>"$1"
+  sed -n -e '/^etcd.*incremental = true/d' -e '/^etcd-/s/, opt-level.*/ }/' -e '/^\[profile/,$p' Cargo.toml >>"$1"
   restore_dependencies build "$2"
   export CARGO_TARGET_DIR="$2" CARGO_INCREMENTAL=0
 }

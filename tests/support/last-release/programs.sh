@@ -37,8 +37,11 @@ share_dependencies "$old/Cargo.toml" "$place"
 # These programs use deprecated items on purpose. The warnings would hide everything else.
 sed -i '/^\[workspace.lints.rust\]/a deprecated = "allow"' "$old/Cargo.toml"
 rm -r "$old/src" "$old/benches" "$old/examples/sqlite/tests" "$old"/tests/*.rs "$old"/tests/*/main.rs
-mkdir "$old/src"
-echo '//! Empty.' >"$old/src/lib.rs"
+# The parts of the program are empty, too. Their manifests choose the features of the dependencies.
+cp --parents src/*/Cargo.toml "$old"
+for folder in "$old/src" "$old"/src/*/; do
+  echo '//! Empty.' >"$folder/lib.rs"
+done
 cat >"$old/tests/program/main.rs" <<'END'
 //! The tests of the examples.
 mod examples;

@@ -13,7 +13,7 @@ use super::metadata::read;
 
 /// What only one Service may have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) enum Claim {
+pub enum Claim {
     Port(u32),
     Address(IpAddr),
 }
@@ -60,11 +60,11 @@ struct IpAddressSpec {
 }
 
 #[derive(Message, Deserialize)]
-pub(crate) struct ServiceName {
+pub struct ServiceName {
     #[prost(string, tag = "3")]
-    pub(crate) namespace: String,
+    pub namespace: String,
     #[prost(string, tag = "4")]
-    pub(crate) name: String,
+    pub name: String,
 }
 
 #[derive(Message, Deserialize)]
@@ -79,7 +79,7 @@ struct RangeAllocation {
 }
 
 /// Returns the claims of a Service; `None` if it cannot be read.
-pub(crate) fn claims_of(service: &Value) -> Option<Vec<Claim>> {
+pub fn claims_of(service: &Value) -> Option<Vec<Claim>> {
     let spec = read::<Service>(service)?.spec.unwrap_or_default();
     let ports = spec.ports.iter().map(|port| port.node_port).chain([spec.health_check_node_port]);
     let ports = ports.filter(|port| *port != 0).map(Claim::Port);
@@ -88,12 +88,12 @@ pub(crate) fn claims_of(service: &Value) -> Option<Vec<Claim>> {
 }
 
 /// Returns the Service for which an `IPAddress` is allocated.
-pub(crate) fn service_of_address(address: &Value) -> Option<ServiceName> {
+pub fn service_of_address(address: &Value) -> Option<ServiceName> {
     read::<IpAddress>(address)?.spec?.parent_ref
 }
 
 /// Returns whether a `RangeAllocation` has a claim.
-pub(crate) fn is_in_bitmap(bitmap: &Value, claim: Claim) -> bool {
+pub fn is_in_bitmap(bitmap: &Value, claim: Claim) -> bool {
     let Some(RangeAllocation { range, data }) = read(bitmap) else { return false };
     let Some(bit) = offset_in(&range, claim) else { return false };
     data.iter().nth_back(bit / 8).is_some_and(|byte| byte & (1 << (bit % 8)) != 0)

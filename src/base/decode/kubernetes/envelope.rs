@@ -6,18 +6,18 @@
 //! ```
 
 use super::{fields, schema};
-use crate::base::decode::protobuf::Message;
-use crate::base::decode::tree::{Budget, Node};
+use crate::decode::protobuf::Message;
+use crate::decode::tree::{Budget, Node};
 
 /// The first bytes of an object in protobuf.
-pub(in crate::base::decode) const MAGIC: &[u8] = b"k8s\0";
+pub(in crate::decode) const MAGIC: &[u8] = b"k8s\0";
 
 /// The maximum length of a name in Kubernetes.
 const MAX_NAME_BYTES: usize = 253;
 
 /// Returns the tree of an object in protobuf; `None` if it is damaged or too large. If its kind is
 /// unknown, or it does not fit that kind, its fields have numbers.
-pub(in crate::base::decode) fn parse(value: &[u8]) -> Option<Node> {
+pub(in crate::decode) fn parse(value: &[u8]) -> Option<Node> {
     let split = |bytes| Budget::with(|budget| Message::parse(bytes, budget));
     let envelope = split(value.strip_prefix(MAGIC)?)?;
     let (meta, object) = (split(envelope.bytes(1)?)?, envelope.bytes(2)?);
@@ -30,7 +30,7 @@ pub(in crate::base::decode) fn parse(value: &[u8]) -> Option<Node> {
 }
 
 /// Returns the provider and the name of the key, if a value is encrypted.
-pub(crate) fn encryption(value: &[u8]) -> Option<(&str, &str)> {
+pub fn encryption(value: &[u8]) -> Option<(&str, &str)> {
     let parts: Vec<_> = value.strip_prefix(b"k8s:enc:")?.splitn(4, |byte| *byte == b':').collect();
     let [provider, _version, key, _ciphertext] = parts[..] else { return None };
     let [provider, key] = [provider, key].map(|part| as_name(str::from_utf8(part).ok()?));
@@ -38,7 +38,7 @@ pub(crate) fn encryption(value: &[u8]) -> Option<(&str, &str)> {
 }
 
 /// Returns the kind and the name of an object, as `Pod shop/web`; `None` for other trees.
-pub(in crate::base::decode) fn title(tree: &Node) -> Option<String> {
+pub(in crate::decode) fn title(tree: &Node) -> Option<String> {
     let kind = as_name(tree.text_field("apiVersion").and(tree.text_field("kind"))?)?;
     let meta = |field| as_name(tree.field("metadata")?.text_field(field)?);
     Some(match (meta("namespace"), meta("name")) {

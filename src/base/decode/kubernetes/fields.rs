@@ -5,9 +5,9 @@ use base64::engine::general_purpose::STANDARD;
 use chrono::{DateTime, SecondsFormat};
 
 use super::schema::{self, Field, Shape, Type};
-use crate::base::decode::json;
-use crate::base::decode::protobuf::{Message, Wire, by_number, text};
-use crate::base::decode::tree::{Budget, Fields, Node};
+use crate::decode::json;
+use crate::decode::protobuf::{Message, Wire, by_number, text};
+use crate::decode::tree::{Budget, Fields, Node};
 
 /// Returns the fields of a message; `None` if one has another type than in the schema. Those that are
 /// not `known`, as from a later version, keep their numbers.

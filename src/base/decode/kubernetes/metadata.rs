@@ -28,26 +28,26 @@ struct Object {
 /// The identity of an object, and its relations.
 #[derive(Message, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(crate) struct Metadata {
+pub struct Metadata {
     #[prost(string, tag = "5")]
-    pub(crate) uid: String,
+    pub uid: String,
     #[prost(message, optional, tag = "9")]
     deletion_timestamp: Option<Time>,
     #[prost(message, repeated, tag = "13")]
-    pub(crate) owner_references: Vec<Owner>,
+    pub owner_references: Vec<Owner>,
     #[prost(message, repeated, tag = "17")]
     managed_fields: Vec<ManagedFields>,
 }
 
 #[derive(Message, Deserialize)]
 #[serde(default)]
-pub(crate) struct Owner {
+pub struct Owner {
     #[prost(string, tag = "1")]
-    pub(crate) kind: String,
+    pub kind: String,
     #[prost(string, tag = "3")]
-    pub(crate) name: String,
+    pub name: String,
     #[prost(string, tag = "4")]
-    pub(crate) uid: String,
+    pub uid: String,
 }
 
 /// The last write of a program.
@@ -85,7 +85,7 @@ pub(super) fn read<T: Message + Default + DeserializeOwned>(value: &Value) -> Op
 }
 
 /// Returns whether a value looks like an object, which may be encrypted.
-pub(crate) fn is_object(value: &Value) -> bool {
+pub fn is_object(value: &Value) -> bool {
     let bytes = value.as_bytes();
     bytes.starts_with(MAGIC)
         || encryption(bytes).is_some()
@@ -93,13 +93,13 @@ pub(crate) fn is_object(value: &Value) -> bool {
 }
 
 /// Returns whether a value is an object whose deletion has begun.
-pub(crate) fn is_terminating(value: &Value) -> bool {
+pub fn is_terminating(value: &Value) -> bool {
     Metadata::of(value).is_some_and(|metadata| metadata.is_terminating())
 }
 
 /// Returns the field manager that a write has added or renewed. A deletion or the removal of a field has none,
 /// and neither has a second write of one manager within a second.
-pub(crate) fn field_manager(from: Option<&Value>, to: &Value) -> Option<String> {
+pub fn field_manager(from: Option<&Value>, to: &Value) -> Option<String> {
     let managers = Metadata::of(to)?.managed_fields;
     let earlier = from.and_then(Metadata::of).unwrap_or_default().managed_fields;
     let newest = earlier.iter().map(|entry| entry.time).max();
@@ -110,15 +110,15 @@ pub(crate) fn field_manager(from: Option<&Value>, to: &Value) -> Option<String> 
 }
 
 impl Metadata {
-    pub(crate) fn of(value: &Value) -> Option<Self> {
+    pub fn of(value: &Value) -> Option<Self> {
         read::<Object>(value)?.metadata
     }
 
-    pub(crate) fn is_terminating(&self) -> bool {
+    pub fn is_terminating(&self) -> bool {
         self.deletion_timestamp.is_some()
     }
 
-    pub(crate) fn is_owned_by(&self, uid: &str) -> bool {
+    pub fn is_owned_by(&self, uid: &str) -> bool {
         self.owner_references.iter().any(|owner| owner.uid == uid)
     }
 }

@@ -6,7 +6,7 @@ mod fields;
 mod metadata;
 mod schema;
 
-pub(crate) use claims::{Claim, claims_of, is_in_bitmap, service_of_address};
-pub(crate) use envelope::encryption;
+pub use claims::{Claim, claims_of, is_in_bitmap, service_of_address};
+pub use envelope::encryption;
 pub(super) use envelope::{MAGIC, parse, title};
-pub(crate) use metadata::{Metadata, Owner, field_manager, is_object, is_terminating};
+pub use metadata::{Metadata, Owner, field_manager, is_object, is_terminating};

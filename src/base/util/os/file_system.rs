@@ -2,7 +2,7 @@
 
 /// A kind of file system.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum FileSystemKind {
+pub enum FileSystemKind {
     /// It frees the space of deleted and overwritten data only at its next commit.
     Btrfs,
     /// Its files take memory.

@@ -22,7 +22,7 @@ use tokio::time::Instant;
 use super::FileSystemKind;
 
 /// Returns the host name of this computer; an empty text if it is unknown.
-pub(crate) fn host_name() -> String {
+pub fn host_name() -> String {
     fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default().trim().to_owned()
 }
 
@@ -32,7 +32,7 @@ pub(crate) fn uptime() -> Duration {
 }
 
 /// Begins to write a file to the disk from an offset on, and does not wait. Pages that are there already leave the cache.
-pub(crate) fn start_writeback(file: &File, offset: u64) {
+pub fn start_writeback(file: &File, offset: u64) {
     let _only_advice = fadvise(file, offset, None, Advice::DontNeed);
 }
 
@@ -45,12 +45,12 @@ pub(crate) fn total_memory() -> Option<u64> {
 }
 
 /// Makes this process the parent of each descendant whose parent ends, unless an emulator refuses that.
-pub(crate) fn adopt_orphans() {
+pub fn adopt_orphans() {
     let _unchanged = set_child_subreaper(Some(getpid()));
 }
 
 /// Returns the child processes of a process; none if it has ended.
-pub(crate) fn children_of(id: Pid) -> Vec<Pid> {
+pub fn children_of(id: Pid) -> Vec<Pid> {
     let Some(dir) = process_dir(id) else { return Vec::new() };
     let Ok(threads) = fs::read_dir(dir.join("task")) else { return Vec::new() };
     let mut children = Vec::new();
@@ -63,7 +63,7 @@ pub(crate) fn children_of(id: Pid) -> Vec<Pid> {
 }
 
 /// Returns when a process has started, as a text to compare; `None` if it does not exist.
-pub(crate) fn start_time_of(id: Pid) -> Option<String> {
+pub fn start_time_of(id: Pid) -> Option<String> {
     let stat = fs::read(process_dir(id)?.join("stat")).ok()?;
     let stat = String::from_utf8_lossy(&stat);
     // It is field 22. Field 2 is the name in parentheses, which may contain any byte.
@@ -81,7 +81,7 @@ fn process_dir(id: Pid) -> Option<PathBuf> {
 }
 
 /// Returns whether this process ignores a signal, as after `nohup`. A handler ends that for good.
-pub(crate) fn is_signal_ignored(kind: SignalKind) -> bool {
+pub fn is_signal_ignored(kind: SignalKind) -> bool {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
@@ -89,27 +89,27 @@ pub(crate) fn is_signal_ignored(kind: SignalKind) -> bool {
 }
 
 /// Creates a file without a name. It is in memory.
-pub(crate) fn unnamed_file() -> io::Result<File> {
+pub fn unnamed_file() -> io::Result<File> {
     Ok(memfd_create("value", MemfdFlags::CLOEXEC)?.into())
 }
 
 /// Raises the nice value of this thread, if that is permitted.
-pub(crate) fn lower_thread_priority(nice: i32) {
+pub fn lower_thread_priority(nice: i32) {
     let _unchanged = rustix::process::nice(nice);
 }
 
 /// Ends a connection if sent data is not acknowledged for so long.
-pub(crate) fn set_send_timeout(stream: &TcpStream, timeout: Duration) -> io::Result<()> {
+pub fn set_send_timeout(stream: &TcpStream, timeout: Duration) -> io::Result<()> {
     SockRef::from(stream).set_tcp_user_timeout(Some(timeout))
 }
 
 /// Lets a write wait while so many bytes are not sent yet, if the kernel supports that.
-pub(crate) fn limit_unsent_bytes(stream: &TcpStream, bytes: u32) {
+pub fn limit_unsent_bytes(stream: &TcpStream, bytes: u32) {
     let _unchanged = SockRef::from(stream).set_tcp_notsent_lowat(bytes);
 }
 
 /// Returns a path that starts this program again, also after an upgrade has replaced its file.
-pub(crate) fn own_program() -> io::Result<PathBuf> {
+pub fn own_program() -> io::Result<PathBuf> {
     let path = PathBuf::from("/proc/self/exe");
     // A chroot may have no /proc.
     let name = |error| std::env::args_os().next().map(PathBuf::from).ok_or(error);
@@ -117,17 +117,17 @@ pub(crate) fn own_program() -> io::Result<PathBuf> {
 }
 
 /// A timer with the resolution of the kernel. Those of tokio are about a millisecond late.
-pub(crate) struct Timer(AsyncFd<OwnedFd>);
+pub struct Timer(AsyncFd<OwnedFd>);
 
 impl Timer {
     #[expect(deprecated, reason = "its successor is unsafe, for types that are no `OwnedFd`")]
-    pub(crate) fn new() -> io::Result<Self> {
+    pub fn new() -> io::Result<Self> {
         let flags = TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC;
         let timer = timerfd_create(TimerfdClockId::Monotonic, flags)?;
         Ok(Self(AsyncFd::with_interest(timer, Interest::READABLE)?))
     }
 
-    pub(crate) async fn wait_until(&self, due: Instant) {
+    pub async fn wait_until(&self, due: Instant) {
         let wait = due.saturating_duration_since(Instant::now());
         if wait.is_zero() {
             return;
@@ -143,7 +143,7 @@ impl Timer {
 }
 
 /// Returns the kind of the file system with a directory.
-pub(crate) fn file_system_kind(dir: &Path) -> FileSystemKind {
+pub fn file_system_kind(dir: &Path) -> FileSystemKind {
     // The type of these magic numbers differs between architectures.
     match rustix::fs::statfs(dir).map(|it| i128::from(it.f_type)) {
         Ok(0x9123_683e) => FileSystemKind::Btrfs,
@@ -154,6 +154,6 @@ pub(crate) fn file_system_kind(dir: &Path) -> FileSystemKind {
 }
 
 /// Makes the file system with a directory write and commit all its changes.
-pub(crate) fn sync_file_system(dir: &Path) -> io::Result<()> {
+pub fn sync_file_system(dir: &Path) -> io::Result<()> {
     Ok(rustix::fs::syncfs(File::open(dir)?)?)
 }

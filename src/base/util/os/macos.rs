@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep_until};
 use super::FileSystemKind;
 
 /// Returns the host name of this computer; an empty text if it is unknown.
-pub(crate) fn host_name() -> String {
+pub fn host_name() -> String {
     output_of("/bin/hostname", &[])
 }
 
@@ -26,7 +26,7 @@ pub(crate) fn uptime() -> Duration {
 }
 
 /// Does nothing: there is no such advice.
-pub(crate) fn start_writeback(_file: &File, _offset: u64) {}
+pub fn start_writeback(_file: &File, _offset: u64) {}
 
 /// Returns the memory of this computer, in bytes.
 pub(crate) fn total_memory() -> Option<u64> {
@@ -34,22 +34,22 @@ pub(crate) fn total_memory() -> Option<u64> {
 }
 
 /// Does nothing: only the first process adopts orphans.
-pub(crate) fn adopt_orphans() {}
+pub fn adopt_orphans() {}
 
 /// Returns the child processes of a process; none if it has ended.
-pub(crate) fn children_of(id: Pid) -> Vec<Pid> {
+pub fn children_of(id: Pid) -> Vec<Pid> {
     let children = output_of("/usr/bin/pgrep", &["-P", &id.to_string()]);
     children.split_whitespace().filter_map(|id| Pid::from_raw(id.parse().ok()?)).collect()
 }
 
 /// Returns when a process has started, as a text to compare; `None` if it does not exist.
-pub(crate) fn start_time_of(id: Pid) -> Option<String> {
+pub fn start_time_of(id: Pid) -> Option<String> {
     let time = output_of("/bin/ps", &["-o", "lstart=", "-p", &id.to_string()]);
     if time.is_empty() { None } else { Some(time) }
 }
 
 /// Returns whether this process ignores a signal, as after `nohup`. A handler ends that for good.
-pub(crate) fn is_signal_ignored(kind: SignalKind) -> bool {
+pub fn is_signal_ignored(kind: SignalKind) -> bool {
     // A shell inherits that, and then cannot trap the signal.
     let number = kind.as_raw_value();
     let script = format!("trap exit {number}; kill -{number} $$; echo ignored");
@@ -57,37 +57,37 @@ pub(crate) fn is_signal_ignored(kind: SignalKind) -> bool {
 }
 
 /// Creates a file without a name. It is in the temporary directory.
-pub(crate) fn unnamed_file() -> io::Result<File> {
+pub fn unnamed_file() -> io::Result<File> {
     tempfile::tempfile()
 }
 
 /// Does nothing, since all threads of a process have one nice value.
-pub(crate) fn lower_thread_priority(_nice: i32) {}
+pub fn lower_thread_priority(_nice: i32) {}
 
 /// Does nothing, so a connection whose data is not acknowledged lasts until TCP gives up.
 #[expect(clippy::unnecessary_wraps, reason = "it can fail on Linux")]
-pub(crate) fn set_send_timeout(_stream: &TcpStream, _timeout: Duration) -> io::Result<()> {
+pub fn set_send_timeout(_stream: &TcpStream, _timeout: Duration) -> io::Result<()> {
     Ok(())
 }
 
 /// Does nothing, so the kernel buffers as much as it likes.
-pub(crate) fn limit_unsent_bytes(_stream: &TcpStream, _bytes: u32) {}
+pub fn limit_unsent_bytes(_stream: &TcpStream, _bytes: u32) {}
 
 /// Returns a path that starts this program again.
-pub(crate) fn own_program() -> io::Result<PathBuf> {
+pub fn own_program() -> io::Result<PathBuf> {
     std::env::current_exe()
 }
 
 /// A timer of tokio, which is about a millisecond late.
-pub(crate) struct Timer;
+pub struct Timer;
 
 impl Timer {
     #[expect(clippy::unnecessary_wraps, reason = "it can fail on Linux")]
-    pub(crate) fn new() -> io::Result<Self> {
+    pub fn new() -> io::Result<Self> {
         Ok(Self)
     }
 
-    pub(crate) async fn wait_until(&self, due: Instant) {
+    pub async fn wait_until(&self, due: Instant) {
         sleep_until(due).await;
     }
 }
@@ -99,11 +99,11 @@ fn output_of(program: &str, arguments: &[&str]) -> String {
 }
 
 /// Returns the kind of the file system with a directory.
-pub(crate) fn file_system_kind(_dir: &Path) -> FileSystemKind {
+pub fn file_system_kind(_dir: &Path) -> FileSystemKind {
     FileSystemKind::Other
 }
 
 /// No file system here needs it.
-pub(crate) fn sync_file_system(_dir: &Path) -> io::Result<()> {
+pub fn sync_file_system(_dir: &Path) -> io::Result<()> {
     Err(io::ErrorKind::Unsupported.into())
 }

@@ -9,19 +9,23 @@ mod linux;
 #[cfg(not(target_os = "linux"))]
 mod macos;
 
-pub(crate) use file_system::FileSystemKind;
+pub use file_system::FileSystemKind;
 #[cfg(target_os = "linux")]
-pub(crate) use linux::{
+pub use linux::{
     Timer, adopt_orphans, children_of, file_system_kind, host_name, is_signal_ignored,
     limit_unsent_bytes, lower_thread_priority, own_program, set_send_timeout, start_time_of,
-    start_writeback, sync_file_system, total_memory, unnamed_file, uptime,
+    start_writeback, sync_file_system, unnamed_file,
+};
+#[cfg(target_os = "linux")]
+pub(crate) use linux::{total_memory, uptime};
+#[cfg(not(target_os = "linux"))]
+pub use macos::{
+    Timer, adopt_orphans, children_of, file_system_kind, host_name, is_signal_ignored,
+    limit_unsent_bytes, lower_thread_priority, own_program, set_send_timeout, start_time_of,
+    start_writeback, sync_file_system, unnamed_file,
 };
 #[cfg(not(target_os = "linux"))]
-pub(crate) use macos::{
-    Timer, adopt_orphans, children_of, file_system_kind, host_name, is_signal_ignored,
-    limit_unsent_bytes, lower_thread_priority, own_program, set_send_timeout, start_time_of,
-    start_writeback, sync_file_system, total_memory, unnamed_file, uptime,
-};
+pub(crate) use macos::{total_memory, uptime};
 
 #[cfg(test)]
 mod tests {
@@ -33,7 +37,7 @@ mod tests {
     use tokio::time::Instant;
 
     use super::*;
-    use crate::base::util::timeout;
+    use crate::util::timeout;
 
     #[test]
     fn computer_has_a_name_and_memory() {

@@ -3,15 +3,15 @@
 use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex};
 
+use etcd_base::util::timeout;
 use etcd_log::{Entry, LogId, NodeId, Payload, RaftIndex, Term, Vote};
 use openraft::errors::RPCError;
 use tokio::time::{Instant, sleep};
 
 use super::*;
-use crate::base::util::timeout;
-use crate::cluster::consensus::types::{from_entry, from_log_id, from_vote};
-use crate::cluster::peers::testing::Respond;
-use crate::cluster::peers::{Appended, Incoming, PeerRefusal, Request, Response};
+use crate::consensus::types::{from_entry, from_log_id, from_vote};
+use crate::peers::testing::Respond;
+use crate::peers::{Appended, Incoming, PeerRefusal, Request, Response};
 
 const LEADER: Vote = Vote { term: Term(1), node: NodeId(1), committed: true };
 

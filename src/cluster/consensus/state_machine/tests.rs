@@ -4,19 +4,19 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use etcd_base::util::timeout;
 use etcd_log::{Batch, ClusterId, Command, Entry, KeyPath, LogTime, MemoryLog, Payload, RaftIndex};
 use etcd_projections::{Position, State};
+use etcd_storage::checkpoint::{CheckpointDistance, CheckpointFile, CheckpointStore};
+use etcd_storage::directory::disk_space::DiskSpace;
+use etcd_storage::directory::machine_storage::MachineStorage;
+use etcd_storage::events::{EventStore, EventWriter};
 use tempfile::TempDir;
 use tokio::sync::mpsc;
 
 use super::*;
-use crate::base::util::timeout;
-use crate::cluster::consensus::types::from_entry;
-use crate::cluster::publishing::published;
-use crate::storage::checkpoint::{CheckpointDistance, CheckpointFile, CheckpointStore};
-use crate::storage::directory::disk_space::DiskSpace;
-use crate::storage::directory::machine_storage::MachineStorage;
-use crate::storage::events::{EventStore, EventWriter};
+use crate::consensus::types::from_entry;
+use crate::publishing::published;
 
 fn open_events(dir: &Path, newest: Position) -> EventStore {
     EventStore::open(&dir.join("events"), ClusterId(1), newest).unwrap()
@@ -31,7 +31,7 @@ fn start(
     let events = open_events(dir, Position::default());
     let recording = Some(Arc::new(EventWriter::start(events.clone(), disk.clone()).unwrap()));
     let publisher =
-        published::channel(start.state.clone(), None, crate::base::memory::Memory::default())
+        published::channel(start.state.clone(), None, etcd_base::memory::Memory::default())
             .0
             .storing(recording.clone());
     let store = CheckpointStore::new(dir.join("checkpoints"), 1);

@@ -29,12 +29,12 @@ use std::collections::BTreeSet;
 use std::error::Error;
 use std::path::Path;
 
+use etcd_base::util::{scripts_are_tests, timeout};
 use etcd_log::{Batch, Command, LogTime, Machine};
 use etcd_projections::State;
 use test_each_file::test_each_path;
 
 use super::*;
-use crate::base::util::{scripts_are_tests, timeout};
 
 /// More steps than any script takes: they must be repeating.
 const MAX_STEPS: usize = 20;
@@ -50,9 +50,9 @@ fn run(script: &Path) {
 #[test]
 fn all_scripts_are_tests() {
     scripts_are_tests::check(
-        Path::new(env!("CARGO_MANIFEST_DIR")),
+        Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../..")),
         "tests/scripts/reconcile",
-        "cluster::members::reconcile::scripts::reconcile",
+        "members::reconcile::scripts::reconcile",
     );
 }
 

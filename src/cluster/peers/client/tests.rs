@@ -1,10 +1,11 @@
 //! Tests of requests to other machines.
 
+use etcd_base::util::timeout;
+
 use super::*;
-use crate::base::util::timeout;
-use crate::cluster::peers::hints::HINT_BYTES;
-use crate::cluster::peers::testing::{Respond, peers_and_dialled, peers_with};
-use crate::cluster::peers::{Appended, Incoming, PeerRefusal};
+use crate::peers::hints::HINT_BYTES;
+use crate::peers::testing::{Respond, peers_and_dialled, peers_with};
+use crate::peers::{Appended, Incoming, PeerRefusal};
 
 const TIMEOUT: Duration = Duration::from_millis(500);
 

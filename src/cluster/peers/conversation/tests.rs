@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_base::util::timeout;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};
 use tokio::time::sleep;
 
 use super::{Conversation, ResponsePart};
-use crate::base::util::timeout;
-use crate::cluster::peers::error::CallError;
-use crate::cluster::peers::frame::{self, Envelope, FrameKind, MAX_BYTES};
-use crate::cluster::peers::transfer::PORTION;
+use crate::peers::error::CallError;
+use crate::peers::frame::{self, Envelope, FrameKind, MAX_BYTES};
+use crate::peers::transfer::PORTION;
 
 const TIMEOUT: Duration = Duration::from_secs(1);
 

@@ -3,12 +3,12 @@
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
+use etcd_base::util::fuzz::fuzz;
+use etcd_base::util::timeout;
 use proptest::prelude::*;
 use tokio::io::{ReadBuf, empty, join, sink};
 
 use super::*;
-use crate::base::util::fuzz::fuzz;
-use crate::base::util::timeout;
 
 fn now<T>(future: impl Future<Output = T>) -> T {
     timeout::begin();

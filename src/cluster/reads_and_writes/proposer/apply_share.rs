@@ -39,8 +39,9 @@ impl ApplyShare {
 
 #[cfg(test)]
 mod tests {
+    use etcd_base::util::timeout;
+
     use super::*;
-    use crate::base::util::timeout;
 
     #[tokio::test(start_paused = true)]
     async fn share_changes_only_after_a_whole_period() {

@@ -23,22 +23,22 @@ use std::collections::BTreeSet;
 use std::future::pending;
 use std::time::Duration;
 
+use etcd_base::util::task;
 use etcd_log::{Check, LogFormat, Membership, NodeId, RaftIndex};
 use futures_util::FutureExt as _;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::task::JoinHandle;
 
 use super::ProposerContext;
-use crate::base::util::task;
-use crate::cluster::consensus::Consensus;
-use crate::cluster::peers::{Peers, Request, Response};
-use crate::cluster::publishing::summary::Summary;
+use crate::consensus::Consensus;
+use crate::peers::{Peers, Request, Response};
+use crate::publishing::summary::Summary;
 
 /// The number of commands between checks. The digest covers all of history, so none is missed.
 const CHECK_COMMANDS: u64 = 1000;
 
 /// How long another machine may take to apply the entry and to respond.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(1);
+pub const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The delay before the other machines are asked again.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -130,7 +130,7 @@ async fn ask(context: ProposerContext, membership: Membership, here: Check) -> O
 }
 
 /// Returns whether a majority of the voters has the same state as this machine.
-pub(crate) async fn is_confirmed(consensus: &Consensus, peers: &Peers, here: Check) -> bool {
+pub async fn is_confirmed(consensus: &Consensus, peers: &Peers, here: Check) -> bool {
     let (membership, me) = (consensus.membership(), consensus.me());
     ask_voters(peers, &membership, (me, here)).await.is_ok_and(|check| check == here)
 }

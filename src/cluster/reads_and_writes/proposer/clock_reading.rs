@@ -7,8 +7,8 @@ use etcd_log::{Command, LeaseChange, LogTime};
 use tokio::time::Instant;
 
 use super::ProposerContext;
-use crate::cluster::publishing::log_clock::Speed;
-use crate::cluster::publishing::published::StateReader;
+use crate::publishing::log_clock::Speed;
+use crate::publishing::published::StateReader;
 
 /// A smaller step of the log clock does not count as a jump.
 const JUMP: Duration = Duration::from_millis(50);

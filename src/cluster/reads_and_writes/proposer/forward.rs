@@ -15,6 +15,7 @@
 
 use std::time::Duration;
 
+use etcd_base::util::task;
 use etcd_log::{Command, NodeId};
 use tokio::time::Instant;
 
@@ -22,15 +23,14 @@ use super::{
     BATCH_TIMEOUT, LEADERSHIP_LOST_TIMEOUT, Packed, ProposerContext, Queued, RETRY, Recipient,
     Task, refuse_all, respond_to_all, written_size,
 };
-use crate::base::util::task;
-use crate::cluster::consensus::{Applied, Consensus};
-use crate::cluster::peers::{
+use crate::consensus::{Applied, Consensus};
+use crate::peers::{
     CallError, LogPosition, PeerRefusal, ProposalError, Request, Response, transfer_time,
 };
-use crate::cluster::publishing::published::StateReader;
-use crate::cluster::publishing::recent_commits::Ticket;
-use crate::cluster::reads_and_writes::error::WriteError;
-use crate::cluster::reads_and_writes::precedence::Precedence;
+use crate::publishing::published::StateReader;
+use crate::publishing::recent_commits::Ticket;
+use crate::reads_and_writes::error::WriteError;
+use crate::reads_and_writes::precedence::Precedence;
 
 /// How long a leader may take to respond after it has received the commands. Later commands wait as
 /// long. A dead connection is only detected by its silence.
@@ -202,7 +202,7 @@ mod tests {
     use tokio::sync::Semaphore;
 
     use super::*;
-    use crate::cluster::reads_and_writes::proposer::ticket::share;
+    use crate::reads_and_writes::proposer::ticket::share;
 
     #[test]
     fn full_disk_of_the_leader_refuses_one_precedence_at_a_time() {

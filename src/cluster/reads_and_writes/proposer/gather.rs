@@ -86,10 +86,10 @@ fn to_f64(count: usize) -> f64 {
 
 #[cfg(test)]
 mod tests {
+    use etcd_base::util::{task, timeout};
     use tokio::time::sleep;
 
     use super::*;
-    use crate::base::util::{task, timeout};
 
     /// Gathers after a batch of 100 requests, during which 100 others have arrived. So many more arrive
     /// each millisecond. Returns the milliseconds of the wait, and the size of the next batch.

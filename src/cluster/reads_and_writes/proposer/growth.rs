@@ -16,13 +16,12 @@
 
 use std::collections::HashSet;
 
+use etcd_base::util::blocking::{LARGE_BYTES, busy};
 use etcd_log::{
     Command, KeyPath, KeyRange, LeaseChange, MirroredChange, PutLease, RestoreChange, SetBytes,
     Stage, TestAndSet, Txn, TxnStep, Value,
 };
 use etcd_projections::{KeyTree, State};
-
-use crate::base::util::blocking::{LARGE_BYTES, busy};
 
 const ENTRY: u64 = State::ENTRY_FOOTPRINT;
 
@@ -201,7 +200,7 @@ pub(super) fn is_ample(used: u64, limit: u64, bytes: usize) -> bool {
 
 /// The room that the data limit leaves for the commands of one batch.
 #[derive(Debug)]
-pub(crate) struct Room<'s> {
+pub struct Room<'s> {
     state: &'s State,
     /// The footprint, with the growth of all commands that are not applied yet.
     used: u64,
@@ -212,13 +211,13 @@ pub(crate) struct Room<'s> {
 
 impl<'s> Room<'s> {
     /// Returns the room for commands with this encoded size.
-    pub(crate) fn new(state: &'s State, in_flight: u64, limit: u64, bytes: usize) -> Self {
+    pub fn new(state: &'s State, in_flight: u64, limit: u64, bytes: usize) -> Self {
         let used = state.footprint().saturating_add(in_flight);
         Self { state, used, limit, is_ample: is_ample(used, limit, bytes) }
     }
 
     /// Takes the room that a command needs. Returns whether there is enough.
-    pub(crate) fn take(&mut self, command: &Command) -> bool {
+    pub fn take(&mut self, command: &Command) -> bool {
         match command.inner() {
             Command::Stage(part) => return self.can_stage(part),
             // It does not contain its changes.
@@ -243,7 +242,7 @@ impl<'s> Room<'s> {
     }
 
     /// Returns whether changes can be staged, in place of so many bytes of earlier ones.
-    pub(crate) fn can_stage_changes(&self, changes: &[RestoreChange], replaced: u64) -> bool {
+    pub fn can_stage_changes(&self, changes: &[RestoreChange], replaced: u64) -> bool {
         let added: usize = changes.iter().map(RestoreChange::written_size).sum();
         let after = self.used + self.state.staged().total_bytes() - replaced + added as u64;
         after <= self.limit.saturating_mul(2)

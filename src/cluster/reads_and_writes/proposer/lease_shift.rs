@@ -92,8 +92,9 @@ impl Shifts {
 
 #[cfg(test)]
 mod tests {
+    use etcd_base::util::timeout;
+
     use super::*;
-    use crate::base::util::timeout;
 
     #[tokio::test(start_paused = true)]
     async fn ticks_get_rarer_after_an_outage_as_far_as_the_deadlines_permit() {

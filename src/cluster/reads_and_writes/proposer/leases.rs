@@ -24,6 +24,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use etcd_base::util::lock::lock;
 use etcd_log::{Batch, Command, LogFormat, LogTime, Term};
 use etcd_projections::{KeyTree, LeaseClock, State};
 use tokio::time::Instant;
@@ -31,7 +32,6 @@ use tokio::time::Instant;
 use super::ProposerContext;
 use super::clock_reading::{LifetimeStart, Reading, SECOND};
 use super::lease_shift::Shifts;
-use crate::base::util::lock::lock;
 
 /// The first log format with shifts.
 const SHIFT_FORMAT: LogFormat = LogFormat(9);

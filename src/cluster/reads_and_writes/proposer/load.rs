@@ -197,10 +197,10 @@ impl LoadGauge {
 
 #[cfg(test)]
 mod tests {
+    use etcd_base::util::timeout;
     use tokio::time::advance;
 
     use super::*;
-    use crate::base::util::timeout;
 
     const LONG_TIMEOUT: Duration = Duration::from_secs(5);
 

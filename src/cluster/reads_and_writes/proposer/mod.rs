@@ -40,8 +40,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use etcd_base::util::blocking::{LARGE_BYTES, busy};
+use etcd_base::util::task;
 use etcd_log::{Batch, Command, LogFormat, Term};
 use etcd_projections::Refusal;
+use etcd_storage::directory::disk_space::DiskSpace;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -49,14 +52,11 @@ use super::data_limit::DataLimits;
 use super::error::{Unavailable, WriteError, unavailable};
 use super::precedence::has_space;
 use super::proposed::Proposed;
-use crate::base::util::blocking::{LARGE_BYTES, busy};
-use crate::base::util::task;
-use crate::cluster::consensus::{Applied, Consensus, Role};
-use crate::cluster::peers::{Peers, ProposalError, Response};
-use crate::cluster::publishing::log_clock::LogClock;
-use crate::cluster::publishing::published::StateReader;
-use crate::cluster::publishing::recent_commits::Receipt;
-use crate::storage::directory::disk_space::DiskSpace;
+use crate::consensus::{Applied, Consensus, Role};
+use crate::peers::{Peers, ProposalError, Response};
+use crate::publishing::log_clock::LogClock;
+use crate::publishing::published::StateReader;
+use crate::publishing::recent_commits::Receipt;
 use apply_share::ApplyShare;
 use check::Checks;
 use clock_reading::Reading;
@@ -70,10 +70,10 @@ use rebase::rebase;
 use recipient::{Claim, Recipient, refuse_all, respond_to_all};
 use ticket::QueueTicket;
 
-pub(crate) use check::TIMEOUT as CHECK_TIMEOUT;
-pub(crate) use check::is_confirmed;
-pub(crate) use growth::Room;
-pub(crate) use rebase::concerns;
+pub use check::TIMEOUT as CHECK_TIMEOUT;
+pub use check::is_confirmed;
+pub use growth::Room;
+pub use rebase::concerns;
 
 /// The maximum number of commands in a batch: enough that the cost of an fsync per command is
 /// negligible, and few enough that applying them delays no other request.
@@ -85,7 +85,7 @@ const BATCH_COMMANDS: usize = 2048;
 const BATCH_BYTES: usize = 1 << 20;
 
 /// The delay between attempts while there is no leader.
-pub(crate) const RETRY: Duration = Duration::from_millis(20);
+pub const RETRY: Duration = Duration::from_millis(20);
 
 /// How many times the responses to a batch yield to the scheduler, so that the next batch is sent
 /// before hundreds of connections are served: 10 % more writes.
@@ -107,7 +107,7 @@ fn is_forgotten(receipt: &Receipt) -> bool {
 }
 
 /// Returns whether a group of another machine exceeds the limits that every machine keeps to.
-pub(crate) fn is_too_large(commands: &[Command]) -> bool {
+pub fn is_too_large(commands: &[Command]) -> bool {
     match commands {
         [command] if command.format() >= LogFormat::BYTES => command.size() > Command::MAX_BYTES,
         [_] => written_size(commands) > Command::MAX_JSON_BYTES,
@@ -123,18 +123,18 @@ fn written_size(commands: &[Command]) -> usize {
 
 /// The dependencies of the proposer.
 #[derive(Clone, Debug)]
-pub(crate) struct ProposerContext {
-    pub(crate) consensus: Consensus,
-    pub(crate) peers: Peers,
-    pub(crate) published: StateReader,
-    pub(crate) clock: LogClock,
-    pub(crate) disk: DiskSpace,
-    pub(crate) data_limits: DataLimits,
+pub struct ProposerContext {
+    pub consensus: Consensus,
+    pub peers: Peers,
+    pub published: StateReader,
+    pub clock: LogClock,
+    pub disk: DiskSpace,
+    pub data_limits: DataLimits,
 }
 
 /// The sending end of the queue.
 #[derive(Clone, Debug)]
-pub(crate) struct Proposer {
+pub struct Proposer {
     queue: Queue,
     load: Load,
     consensus: Consensus,
@@ -143,7 +143,7 @@ pub(crate) struct Proposer {
 
 impl Proposer {
     /// Starts the proposer's task.
-    pub(crate) fn start(context: ProposerContext) -> Self {
+    pub fn start(context: ProposerContext) -> Self {
         let (queue, requests) = queue(context.published.clone());
         let consensus = context.consensus.clone();
         let load = Load::default();
@@ -176,7 +176,7 @@ impl Proposer {
     /// there is no leader, as nothing has been proposed then. A command with a request id is
     /// idempotent, and is also retried if it may have been proposed. Notes when the command entered
     /// a batch.
-    pub(crate) async fn propose(
+    pub async fn propose(
         &self,
         command: Command,
         time: (Instant, Duration),
@@ -187,7 +187,7 @@ impl Proposer {
 
     /// As [`Self::propose`]. While this machine leads, it refuses a command for which the disk has no
     /// space. A follower forwards it: that has to store the leader's entries, wherever they come from.
-    pub(crate) async fn propose_within(
+    pub async fn propose_within(
         &self,
         disk: Option<&DiskSpace>,
         command: Command,
@@ -232,7 +232,7 @@ impl Proposer {
 
     /// Proposes a command if this machine still leads in this term: the decision behind the command
     /// may be outdated in a later one. Does not retry.
-    pub(crate) async fn propose_in(
+    pub async fn propose_in(
         &self,
         term: Term,
         command: Command,
@@ -245,18 +245,18 @@ impl Proposer {
     }
 
     /// Admits a request of this size and timeout.
-    pub(crate) fn admit(&self, bytes: usize, timeout: Duration) -> Result<(), Unavailable> {
+    pub fn admit(&self, bytes: usize, timeout: Duration) -> Result<(), Unavailable> {
         let is_admitted = self.load.admits(bytes <= SMALL_BYTES, timeout);
         if is_admitted { Ok(()) } else { Err(Unavailable::Overloaded) }
     }
 
     /// Returns the number of requests that wait to be proposed.
-    pub(crate) fn waiting(&self) -> usize {
+    pub fn waiting(&self) -> usize {
         self.queue.len()
     }
 
     /// Returns their size in bytes.
-    pub(crate) fn waiting_bytes(&self) -> usize {
+    pub fn waiting_bytes(&self) -> usize {
         self.queue.bytes()
     }
 
@@ -284,7 +284,7 @@ impl Proposer {
     ///
     /// Commands that are still queued when this machine does not lead are refused without the task.
     /// That may be forwarding to their sender, whose own task waits for this response.
-    pub(crate) async fn propose_group(
+    pub async fn propose_group(
         &self,
         commands: Vec<Command>,
         knows_data_limit: bool,

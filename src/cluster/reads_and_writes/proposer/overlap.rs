@@ -31,7 +31,7 @@ use super::pack::Packed;
 use super::queue::Queued;
 use super::recipient::Recipient;
 use super::{BATCH_COMMANDS, RETRY, Task, result_of};
-use crate::cluster::reads_and_writes::large_command::BATCH_DELETIONS;
+use crate::reads_and_writes::large_command::BATCH_DELETIONS;
 
 /// The most batches in flight. Those that queue for a disk or a fast link share its next sync or message.
 const MAX_BATCHES: u32 = 8;

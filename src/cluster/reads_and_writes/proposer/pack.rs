@@ -8,9 +8,9 @@ use super::load::BatchSelection;
 use super::queue::Queued;
 use super::recipient::{GroupSender, Recipient};
 use super::{BATCH_BYTES, BATCH_COMMANDS, Task};
-use crate::cluster::peers::{ProposalError, Response};
-use crate::cluster::reads_and_writes::error::{Unavailable, WriteError};
-use crate::cluster::reads_and_writes::large_command::BATCH_DELETIONS;
+use crate::peers::{ProposalError, Response};
+use crate::reads_and_writes::error::{Unavailable, WriteError};
+use crate::reads_and_writes::large_command::BATCH_DELETIONS;
 
 /// Commands, and those who wait for their commits.
 #[derive(Default)]
@@ -149,9 +149,9 @@ mod tests {
     use tokio::sync::oneshot;
 
     use super::*;
-    use crate::cluster::consensus::Applied;
-    use crate::cluster::peers::LogPosition;
-    use crate::cluster::reads_and_writes::proposer::recipient::{Claim, respond_to_all};
+    use crate::consensus::Applied;
+    use crate::peers::LogPosition;
+    use crate::reads_and_writes::proposer::recipient::{Claim, respond_to_all};
 
     /// Returns how many commands of a group are packed if only `fitting` fit, and the response to it.
     fn packed(fitting: &[u64], knows_data_limit: bool) -> (usize, Result<Response, ProposalError>) {

@@ -10,6 +10,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_base::memory::MemoryPlan;
+use etcd_base::util::blocking::{LONG_COMMAND_BYTES, busy_limited};
 use etcd_log::{Command, Term};
 use etcd_projections::{deletes_many, deletions};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
@@ -18,12 +20,10 @@ use tokio::time::Instant;
 use super::recipient::{Claim, GroupSender};
 use super::ticket::{QueueTicket, QueuedCommand, share};
 use super::written_size;
-use crate::base::memory::MemoryPlan;
-use crate::base::util::blocking::{LONG_COMMAND_BYTES, busy_limited};
-use crate::cluster::peers::{ProposalError, Response};
-use crate::cluster::publishing::published::StateReader;
-use crate::cluster::reads_and_writes::error::{Unavailable, WriteError};
-use crate::cluster::reads_and_writes::large_command::BATCH_DELETIONS;
+use crate::peers::{ProposalError, Response};
+use crate::publishing::published::StateReader;
+use crate::reads_and_writes::error::{Unavailable, WriteError};
+use crate::reads_and_writes::large_command::BATCH_DELETIONS;
 
 /// The maximum number of queued requests. Further ones wait for a slot.
 const MAX_QUEUED: usize = 16 << 10;
@@ -236,14 +236,14 @@ impl Queue {
 
 #[cfg(test)]
 mod tests {
+    use etcd_base::memory::Memory;
+    use etcd_base::util::timeout;
     use etcd_log::KeyPath;
     use etcd_projections::State;
     use futures_util::FutureExt as _;
 
     use super::*;
-    use crate::base::memory::Memory;
-    use crate::base::util::timeout;
-    use crate::cluster::publishing::published::channel;
+    use crate::publishing::published::channel;
 
     fn queue() -> (Queue, mpsc::Receiver<Queued>) {
         super::queue(channel(State::new(1), None, Memory::of(1 << 30)).1)

@@ -42,7 +42,7 @@ fn is_unchanged(state: &State, scope: &KeyPath, base: Index) -> bool {
 
 /// Returns whether a change of one key affects a revert of another: the same key, a key below it,
 /// or one above it, which may have become a file. No revert contains keys of the system.
-pub(crate) fn concerns(changed: &KeyPath, reverted: &KeyPath) -> bool {
+pub fn concerns(changed: &KeyPath, reverted: &KeyPath) -> bool {
     !is_reserved(changed) && (reverted.covers(changed) || changed.covers(reverted))
 }
 

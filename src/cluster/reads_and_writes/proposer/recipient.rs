@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::oneshot;
 
 use super::ticket::QueuedCommand;
-use crate::cluster::consensus::Applied;
-use crate::cluster::peers::{LogPosition, ProposalError, Response};
+use crate::consensus::Applied;
+use crate::peers::{LogPosition, ProposalError, Response};
 
 /// Another machine that has forwarded commands.
 #[derive(Debug)]

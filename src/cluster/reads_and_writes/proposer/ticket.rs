@@ -9,13 +9,13 @@
 
 use std::sync::{Arc, Mutex};
 
+use etcd_base::util::lock::lock;
 use etcd_log::Command;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::Instant;
 
-use crate::base::util::lock::lock;
-use crate::cluster::publishing::recent_commits::Receipt;
-use crate::cluster::reads_and_writes::error::WriteError;
+use crate::publishing::recent_commits::Receipt;
+use crate::reads_and_writes::error::WriteError;
 
 /// The proposer's side. If it is dropped without a response, the outcome is unknown.
 #[derive(Debug)]
@@ -88,11 +88,11 @@ impl Drop for QueueTicket {
 
 #[cfg(test)]
 mod tests {
+    use etcd_base::util::{task, timeout};
     use tokio::sync::Semaphore;
 
     use super::*;
-    use crate::base::util::{task, timeout};
-    use crate::cluster::reads_and_writes::error::Unavailable;
+    use crate::reads_and_writes::error::Unavailable;
 
     #[tokio::test]
     async fn request_gets_its_response_or_learns_that_there_is_none() {

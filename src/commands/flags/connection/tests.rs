@@ -3,8 +3,8 @@
 use clap::CommandFactory as _;
 
 use super::*;
-use crate::commands::command_line::Cli;
-use crate::commands::flags::environment;
+use crate::command_line::Cli;
+use crate::flags::environment;
 
 /// Returns the merged line, which must be valid. The variables are written without their prefix.
 fn merged(variables: &str, line: &str) -> Result<String, String> {

@@ -3,7 +3,7 @@
 use clap::CommandFactory as _;
 
 use super::*;
-use crate::commands::command_line::Cli;
+use crate::command_line::Cli;
 
 fn scanned(line: &str) -> String {
     let program = Cli::command();

@@ -3,7 +3,7 @@
 use clap::CommandFactory as _;
 
 use super::*;
-use crate::commands::command_line::Cli;
+use crate::command_line::Cli;
 
 /// Parses a text on 27 December 2026, in a zone with summer time between two times in UTC.
 fn in_zone(text: &str, summer: [&str; 2]) -> Result<String, String> {

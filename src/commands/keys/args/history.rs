@@ -3,22 +3,22 @@
 use std::error::Error;
 
 use clap::Args;
+use etcd_base::util::key_pattern::KeyPattern;
+use etcd_base::util::point_in_time::PointInTime;
+use etcd_base::util::scope::Scope;
 use etcd_log::UserName;
+use etcd_machine::operations::KeySelection;
 
 use super::{run, style};
-use crate::base::util::key_pattern::KeyPattern;
-use crate::base::util::point_in_time::PointInTime;
-use crate::base::util::scope::Scope;
-use crate::commands::flags::cluster_arg::ClusterArg;
-use crate::commands::flags::key_arg::PrefixArg;
-use crate::commands::flags::secrets_arg::SecretsArg;
-use crate::commands::flags::stale_arg::StaleArg;
-use crate::commands::flags::values::parse_limit;
-use crate::commands::flags::when::{WhenParser, revision};
-use crate::commands::keys::{self, Reading};
-use crate::commands::log::{DiffQuery, HistoryQuery, remote};
-use crate::commands::shared::{warn_of_clock_gap, warn_of_unknown_key};
-use crate::machine::operations::KeySelection;
+use crate::flags::cluster_arg::ClusterArg;
+use crate::flags::key_arg::PrefixArg;
+use crate::flags::secrets_arg::SecretsArg;
+use crate::flags::stale_arg::StaleArg;
+use crate::flags::values::parse_limit;
+use crate::flags::when::{WhenParser, revision};
+use crate::keys::{self, Reading};
+use crate::log::{DiffQuery, HistoryQuery, remote};
+use crate::shared::{warn_of_clock_gap, warn_of_unknown_key};
 
 #[derive(Debug, Args)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag")]

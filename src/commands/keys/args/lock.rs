@@ -8,9 +8,9 @@ use clap::Args;
 use etcd_log::KeyPath;
 
 use super::run;
-use crate::commands::flags::cluster_arg::ClusterArg;
-use crate::commands::flags::values::{parse_key, parse_timeout, parse_ttl};
-use crate::commands::keys::{self, CommandStatus, Lock};
+use crate::flags::cluster_arg::ClusterArg;
+use crate::flags::values::{parse_key, parse_timeout, parse_ttl};
+use crate::keys::{self, CommandStatus, Lock};
 
 /// Examples, the environment of the command, and the exit statuses.
 pub(crate) const HELP: &str = "\

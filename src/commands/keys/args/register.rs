@@ -7,10 +7,10 @@ use std::os::unix::ffi::OsStringExt as _;
 use clap::Args;
 
 use super::run;
-use crate::commands::flags::cluster_arg::ClusterArg;
-use crate::commands::flags::key_arg::ExactArg;
-use crate::commands::flags::values::parse_ttl;
-use crate::commands::keys::{self, CommandStatus, Registration};
+use crate::flags::cluster_arg::ClusterArg;
+use crate::flags::key_arg::ExactArg;
+use crate::flags::values::parse_ttl;
+use crate::keys::{self, CommandStatus, Registration};
 
 /// An example, and the exit statuses.
 pub(crate) const HELP: &str = "\

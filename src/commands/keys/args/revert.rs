@@ -4,22 +4,22 @@ use std::error::Error;
 
 use clap::error::ErrorKind;
 use clap::{ArgGroup, Args};
+use etcd_base::util::key_pattern::KeyPattern;
+use etcd_base::util::point_in_time::PointInTime;
+use etcd_base::util::scope::Scope;
 use etcd_follow::Client;
 use etcd_log::{Index, UserName};
+use etcd_machine::operations::{KeySelection, RevertQuery, TtlPolicy, Undone};
 
 use super::write_args::WriteArgs;
 use super::{report, run, style};
-use crate::base::util::key_pattern::KeyPattern;
-use crate::base::util::point_in_time::PointInTime;
-use crate::base::util::scope::Scope;
-use crate::commands::flags::cluster_arg::ClusterArg;
-use crate::commands::flags::key_arg::ExactArg;
-use crate::commands::flags::secrets_arg::SecretsArg;
-use crate::commands::flags::when::WhenParser;
-use crate::commands::keys::{self, KeyError, WriteTo};
-use crate::commands::log::DiffQuery;
-use crate::commands::shared::{KeyName, warn_of_clock_gap};
-use crate::machine::operations::{KeySelection, RevertQuery, TtlPolicy, Undone};
+use crate::flags::cluster_arg::ClusterArg;
+use crate::flags::key_arg::ExactArg;
+use crate::flags::secrets_arg::SecretsArg;
+use crate::flags::when::WhenParser;
+use crate::keys::{self, KeyError, WriteTo};
+use crate::log::DiffQuery;
+use crate::shared::{KeyName, warn_of_clock_gap};
 
 /// Examples, and the exit statuses.
 pub(crate) const HELP: &str = "\
@@ -122,10 +122,10 @@ impl SelectionArgs {
 
 /// What the arguments mean.
 pub(crate) struct Prepared {
-    pub(crate) names: Vec<KeyName>,
-    pub(crate) query: RevertQuery,
-    pub(crate) shown: DiffQuery,
-    pub(crate) client: Client,
+    pub names: Vec<KeyName>,
+    pub query: RevertQuery,
+    pub shown: DiffQuery,
+    pub client: Client,
     pub(super) write_to: Option<WriteTo>,
 }
 

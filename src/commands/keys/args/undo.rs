@@ -6,18 +6,18 @@ use std::time::Duration;
 
 use clap::error::ErrorKind;
 use clap::{Args, Command};
+use etcd_base::util::key_pattern::KeyPattern;
 use etcd_log::Revision;
+use etcd_machine::operations::{Basis, Hazard, KeySelection, PlanId, Undo, Undone};
 
 use super::revert::{Prepared, RevertArgs, check_names};
 use super::run;
 use super::write_args::MIRROR;
-use crate::base::util::key_pattern::KeyPattern;
-use crate::commands::etcdctl::with_key_alias;
-use crate::commands::flags::scanner::Scanner;
-use crate::commands::flags::trust_args::CONNECTION;
-use crate::commands::flags::values::parse_wait;
-use crate::commands::keys::{Consent, UndoCommand};
-use crate::machine::operations::{Basis, Hazard, KeySelection, PlanId, Undo, Undone};
+use crate::etcdctl::with_key_alias;
+use crate::flags::scanner::Scanner;
+use crate::flags::trust_args::CONNECTION;
+use crate::flags::values::parse_wait;
+use crate::keys::{Consent, UndoCommand};
 
 /// Examples, and the exit statuses.
 pub(crate) const HELP: &str = "\

@@ -4,17 +4,17 @@ use std::error::Error;
 use std::ffi::OsString;
 
 use clap::Args;
+use etcd_base::util::point_in_time::PointInTime;
+use etcd_base::util::scope::Scope;
 use etcd_follow::{Client, ClientError};
 
 use super::{run, style};
-use crate::base::util::point_in_time::PointInTime;
-use crate::base::util::scope::Scope;
-use crate::commands::flags::cluster_arg::ClusterArg;
-use crate::commands::flags::key_arg::PrefixArg;
-use crate::commands::flags::when::{WhenParser, revision};
-use crate::commands::keys::{self, CommandStatus, KeyError, Reading};
-use crate::commands::log::{Following, Selection, remote};
-use crate::commands::shared::{KeyName, warn_of_clock_gap};
+use crate::flags::cluster_arg::ClusterArg;
+use crate::flags::key_arg::PrefixArg;
+use crate::flags::when::{WhenParser, revision};
+use crate::keys::{self, CommandStatus, KeyError, Reading};
+use crate::log::{Following, Selection, remote};
+use crate::shared::{KeyName, warn_of_clock_gap};
 
 /// Examples, and the environment of the command.
 pub(crate) const HELP: &str = "\

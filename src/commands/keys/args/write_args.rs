@@ -9,12 +9,12 @@ use std::path::PathBuf;
 use clap::Args;
 use clap::error::ErrorKind;
 use etcd_log::ClusterId;
+use etcd_machine::etcd_client::{Connection, Login};
 
-use crate::commands::flags::trust_args::{ask, first_line};
-use crate::commands::keys::WriteTo;
-use crate::commands::serve::mirror_args::{UrlFlags, parse_urls};
-use crate::commands::shared::TrustError;
-use crate::machine::etcd_client::{Connection, Login};
+use crate::flags::trust_args::{ask, first_line};
+use crate::keys::WriteTo;
+use crate::serve::mirror_args::{UrlFlags, parse_urls};
+use crate::shared::TrustError;
 
 /// The heading of these flags.
 pub(super) const MIRROR: &str = "Mirror";

@@ -12,6 +12,7 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
 use std::time::Duration;
 
+use etcd_base::util::os::{adopt_orphans, children_of, start_time_of};
 use itertools::Itertools as _;
 use rustix::process::{
     Pid, Signal, WaitOptions, getpid, kill_process, test_kill_process, wait, waitpgid,
@@ -20,8 +21,7 @@ use serde::{Deserialize, Serialize};
 use tokio::signal::unix::{self, SignalKind};
 use tokio::time::{Instant, sleep};
 
-use crate::base::util::os::{adopt_orphans, children_of, start_time_of};
-use crate::commands::keys::process::{Recipient, command, spawn};
+use crate::keys::process::{Recipient, command, spawn};
 
 /// The interval at which the end of the job is checked.
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);

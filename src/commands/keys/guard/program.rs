@@ -4,14 +4,14 @@ use std::ffi::OsString;
 use std::io;
 use std::time::Duration;
 
+use etcd_base::util::task;
 use rustix::io::Errno;
 use rustix::process::{Signal, setsid};
 use tokio::time::{Instant, sleep_until};
 
 use super::channel::{Channel, Order, Report, Start};
 use super::job::Job;
-use crate::base::util::task;
-use crate::commands::keys::process::{Signals, status_of};
+use crate::keys::process::{Signals, status_of};
 
 /// The only argument of a guard.
 pub(super) const ARGUMENT: &str = "guard-job";

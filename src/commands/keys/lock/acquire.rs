@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use etcd_base::util::error_chain::ErrorChain;
 use etcd_follow::{Client, Method, Request, StatusCode};
 use etcd_log::{KeyPath, LeaseId};
 use serde::Deserialize;
@@ -10,9 +11,8 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use super::{Claim, Held, Holder, Lock, delete_key, leave_queues, queue, release};
-use crate::base::util::error_chain::ErrorChain;
-use crate::commands::keys::error::KeyError;
-use crate::commands::keys::write::{Condition, put};
+use crate::keys::error::KeyError;
+use crate::keys::write::{Condition, put};
 
 /// The longest wait of a single request for the end of another lock. A machine that disappears is
 /// noticed after that.

@@ -13,14 +13,14 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use etcd_base::util::printable::Printable;
 use etcd_follow::{Client, ClientError, StatusCode};
 use etcd_log::{KeyPath, LeaseId};
 use serde_json::{Value, json};
 
 use super::Holder;
-use crate::base::util::printable::Printable;
-use crate::commands::keys::error::KeyError;
-use crate::commands::keys::gateway::{call, request};
+use crate::keys::error::KeyError;
+use crate::keys::gateway::{call, request};
 
 /// Creates a lease. Returns `false` if the cluster is too old to have clients of etcd v3.
 pub(super) async fn grant(

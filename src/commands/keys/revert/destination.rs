@@ -7,17 +7,17 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_base::util::printable::Printable;
 use etcd_follow::{Client, dial};
 use etcd_log::{ClusterId, Revision};
+use etcd_machine::etcd_client::{CallError, Endpoint, code, socket_of};
+use etcd_machine::operations::SourceState;
 use tokio::time::{Instant, sleep};
 
 use super::write_to::WriteTo;
-use crate::base::util::error_chain::ErrorChain;
-use crate::base::util::printable::Printable;
-use crate::commands::keys::error::KeyError;
-use crate::commands::mirror;
-use crate::machine::etcd_client::{CallError, Endpoint, code, socket_of};
-use crate::machine::operations::SourceState;
+use crate::keys::error::KeyError;
+use crate::mirror;
 
 /// How long the member may take to apply the planned revision, and the pause between two requests.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);

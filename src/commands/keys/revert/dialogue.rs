@@ -2,16 +2,16 @@
 
 use std::io::{self, Write};
 
+use etcd_base::util::blocking::blocking;
+use etcd_base::util::key_pattern::KeyPattern;
+use etcd_base::util::printable::Printable;
 use serde_json::json;
 
 use super::undo::{Plan, UndoCommand};
 use super::{keys, show_line};
-use crate::base::util::blocking::blocking;
-use crate::base::util::key_pattern::KeyPattern;
-use crate::base::util::printable::Printable;
-use crate::commands::certificates::shell_word;
-use crate::commands::keys::error::KeyError;
-use crate::commands::log::write_json_lines;
+use crate::certificates::shell_word;
+use crate::keys::error::KeyError;
+use crate::log::write_json_lines;
 
 /// The output of an undo. Only a plan must get through: once keys are written, a closed pipe must not hide the
 /// exit status.

@@ -14,18 +14,18 @@ mod writer;
 use std::fmt;
 use std::io::Write;
 
+use etcd_base::util::printable::Printable;
 use etcd_follow::{Client, Lines, Response};
+use etcd_machine::operations::{HazardCounts, RevertQuery};
 use serde::Deserialize;
 
 use super::error::KeyError;
 use super::write::Report;
-use crate::base::util::printable::Printable;
-use crate::commands::log::{DiffQuery, write_json_lines, write_net_change};
-use crate::machine::operations::{HazardCounts, RevertQuery};
+use crate::log::{DiffQuery, write_json_lines, write_net_change};
 
 use request::{Mode, send};
-pub use undo::{Consent, UndoCommand};
-pub use write_to::WriteTo;
+pub(crate) use undo::{Consent, UndoCommand};
+pub(crate) use write_to::WriteTo;
 
 /// The response to a revert.
 #[derive(Debug, Deserialize)]
@@ -68,7 +68,7 @@ impl fmt::Display for LeftAlone {
 /// # Errors
 ///
 /// If a key never existed, if the cluster rejects the request, or if no machine responds.
-pub async fn preview_revert(
+pub(crate) async fn preview_revert(
     client: &mut Client,
     query: &RevertQuery,
     shown: &DiffQuery,
@@ -122,7 +122,7 @@ fn show_line(line: &[u8], shown: &DiffQuery, out: &mut dyn Write) -> Result<(), 
 /// # Errors
 ///
 /// As [`preview_revert`], or if there are conflicts. The other keys are reverted then.
-pub async fn revert(
+pub(crate) async fn revert(
     client: &mut Client,
     query: &RevertQuery,
     (report, out): (Report, &mut dyn Write),

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use etcd_base::util::printable::Printable;
 use etcd_follow::{Client, Method, Request, Response, StatusCode};
+use etcd_machine::operations::{Basis, PointInTime, RevertQuery, Undone};
 
-use crate::base::util::printable::Printable;
-use crate::commands::keys::error::KeyError;
-use crate::commands::keys::lookup::never_existed;
-use crate::commands::mirror;
-use crate::machine::operations::{Basis, PointInTime, RevertQuery, Undone};
+use crate::keys::error::KeyError;
+use crate::keys::lookup::never_existed;
+use crate::mirror;
 
 /// Longer than the minute that a machine gives a revert.
 const REVERT_TIMEOUT: Duration = Duration::from_secs(70);

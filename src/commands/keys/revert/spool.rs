@@ -6,11 +6,11 @@ use std::io::{self, BufRead as _, BufReader, BufWriter, Seek as _, Write as _};
 
 use etcd_follow::Lines;
 use etcd_log::{KeyPath, Value};
+use etcd_machine::operations::SourceWrite;
 use serde::Deserialize;
 
 use super::LeftAlone;
-use crate::commands::keys::error::KeyError;
-use crate::machine::operations::SourceWrite;
+use crate::keys::error::KeyError;
 
 /// A change in a plan, or in a diff.
 #[derive(Deserialize)]

@@ -2,17 +2,17 @@
 
 use std::collections::HashMap;
 
+use etcd_base::decode::{Decoded, Secrets, is_terminating};
+use etcd_base::util::printable::Printable;
+use etcd_base::util::scope::Scope;
 use etcd_follow::Client;
 use etcd_log::{Index, KeyPath, Value};
+use etcd_machine::etcd_client::Endpoint;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::spool::{ChangeLine, Spool};
-use crate::base::decode::{Decoded, Secrets, is_terminating};
-use crate::base::util::printable::Printable;
-use crate::base::util::scope::Scope;
-use crate::commands::keys::error::KeyError;
-use crate::commands::shared::client::{SERVER_TIMEOUT_SECONDS, lines, read_request};
-use crate::machine::etcd_client::Endpoint;
+use crate::keys::error::KeyError;
+use crate::shared::client::{SERVER_TIMEOUT_SECONDS, lines, read_request};
 
 /// The number of keys that are read from etcd at once.
 const CONCURRENT_READS: usize = 16;

@@ -12,8 +12,12 @@
 use std::io::Write;
 use std::time::Duration;
 
+use etcd_base::util::printable::Printable;
 use etcd_follow::Client;
 use etcd_log::Index;
+use etcd_machine::etcd_client::Endpoint;
+use etcd_machine::operations::{Basis, HazardCounts, RevertQuery, Undo};
+use etcd_server::api::v1::PlanHead;
 use serde_json::json;
 
 use super::destination::Destination;
@@ -24,36 +28,32 @@ use super::stayed::{OverwrittenKey, overwritten_keys_in_etcd, overwritten_keys_i
 use super::write_to::WriteTo;
 use super::writer::{Writer, rehearse};
 use super::{Reverted, hazards_of, keys};
-use crate::base::util::printable::Printable;
-use crate::commands::keys::error::KeyError;
-use crate::commands::log::DiffQuery;
-use crate::commands::shared::sentence::sentence;
-use crate::machine::etcd_client::Endpoint;
-use crate::machine::operations::{Basis, HazardCounts, RevertQuery, Undo};
-use crate::server::api::v1::PlanHead;
+use crate::keys::error::KeyError;
+use crate::log::DiffQuery;
+use crate::shared::sentence::sentence;
 
 /// The arguments of an undo.
 #[derive(Debug)]
-pub struct UndoCommand {
+pub(crate) struct UndoCommand {
     /// What to undo.
     pub query: RevertQuery,
     /// How the plan is shown.
     pub shown: DiffQuery,
     /// The etcd of a mirror.
-    pub write_to: Option<WriteTo>,
+    pub(crate) write_to: Option<WriteTo>,
     /// Whether the plan is applied.
-    pub consent: Consent,
+    pub(crate) consent: Consent,
     /// The time after which the keys are read again.
-    pub settle: Duration,
+    pub(crate) settle: Duration,
     /// The words with which another command reaches the same machines, and the same etcd.
-    pub connection: Vec<String>,
+    pub(crate) connection: Vec<String>,
     /// Those of them that concern the etcd.
-    pub connection_to_etcd: Vec<String>,
+    pub(crate) connection_to_etcd: Vec<String>,
 }
 
 /// Whether a plan is applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Consent {
+pub(crate) enum Consent {
     /// It is only shown.
     DryRun,
     /// The user is asked.
@@ -102,7 +102,11 @@ impl UndoCommand {
     /// # Errors
     ///
     /// If the plan is declined or outdated, or if keys are left alone or do not stay.
-    pub async fn run(&self, client: &mut Client, out: &mut dyn Write) -> Result<(), KeyError> {
+    pub(crate) async fn run(
+        &self,
+        client: &mut Client,
+        out: &mut dyn Write,
+    ) -> Result<(), KeyError> {
         let out = &mut Dialogue { command: self, out };
         let mut query = self.query.clone();
         loop {

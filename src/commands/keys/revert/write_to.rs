@@ -9,6 +9,8 @@ use std::io::Write;
 
 use etcd_follow::{Client, Lines};
 use etcd_log::ClusterId;
+use etcd_machine::etcd_client::Connection;
+use etcd_machine::operations::{RevertQuery, SourceState};
 use serde_json::json;
 
 use super::destination::Destination;
@@ -19,19 +21,17 @@ use super::{
     LeftAlone, count_permanent, keys, show_preview, warn_of_empty_selection, warn_of_hazards,
     warn_of_permanent_keys,
 };
-use crate::commands::keys::error::KeyError;
-use crate::commands::keys::write::Report;
-use crate::commands::log::{DiffQuery, write_json_lines};
-use crate::machine::etcd_client::Connection;
-use crate::machine::operations::{RevertQuery, SourceState};
+use crate::keys::error::KeyError;
+use crate::keys::write::Report;
+use crate::log::{DiffQuery, write_json_lines};
 
 /// Where and how a revert is written.
 #[derive(Debug)]
-pub struct WriteTo {
+pub(crate) struct WriteTo {
     /// The etcd, and the credentials for it.
-    pub connection: Connection,
+    pub(crate) connection: Connection,
     /// Whether it may take several transactions.
-    pub in_parts: bool,
+    pub(crate) in_parts: bool,
     /// The cluster that has replaced the source, as the user says.
     pub cluster: Option<ClusterId>,
 }
@@ -42,7 +42,7 @@ impl WriteTo {
     /// # Errors
     ///
     /// If the mirror cannot plan it, or the destination is not its source.
-    pub async fn preview(
+    pub(crate) async fn preview(
         &self,
         client: &mut Client,
         query: &RevertQuery,
@@ -58,7 +58,7 @@ impl WriteTo {
     /// # Errors
     ///
     /// As [`Self::preview`], or if not all keys are reverted. The error says how many are.
-    pub async fn revert(
+    pub(crate) async fn revert(
         &self,
         client: &mut Client,
         query: &RevertQuery,

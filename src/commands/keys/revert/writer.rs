@@ -5,19 +5,19 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use etcd_base::util::printable::Printable;
+use etcd_base::util::scope::Scope;
 use etcd_follow::Client;
 use etcd_log::{KeyPath, LogTime, Revision};
+use etcd_machine::etcd_client::{Endpoint, GuardedWrite, TxnError, Written};
+use etcd_machine::operations::{PointInTime, RevertQuery, SourceState, Undone};
 use tokio::time::timeout;
 
 use super::destination::{Destination, failure};
 use super::keys;
 use super::spool::{ChangeLine, Spool};
-use crate::base::util::printable::Printable;
-use crate::base::util::scope::Scope;
-use crate::commands::keys::error::KeyError;
-use crate::commands::keys::lookup::wait_until_reached;
-use crate::machine::etcd_client::{Endpoint, GuardedWrite, TxnError, Written};
-use crate::machine::operations::{PointInTime, RevertQuery, SourceState, Undone};
+use crate::keys::error::KeyError;
+use crate::keys::lookup::wait_until_reached;
 
 /// The bytes of the writes that are in memory. etcd advises against requests of more than 10 MiB.
 const BATCH_BYTES: usize = 10 << 20;

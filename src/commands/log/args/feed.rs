@@ -7,13 +7,13 @@ use std::path::PathBuf;
 
 use clap::Args;
 use clap::error::ErrorKind;
+use etcd_base::util::point_in_time::StartPoint;
 use etcd_projections::Bookmark;
 
 use super::log_arg::{LOG_HELP, LogArg};
 use super::search::{SpanArgs, WhereArgs, running_machine, wait};
-use crate::base::util::point_in_time::StartPoint;
-use crate::commands::flags::when::start_point;
-use crate::commands::log::{self, Export, FeedQuery, ToolError};
+use crate::flags::when::start_point;
+use crate::log::{self, Export, FeedQuery, ToolError};
 
 /// Which feed to print.
 #[derive(Debug, Args)]

@@ -14,10 +14,10 @@ use std::path::{Path, PathBuf};
 
 use clap::{Arg, Args, Command};
 
-use crate::commands::flags::environment::{DATA_DIR, Variable};
-use crate::commands::flags::scanner::{Argument, Flag, Kind, Scanner};
-use crate::commands::flags::when::reads_as_point;
-use crate::commands::log::LogPath;
+use crate::flags::environment::{DATA_DIR, Variable};
+use crate::flags::scanner::{Argument, Flag, Kind, Scanner};
+use crate::flags::when::reads_as_point;
+use crate::log::LogPath;
 
 /// The help of an argument that names a log.
 pub(super) const LOG_HELP: &str = "\

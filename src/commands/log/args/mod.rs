@@ -13,8 +13,8 @@ use clap::Subcommand;
 use clap::error::ErrorKind;
 
 use super::{OutputStyle, ToolError};
-use crate::commands::log;
-use crate::commands::shared::output::is_closed_pipe;
+use crate::log;
+use crate::shared::output::is_closed_pipe;
 use feed::{ExportArgs, FeedArgs};
 use log_arg::LogArg;
 use replay::{ForkArgs, ImportArgs, ReplayArgs};

@@ -4,14 +4,14 @@ use std::io;
 use std::path::PathBuf;
 
 use clap::Args;
+use etcd_base::util::point_in_time::PointInTime;
 use etcd_projections::WatchRing;
 
 use super::log_arg::{LOG_HELP, LogArg};
 use super::search::wait;
-use crate::base::util::point_in_time::PointInTime;
-use crate::commands::flags::values::parse_name;
-use crate::commands::flags::when::WhenParser;
-use crate::commands::log::{self, Fork, Import, LogPath, OutputStyle, Projection, ToolError};
+use crate::flags::values::parse_name;
+use crate::flags::when::WhenParser;
+use crate::log::{self, Fork, Import, LogPath, OutputStyle, Projection, ToolError};
 
 /// Up to when to replay, and what for.
 #[derive(Debug, Args)]

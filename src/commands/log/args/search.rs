@@ -7,26 +7,26 @@ use std::path::{Path, PathBuf};
 use clap::builder::{StringValueParser, TypedValueParser as _};
 use clap::error::ErrorKind;
 use clap::{ArgGroup, Args};
+use etcd_base::util::point_in_time::PointInTime;
+use etcd_base::util::printable::Printable;
+use etcd_base::util::scope::Scope;
+use etcd_base::util::task;
 use etcd_follow::{Client, ClientError};
 use etcd_log::{KeyPath, NodeId, UserName};
+use etcd_storage::directory::lock::is_in_use;
 
 use super::log_arg::{LOG_HELP, LogFlag};
-use crate::base::util::point_in_time::PointInTime;
-use crate::base::util::printable::Printable;
-use crate::base::util::scope::Scope;
-use crate::base::util::task;
-use crate::commands::flags::key_arg::ExactArg;
-use crate::commands::flags::secrets_arg::SecretsArg;
-use crate::commands::flags::trust_args::TrustArgs;
-use crate::commands::flags::values::{parse_limit, with_client_port};
-use crate::commands::flags::when::WhenParser;
-use crate::commands::keys::{self, Reading};
-use crate::commands::log::{
+use crate::flags::key_arg::ExactArg;
+use crate::flags::secrets_arg::SecretsArg;
+use crate::flags::trust_args::TrustArgs;
+use crate::flags::values::{parse_limit, with_client_port};
+use crate::flags::when::WhenParser;
+use crate::keys::{self, Reading};
+use crate::log::{
     self, Action, Condition, DiffQuery, Following, HistoryQuery, LogPath, OutputStyle, Selection,
     ToolError, remote,
 };
-use crate::commands::shared::{KeyName, admin_client, warn_of_clock_gap, warn_of_unknown_key};
-use crate::storage::directory::lock::is_in_use;
+use crate::shared::{KeyName, admin_client, warn_of_clock_gap, warn_of_unknown_key};
 
 /// A part of a log.
 #[derive(Debug, Args)]
@@ -36,24 +36,24 @@ pub(crate) struct SpanArgs {
     /// a running cluster: before now)
     #[arg(long, alias = "since", value_name = "WHEN", allow_hyphen_values = true, value_parser = WhenParser)]
     #[arg(verbatim_doc_comment)]
-    pub(crate) from: Option<PointInTime>,
+    pub from: Option<PointInTime>,
     /// End at this point in time; --at means the same
     #[arg(long, aliases = ["until", "at"], value_name = "WHEN", allow_hyphen_values = true, value_parser = WhenParser)]
-    pub(crate) to: Option<PointInTime>,
+    pub to: Option<PointInTime>,
 }
 
 /// The location of a log, or the URLs of running machines.
 #[derive(Debug, Args)]
 pub(crate) struct WhereArgs {
     #[command(flatten)]
-    pub(crate) log: LogFlag,
+    pub log: LogFlag,
     /// Read from a running cluster instead, by the client
     /// ports of its machines: http://HOST:PORT
     #[arg(verbatim_doc_comment)]
     #[arg(short = 'u', long, value_name = "URL,...", value_delimiter = ',',
           value_parser = StringValueParser::new().map(with_client_port),
           conflicts_with_all = ["path", "without_end"])]
-    pub(crate) url: Vec<String>,
+    pub url: Vec<String>,
     #[command(flatten)]
     trust: TrustArgs,
 }
@@ -80,7 +80,7 @@ pub(crate) struct FilterArgs {
     /// extendLeases, shiftLeases, alarm, skip, member,
     /// takeOver, erase, retain, refused, mirror
     #[arg(long, value_name = "ACTION,...", value_delimiter = ',', verbatim_doc_comment)]
-    pub(crate) action: Vec<Action>,
+    pub action: Vec<Action>,
     /// Show only commands of this user
     #[arg(long, value_name = "USER")]
     by: Option<UserName>,
@@ -92,7 +92,7 @@ pub(crate) struct ShowArgs {
     #[arg(value_name = "LOG", help = LOG_HELP, conflicts_with_all = ["path", "url"])]
     log: Option<PathBuf>,
     #[command(flatten)]
-    pub(crate) place: WhereArgs,
+    pub place: WhereArgs,
     #[command(flatten)]
     span: SpanArgs,
     #[command(flatten)]

@@ -19,15 +19,14 @@ use std::mem::take;
 use std::sync::Arc;
 
 use bytesize::ByteSize;
+use etcd_base::util::clock::Clock;
 use etcd_log::{
     Batch, ClusterId, Command, KeyPath, KeyRange, LeaseChange, LeaseId, LogFormat, LogTime,
     Revision, TakeOver, TakenChange, Ttl, Value,
 };
 use etcd_projections::{Commit, KeyRevisions, State, compacted, is_reserved};
-
-use crate::base::util::clock::Clock;
-use crate::server::api::RequestLimits;
-use crate::storage::etcd_files::snapshot::{KeyRecord, RestoredSettings, SnapshotReader};
+use etcd_server::api::RequestLimits;
+use etcd_storage::etcd_files::snapshot::{KeyRecord, RestoredSettings, SnapshotReader};
 
 /// A command or a batch ends once it has so many changes or commands, or so many bytes.
 const MAX_COUNT: usize = 1000;
@@ -40,12 +39,12 @@ const UNENDING: Ttl = Ttl::new(1_000_000_000).expect("it is not 0");
 /// What a log has.
 #[derive(Debug)]
 pub(crate) struct Summary {
-    pub(crate) keys: usize,
-    pub(crate) revision: Revision,
+    pub keys: usize,
+    pub revision: Revision,
     /// The first revision that can be read.
-    pub(crate) compacted: Revision,
-    pub(crate) leases: usize,
-    pub(crate) users: usize,
+    pub compacted: Revision,
+    pub leases: usize,
+    pub users: usize,
 }
 
 /// What has to be known of a snapshot before its first version.

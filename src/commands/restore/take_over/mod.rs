@@ -17,15 +17,15 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::sync_channel;
 use std::thread;
 
+use etcd_base::util::printable::Printable;
 use etcd_log::LogFormat;
+use etcd_storage::directory::founding_file::{Founding, FoundingFile};
+use etcd_storage::directory::restored_file::{RestoreOrigin, RestoredFile};
+use etcd_storage::etcd_files::member::EtcdMember;
+use etcd_storage::etcd_files::snapshot::{SnapshotReader, is_snapshot};
 
 use super::RestoreError;
-use crate::base::util::printable::Printable;
-use crate::commands::shared::new_cluster::NewMachine;
-use crate::storage::directory::founding_file::{Founding, FoundingFile};
-use crate::storage::directory::restored_file::{RestoreOrigin, RestoredFile};
-use crate::storage::etcd_files::member::EtcdMember;
-use crate::storage::etcd_files::snapshot::{SnapshotReader, is_snapshot};
+use crate::shared::new_cluster::NewMachine;
 use history::{Survey, convert};
 
 pub(crate) use history::Summary;
@@ -40,9 +40,9 @@ pub(crate) struct SnapshotRestore {
     /// The snapshot, or a data directory of etcd.
     pub file: PathBuf,
     /// Whether to accept one without a hash, such as the database of a stopped etcd.
-    pub without_hash: bool,
+    pub(crate) without_hash: bool,
     /// What is added to the revision. Unless it is 0, all earlier revisions count as compacted.
-    pub revision_bump: u64,
+    pub(crate) revision_bump: u64,
     /// The data directory of the new machine: it must be empty or not exist.
     pub into: PathBuf,
     /// The name of the new machine.

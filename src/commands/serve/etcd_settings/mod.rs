@@ -12,9 +12,8 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::{Arg, Args};
-
-use crate::cluster::authentication::{JwtKeys, LoginSettings};
-use crate::server::process::Options;
+use etcd_cluster::authentication::{JwtKeys, LoginSettings};
+use etcd_server::process::Options;
 
 pub(crate) use network::{HAS_NETWORK, Members, parse_members};
 pub(crate) use values::parse_switch;

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs as _};
 
 use clap::{Args, ValueEnum};
+use etcd_server::api::{CLIENT_PORT, ETCD_PORT, ListenAddress, PortRole};
+use etcd_server::process::Options;
+use etcd_storage::directory::data_dir::may_have_plain_peers;
 
 use super::values::{ClientUrl, List, Url, list, parse_member};
-use crate::commands::flags::values::{parse_host, parse_own_host};
-use crate::server::api::{CLIENT_PORT, ETCD_PORT, ListenAddress, PortRole};
-use crate::server::process::Options;
-use crate::storage::directory::data_dir::may_have_plain_peers;
+use crate::flags::values::{parse_host, parse_own_host};
 
 /// The id of the group of these flags. With any of them, the default ports are those of etcd.
 pub(crate) const HAS_NETWORK: &str = "network_of_etcd";

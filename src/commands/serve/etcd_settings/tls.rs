@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
+use etcd_base::tls::{AllowedNames, CipherSuites, CommonName, PeerCheck, TlsFiles, TlsVersion};
+use etcd_server::process::TlsOptions;
 
 use super::values::{List, list, parse_switch};
-use crate::base::tls::{AllowedNames, CipherSuites, CommonName, PeerCheck, TlsFiles, TlsVersion};
-use crate::commands::flags::values::parse_own_host;
-use crate::server::process::TlsOptions;
+use crate::flags::values::parse_own_host;
 
 /// This program's own flags for each port. They exclude all of etcd's for it: clap does not require a
 /// flag that conflicts with a given one, so a CA could otherwise be left without effect.

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use etcd_base::util::go_syntax;
+use etcd_cluster::consensus::Timing;
+use etcd_machine::operations::AutoCompaction;
+use etcd_server::process::Options;
 use tracing::level_filters::LevelFilter;
 
-use crate::base::util::go_syntax;
-use crate::cluster::consensus::Timing;
-use crate::commands::flags::values::parse_wait;
-use crate::machine::operations::AutoCompaction;
-use crate::server::process::Options;
+use crate::flags::values::parse_wait;
 
 /// The defaults of etcd and the shortest heartbeat interval here, in milliseconds.
 const HEARTBEAT: u64 = 100;

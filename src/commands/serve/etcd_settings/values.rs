@@ -3,7 +3,7 @@
 use std::fmt;
 use std::path::PathBuf;
 
-use crate::commands::flags::values::parse_host_and_port;
+use crate::flags::values::parse_host_and_port;
 
 /// Parses a switch, in the spellings of Go and of YAML.
 pub(crate) fn parse_switch(text: &str) -> Result<bool, String> {

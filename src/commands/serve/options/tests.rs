@@ -3,7 +3,7 @@
 use clap::Parser as _;
 
 use super::*;
-use crate::commands::command_line::Cli;
+use crate::command_line::Cli;
 
 fn options(line: &str) -> Options {
     Cli::parse_from(line.split(' ')).serve.into_options().unwrap()

@@ -3,9 +3,10 @@
 use std::fs;
 use std::path::Path;
 
+use etcd_base::util::text_file;
+use etcd_base::util::yaml_file::{self, Value};
+
 use super::{Setting, SettingError, SettingSource};
-use crate::base::util::text_file;
-use crate::base::util::yaml_file::{self, Value};
 
 /// The settings for the security of a port that are named like their flags.
 const OF_A_PORT: &str = "auto-tls ca-file cert-file client-cert-auth client-cert-file client-key-file key-file \

@@ -10,7 +10,7 @@ use clap::Command;
 
 use super::table::{Fate, Kind, Rule, rule};
 use super::{MergedSettings, Setting, SettingError, SettingSource, flag};
-use crate::commands::flags::scanner::{Flag, Scanner, split_flag};
+use crate::flags::scanner::{Flag, Scanner, split_flag};
 
 /// Returns the settings. All words but the flags of etcd are added to the merged line.
 pub(super) fn read(

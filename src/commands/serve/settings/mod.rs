@@ -21,13 +21,13 @@ use std::path::{Path, PathBuf};
 
 use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, Command};
+use etcd_base::util::go_syntax;
 use itertools::Itertools as _;
 
 use super::etcd_settings::{is_of_etcd, parse_switch};
-use crate::base::util::go_syntax;
-use crate::commands::flags::environment::{self, Variable};
-use crate::commands::flags::home_dir::PathResolver;
-use crate::commands::flags::scanner::long_flag;
+use crate::flags::environment::{self, Variable};
+use crate::flags::home_dir::PathResolver;
+use crate::flags::scanner::long_flag;
 use table::{Fate, Kind, Rule, rule};
 
 /// A setting that is invalid or refused, with its place and the remedy.
@@ -39,9 +39,9 @@ pub(crate) struct SettingError(pub(crate) String);
 #[derive(Debug, Default)]
 pub(crate) struct MergedSettings {
     /// It lacks the settings that have an error.
-    pub(crate) line: Vec<OsString>,
-    pub(crate) warnings: Vec<String>,
-    pub(crate) errors: Vec<SettingError>,
+    pub line: Vec<OsString>,
+    pub warnings: Vec<String>,
+    pub errors: Vec<SettingError>,
     /// The data directories of the sources that have lost.
     pub(crate) overridden_dirs: Vec<PathBuf>,
 }
@@ -296,7 +296,7 @@ mod tests {
     use clap::Args as _;
 
     use super::*;
-    use crate::commands::serve::etcd_settings::EtcdArgs;
+    use crate::serve::etcd_settings::EtcdArgs;
 
     #[test]
     fn table_follows_each_flag_of_etcd() {

@@ -10,14 +10,13 @@
 
 use std::sync::Arc;
 
+use etcd_base::util::printable::Printable;
 use etcd_log::{
     AuthenticatedCommand, Batch, ClusterId, Command, Digest, GapCause, Index, KeyPath, KeyRange,
     LogFormat, MemberChange, MemberRole, MirrorStep, MirroredChange, Txn, TxnStep, UserName,
 };
 use etcd_projections::{KeyTree, Skipped, State};
-
-use crate::base::util::printable::Printable;
-use crate::storage::directory::data_dir::Identity;
+use etcd_storage::directory::data_dir::Identity;
 
 /// The number of keys that one transaction deletes. With their directories, they are within its limit.
 const KEYS_AT_ONCE: usize = 500;

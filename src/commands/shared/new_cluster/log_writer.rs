@@ -12,18 +12,18 @@ use etcd_log::{
     Batch, Entry, LogError, LogId, LogStorage as _, Machine, Membership, NodeId, Payload,
     RaftIndex, Term, Vote, WRITE_ENTRIES, Wal, WalOptions, Write,
 };
+use etcd_server::process::end_process;
+use etcd_storage::checkpoint::{Checkpoint, CheckpointStore};
+use etcd_storage::directory::data_dir::DataDir;
 
-use crate::commands::log::ToolError;
-use crate::server::process::end_process;
-use crate::storage::checkpoint::{Checkpoint, CheckpointStore};
-use crate::storage::directory::data_dir::DataDir;
+use crate::log::ToolError;
 
 /// The approximate size of a write, which is followed by one fsync. The last batch may exceed it.
 const CHUNK_BYTES: usize = 4 << 20;
 
 /// The log of the first machine of a cluster.
 pub(crate) struct LogWriter {
-    pub(crate) wal: Wal,
+    pub wal: Wal,
     /// The error that has stopped the log. A write only reports that the log is closed.
     failure: mpsc::Receiver<LogError>,
     next: LogId,

@@ -7,22 +7,22 @@ use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
+use etcd_base::util::files::paths_in;
+use etcd_base::util::printable::Printable;
 use etcd_log::LogFormat;
 use etcd_projections::State;
+use etcd_storage::directory::data_dir::{DataDir, DataDirError, Identity, check_other_etcd};
+use etcd_storage::directory::etcd_guard;
+use etcd_storage::directory::marker::{self, Marker};
 
 use super::batches::NewCluster;
 use super::log_writer::LogWriter;
-use crate::base::util::files::paths_in;
-use crate::base::util::printable::Printable;
-use crate::commands::log::ToolError;
-use crate::storage::directory::data_dir::{DataDir, DataDirError, Identity, check_other_etcd};
-use crate::storage::directory::etcd_guard;
-use crate::storage::directory::marker::{self, Marker};
+use crate::log::ToolError;
 
 /// A locked directory that was empty. Dropping it before it is finished removes what was written.
 pub(crate) struct NewMachine {
-    pub(crate) dir: DataDir,
-    pub(crate) identity: Identity,
+    pub dir: DataDir,
+    pub identity: Identity,
     /// The files and subdirectories of a machine that were not there.
     missing: Vec<PathBuf>,
     is_finished: bool,

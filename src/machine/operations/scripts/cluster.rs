@@ -40,7 +40,7 @@ use super::host::{CLUSTER, FirstStart, Host, Settings, address};
 use super::network::{Link, Network};
 use super::transcript::Transcript;
 use super::{Fallible, TIMEOUT, text_form};
-use crate::machine::operations::Node;
+use crate::operations::Node;
 
 /// How many times a script yields to other tasks: more than any work needs that does not wait for time.
 const TURNS: usize = 3000;

@@ -6,14 +6,13 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use etcd_base::util::lock::lock;
 use etcd_log::{
     Done, Entry, Index, LogError, LogId, LogState, LogStorage, MemoryLog, RaftIndex, Write,
 };
 use futures_util::FutureExt as _;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{advance, sleep};
-
-use crate::base::util::lock::lock;
 
 /// A disk. Clones share it.
 #[derive(Clone, Default)]

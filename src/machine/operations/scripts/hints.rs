@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_base::util::timeout;
+use etcd_cluster::peers::LeaderHint;
 use etcd_log::NodeId;
 
 use super::cluster::Cluster;
-use crate::base::util::timeout;
-use crate::cluster::peers::LeaderHint;
 
 #[tokio::test(start_paused = true)]
 async fn hint_does_not_change_a_members_address() {

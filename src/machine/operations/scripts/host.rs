@@ -4,8 +4,18 @@ use std::future::pending;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use etcd_base::memory::Memory;
+use etcd_base::metrics::Metrics;
+use etcd_base::retention_types;
+use etcd_base::util::clock::Clock;
+use etcd_base::util::lock::lock;
+use etcd_cluster::consensus::{Environment, NodeIdentity, Timing};
 use etcd_log::{ClusterId, LogFormat, LogTime, Machine, NodeId};
 use etcd_projections::{Position, State};
+use etcd_storage::checkpoint::{Checkpoint, CheckpointDistance, CheckpointStore};
+use etcd_storage::directory::disk_space::DiskSpace;
+use etcd_storage::directory::machine_storage::MachineStorage;
+use etcd_storage::events::EventStore;
 use tempfile::TempDir;
 use tokio::sync::OnceCell;
 use tokio::task::AbortHandle;
@@ -13,20 +23,10 @@ use tokio::time::sleep;
 
 use super::disk::{Disk, ScriptLog};
 use super::network::Network;
-use crate::base::memory::Memory;
-use crate::base::metrics::Metrics;
-use crate::base::retention_types;
-use crate::base::util::clock::Clock;
-use crate::base::util::lock::lock;
-use crate::cluster::consensus::{Environment, NodeIdentity, Timing};
-use crate::machine::join::{Accepted, Applicant, join};
-use crate::machine::operations::Limits;
-use crate::machine::operations::assemble::{self, NodeParts, StartPoint};
-use crate::machine::upkeep::BackfillSource;
-use crate::storage::checkpoint::{Checkpoint, CheckpointDistance, CheckpointStore};
-use crate::storage::directory::disk_space::DiskSpace;
-use crate::storage::directory::machine_storage::MachineStorage;
-use crate::storage::events::EventStore;
+use crate::join::{Accepted, Applicant, join};
+use crate::operations::Limits;
+use crate::operations::assemble::{self, NodeParts, StartPoint};
+use crate::upkeep::BackfillSource;
 
 /// The cluster id of all machines.
 pub(super) const CLUSTER: ClusterId = ClusterId(1);

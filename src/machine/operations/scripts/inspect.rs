@@ -9,16 +9,16 @@
 //! checkpoint                   writes a checkpoint of the applied state, and shows its index
 //! ```
 
+use etcd_cluster::authentication::Principal;
 use etcd_log::{KeyPath, LogId, NodeId};
 use etcd_projections::TreeChange;
+use etcd_storage::checkpoint::Checkpoint;
 
 use super::args::Args;
 use super::cluster::Cluster;
 use super::host::Host;
 use super::{Fallible, TIMEOUT, text_form};
-use crate::cluster::authentication::Principal;
-use crate::machine::operations::{Freshness, Node};
-use crate::storage::checkpoint::Checkpoint;
+use crate::operations::{Freshness, Node};
 
 pub(super) fn state(cluster: &Cluster) -> Vec<String> {
     let line = |node: Node| {

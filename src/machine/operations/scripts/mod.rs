@@ -18,7 +18,7 @@
 //!
 //! ```text
 //! cargo test --lib scripts::election::dead_leader_is_replaced
-//! UPDATE_GOLDENFILES=1 cargo test --lib machine::operations::scripts
+//! UPDATE_GOLDENFILES=1 cargo test --lib operations::scripts
 //! ```
 //!
 //! The second command records all outputs again. Compare the changes with the claims.
@@ -39,11 +39,11 @@ use std::error::Error;
 use std::path::Path;
 use std::time::Duration;
 
+use etcd_base::util::{scripts_are_tests, timeout};
 use goldenscript::{Command, Context};
 use test_each_file::test_each_path;
 use tokio::runtime::{Builder, RngSeed, Runtime};
 
-use crate::base::util::{scripts_are_tests, timeout};
 use args::Args;
 use cluster::{Cluster, until_idle};
 use requests::Requests;
@@ -81,10 +81,10 @@ fn run(script: &Path) {
 
 #[test]
 fn all_scripts_are_tests() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let root = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."));
     for of in ["election", "handover", "members", "overlap", "proposer", "read_barrier", "watch"] {
         let folder = format!("tests/scripts/{of}");
-        scripts_are_tests::check(root, &folder, &format!("machine::operations::scripts::{of}"));
+        scripts_are_tests::check(root, &folder, &format!("operations::scripts::{of}"));
     }
 }
 

@@ -14,17 +14,17 @@ use std::io::ErrorKind;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use etcd_base::util::lock::lock;
+use etcd_cluster::peers::{
+    Connect, Connecting, Handler, Incoming, LeaderHint, PeerRefusal, Request, Response, serve,
+};
 use etcd_log::{ClusterId, NodeId};
 use tokio::task::AbortHandle;
 use tokio::time::sleep;
 
 use super::transcript::Transcript;
 use super::{args, text_form};
-use crate::base::util::lock::lock;
-use crate::cluster::peers::{
-    Connect, Connecting, Handler, Incoming, LeaderHint, PeerRefusal, Request, Response, serve,
-};
-use crate::machine::operations::Node;
+use crate::operations::Node;
 
 /// The buffer of a connection.
 const CONNECTION_BYTES: usize = 1 << 20;

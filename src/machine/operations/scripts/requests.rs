@@ -19,6 +19,10 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_cluster::authentication::Principal;
+use etcd_cluster::peers::Response;
+use etcd_cluster::publishing::recent_commits::Receipt;
+use etcd_cluster::reads_and_writes::authored;
 use etcd_log::{
     Command, Index, KeyPath, LeaseId, MemberChange, MemberRole, PutLease, RequestId, Restore,
     RestoreChange, Term, Ttl, Txn, TxnStep, UserName,
@@ -29,11 +33,7 @@ use tokio::task::JoinHandle;
 use super::args::{Args, machine};
 use super::cluster::{Cluster, until_idle};
 use super::{Fallible, TIMEOUT, text_form};
-use crate::cluster::authentication::Principal;
-use crate::cluster::peers::Response;
-use crate::cluster::publishing::recent_commits::Receipt;
-use crate::cluster::reads_and_writes::authored;
-use crate::machine::operations::{Freshness, MemberAction, Node, WriteError};
+use crate::operations::{Freshness, MemberAction, Node, WriteError};
 
 /// The requests of a script, with the labels of their responses.
 #[derive(Default)]

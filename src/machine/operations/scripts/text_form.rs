@@ -1,14 +1,13 @@
 //! The text form of messages, roles, memberships, log entries, events and keys.
 
+use etcd_cluster::consensus::{Consensus, Role};
+use etcd_cluster::peers::{
+    Appended, LeaderHint, MemberAction, PeerRefusal, Request, Response, decode_entries,
+};
 use etcd_log::{
     Command, Entry, KeyPath, LogId, LogTime, MemberChange, Membership, NodeId, Payload, Vote,
 };
 use etcd_projections::{State, TreeChange, TreeEntry, TreeEvent};
-
-use crate::cluster::consensus::{Consensus, Role};
-use crate::cluster::peers::{
-    Appended, LeaderHint, MemberAction, PeerRefusal, Request, Response, decode_entries,
-};
 
 /// A batch with more commands than this is summarized.
 const MAX_NAMED: usize = 6;

@@ -6,9 +6,8 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use etcd_base::util::lock::lock;
 use tokio::time::Instant;
-
-use crate::base::util::lock::lock;
 
 /// The lines that are not shown yet. Clones share them.
 #[derive(Clone, Debug)]

@@ -14,16 +14,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use etcd_cluster::authentication::Principal;
+use etcd_cluster::publishing::filter::{Actions, Filter};
 use etcd_log::{EventNumber, Index, KeyPath, KeyRange, Revision};
 use etcd_projections::{Bookmark, TreeEvent};
 
 use super::args::Args;
 use super::cluster::{Cluster, until_idle};
 use super::{Fallible, TIMEOUT, text_form};
-use crate::cluster::authentication::Principal;
-use crate::cluster::publishing::filter::{Actions, Filter};
-use crate::machine::operations::Node;
-use crate::machine::past::{CommitStream, RangeWatch, Seen, Start, Watch};
+use crate::operations::Node;
+use crate::past::{CommitStream, RangeWatch, Seen, Start, Watch};
 
 /// The open watches and streams of a script, by their names.
 #[derive(Default)]

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use etcd_log::{Command, Index, KeyPath, LeaseChange, LeaseId, PutLease, Ttl, Txn, TxnStep, Value};
 use etcd_projections::KeyTree;
+use etcd_storage::events::test_store::{TestStore, noise, put, put_step};
 use proptest::prelude::*;
 use proptest::sample::{Index as Any, select};
 
 use super::*;
-use crate::storage::events::test_store::{TestStore, noise, put, put_step};
 
 /// Returns a range at an earlier revision.
 fn view(test: &TestStore, range: &KeyRange, revision: Revision) -> Result<RangeView, PastError> {

@@ -17,17 +17,17 @@ use etcd_log::{GapCause, KeyPath, KeyRange, Revision, Value};
 use etcd_projections::{
     Gap, GapBound, KeyRef, KeyRevisions, KeyState, KeyTree, Position, is_reserved,
 };
+use etcd_storage::events::{Effect, EventSpan, Subject};
 
 use super::model::inputs::PlanInputs;
 use super::model::key::Earlier;
 use super::model::query::Undone;
 use super::plan::{Plan, Planner};
 use super::selection::KEY_BYTES;
-use crate::machine::past::deadline::Deadline;
-use crate::machine::past::error::PastError;
-use crate::machine::past::handle::Past;
-use crate::machine::past::reader::Reader;
-use crate::storage::events::{Effect, EventSpan, Subject};
+use crate::past::deadline::Deadline;
+use crate::past::error::PastError;
+use crate::past::handle::Past;
+use crate::past::reader::Reader;
 
 /// No etcd keeps making so many revisions a second, so a faster jump comes from `--bump-revision`.
 const MAX_RATE: u64 = 100_000;

@@ -46,31 +46,31 @@ mod stages;
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_base::memory::Hold;
+use etcd_base::util::blocking::busy;
+use etcd_cluster::publishing::recent_commits::Receipt;
+use etcd_cluster::reads_and_writes::data_limit::DataLimits;
+use etcd_cluster::reads_and_writes::{ReadPermit, Unavailable, WriteError, authored, concerns};
 use etcd_log::{
     Command, IdempotentCommand, Index, KeyPath, LogTime, RequestHash, RequestId, Restore, Revert,
     Revision, StagedRestore, UserName, Value,
 };
 use etcd_projections::{KeyTree, Position, Refusal, RequestRecord, is_reserved};
+use etcd_storage::events::{EventStore, Interest};
 
-use crate::base::memory::Hold;
-use crate::base::util::blocking::busy;
-use crate::cluster::publishing::recent_commits::Receipt;
-use crate::cluster::reads_and_writes::data_limit::DataLimits;
-use crate::cluster::reads_and_writes::{ReadPermit, Unavailable, WriteError, authored, concerns};
-use crate::machine::past::deadline::Deadline;
-use crate::machine::past::error::PastError;
-use crate::machine::past::handle::Past;
-use crate::machine::past::mirror_gaps::{KnownGaps, check_complete};
-use crate::machine::past::moment::{PointInTime, Reached};
-use crate::machine::past::reader::Reader;
-use crate::storage::events::{EventStore, Interest};
+use crate::past::deadline::Deadline;
+use crate::past::error::PastError;
+use crate::past::handle::Past;
+use crate::past::mirror_gaps::{KnownGaps, check_complete};
+use crate::past::moment::{PointInTime, Reached};
+use crate::past::reader::Reader;
 
 use lost::plan_lost;
-pub use model::hazard::{Hazard, HazardCounts, OutsideStep, Warning};
+pub use model::hazard::{Hazard, HazardCounts};
 use model::inputs::PlanInputs;
 pub use model::key::{Conflict, ConflictReason};
 pub use model::plan_id::PlanId;
-pub use model::present::FoundSource;
+pub(crate) use model::present::FoundSource;
 use model::present::Present;
 pub(crate) use model::present::SourceKeys;
 pub use model::query::{Basis, KeySelection, RevertQuery, TtlPolicy, Undo, Undone};
@@ -78,7 +78,8 @@ use plan::Plan;
 pub use plan::Preview;
 pub use review::Review;
 use room::check_room;
-pub use source::{SourcePlan, SourceState, SourceWrite};
+pub(crate) use source::SourcePlan;
+pub use source::{SourceState, SourceWrite};
 use stages::stage;
 
 /// How many times a revert is computed again because of conflicting commands.
@@ -161,7 +162,7 @@ impl Past {
     /// # Errors
     ///
     /// As [`Self::revert`].
-    pub(crate) async fn preview_revert(
+    pub async fn preview_revert(
         &self,
         mut query: RevertQuery,
         source: Option<Arc<SourceKeys>>,
@@ -192,7 +193,7 @@ impl Past {
     /// If the point in time is in the future, or no longer kept; if it is a time before the first
     /// command; if a key was changed after `if_index`; if the revert is too large; or if it cannot
     /// be written within `timeout`.
-    pub(crate) async fn revert(
+    pub async fn revert(
         &self,
         target: &impl RevertTarget,
         (query, now): (RevertQuery, LogTime),

@@ -3,11 +3,13 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
+use etcd_cluster::reads_and_writes::ReadPermit;
 use etcd_log::{
     Command, EventNumber, KeyPath, KeyRange, LogFormat, LogId, Restore, RestoreChange, RevertGuard,
     Revision,
 };
 use etcd_projections::Position;
+use etcd_storage::events::EventSpan;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::kubernetes::rewind_deletion;
@@ -16,19 +18,17 @@ use super::model::key::{Conflict, ConflictReason, Earlier, KeyTarget};
 use super::model::plan_id::PlanId;
 use super::review::{Review, review};
 use super::source::SourcePlan;
-use crate::cluster::reads_and_writes::ReadPermit;
-use crate::machine::past::diff::NetChange;
-use crate::machine::past::error::PastError;
-use crate::storage::events::EventSpan;
+use crate::past::diff::NetChange;
+use crate::past::error::PastError;
 
 /// The command of a revert, and its net changes.
-pub(in crate::machine::past) struct Plan {
-    pub(in crate::machine::past) command: Restore,
+pub(in crate::past) struct Plan {
+    pub(in crate::past) command: Restore,
     /// The guard of a selective revert.
     pub(super) guard: Option<RevertGuard>,
     /// Whether the log can hold it as it is, and not only in stages.
     pub(super) fits: bool,
-    pub(in crate::machine::past) preview: Preview,
+    pub(in crate::past) preview: Preview,
 }
 
 /// What a revert would do.

@@ -10,7 +10,7 @@ use super::kubernetes::{Registry, owners_first, registry_roots};
 use super::model::hazard::{Hazard, HazardCounts, OutsideStep, Warning};
 use super::model::inputs::PlanInputs;
 use super::model::key::{Conflict, ConflictReason, KeyTarget};
-use crate::machine::past::error::PastError;
+use crate::past::error::PastError;
 
 /// What the operator should know of the changes that stay in a plan.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -20,7 +20,7 @@ pub struct Review {
     /// What they need outside the store.
     pub steps: BTreeSet<OutsideStep>,
     /// The directories of Kubernetes that were read for this. The review covers their other keys too.
-    pub registries: Vec<KeyPath>,
+    pub(crate) registries: Vec<KeyPath>,
 }
 
 /// Reviews changes, which are in the order of their keys. For an undo, it turns those with a hazard into conflicts,

@@ -3,13 +3,13 @@
 //! These are the checks that the write passes, in their order. They only predict its result: the leader and the log
 //! decide, in the state that they have then.
 
+use etcd_cluster::reads_and_writes::WriteError;
+use etcd_cluster::reads_and_writes::data_limit::DataLimits;
+use etcd_cluster::reads_and_writes::proposer::Room;
 use etcd_log::{Command, KeyPath, Restore};
 use etcd_projections::State;
 
-use crate::cluster::reads_and_writes::WriteError;
-use crate::cluster::reads_and_writes::data_limit::DataLimits;
-use crate::cluster::reads_and_writes::proposer::Room;
-use crate::machine::past::error::PastError;
+use crate::past::error::PastError;
 
 /// Fails as the revert of a directory would, if it is too large for the data limit, the memory of a voter, or a quota.
 pub(super) fn check_room(

@@ -17,15 +17,15 @@ use etcd_projections::{
     Key, KeyChange, KeyRef, KeyState, KeyTree, LeaseOffset, Position, Refusal, TreeChange,
     lease_key,
 };
+use etcd_storage::events::{Effect, EventSpan, Interest, Record, RecordKind, Subject};
 use itertools::Itertools as _;
 
 use super::model::inputs::PlanInputs;
 use super::model::key::{ConflictReason, Earlier};
 use super::model::query::{RevertQuery, Undone};
 use super::plan::{Plan, Planner};
-use crate::machine::past::error::PastError;
-use crate::machine::past::reader::Reader;
-use crate::storage::events::{Effect, EventSpan, Interest, Record, RecordKind, Subject};
+use crate::past::error::PastError;
+use crate::past::reader::Reader;
 
 /// The approximate memory for a key of a revert, besides its bytes and its value.
 pub(super) const KEY_BYTES: usize = 576;
@@ -70,7 +70,7 @@ struct Search<'a> {
 }
 
 /// Computes the revert of the changes in a span.
-pub(in crate::machine::past) fn plan(
+pub(in crate::past) fn plan(
     inputs: PlanInputs<'_>,
     span: (Position, Position),
 ) -> Result<Plan, PastError> {

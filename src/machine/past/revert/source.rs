@@ -4,14 +4,14 @@ use std::collections::HashMap;
 
 use etcd_log::{ClusterId, KeyPath, LeaseId, LogTime, Revision, Ttl, Value};
 use etcd_projections::{Mirror, Position, lease_key};
+use etcd_storage::events::Interest;
 use serde::{Deserialize, Serialize};
 
 use super::model::inputs::PlanInputs;
 use super::model::key::KeyTarget;
 use super::model::present::FoundSource;
-use crate::machine::past::error::PastError;
-use crate::machine::past::reader::Reader;
-use crate::storage::events::Interest;
+use crate::past::error::PastError;
+use crate::past::reader::Reader;
 
 /// The state of the source for which a revert is planned.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,13 +1,13 @@
 //! Writes the changes of a large revert into the log, in parts that delay no other write for long.
 
+use etcd_base::memory::Hold;
+use etcd_cluster::reads_and_writes::{Unavailable, WriteError, authored};
 use etcd_log::{Command, Index, KeyPath, Restore, RestoreChange, Stage, StagedRestore, UserName};
 
 use super::RevertTarget;
 use super::selection::KEY_BYTES;
-use crate::base::memory::Hold;
-use crate::cluster::reads_and_writes::{Unavailable, WriteError, authored};
-use crate::machine::past::deadline::Deadline;
-use crate::machine::past::error::PastError;
+use crate::past::deadline::Deadline;
+use crate::past::error::PastError;
 
 /// The size at which a part is complete.
 const PART_BYTES: usize = 1 << 20;

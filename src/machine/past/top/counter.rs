@@ -40,7 +40,7 @@ impl AddAssign for Usage {
 
 /// What names are ranked by.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Measure {
+pub enum Measure {
     Count,
     Bytes,
 }

@@ -5,15 +5,15 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
+use etcd_base::util::stride::Stride;
 use etcd_log::{KeyPath, KeyRange, escape_key};
 use etcd_projections::KeyTree;
 
 use super::counter::{Measure, Row, Usage, shortened};
 use super::query::TopQuery;
 use super::report::{DataReport, KeyData, PrefixData, share};
-use crate::base::util::stride::Stride;
-use crate::machine::past::deadline::Deadline;
-use crate::machine::past::error::PastError;
+use crate::past::deadline::Deadline;
+use crate::past::error::PastError;
 
 /// The number of keys from which prefixes are sampled.
 const MAX_KEYS: u64 = 1 << 20;

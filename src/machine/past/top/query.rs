@@ -1,35 +1,35 @@
 //! What to count: the keys, the span, and the form of the tables.
 
+use etcd_base::util::point_in_time::PointInTime;
+use etcd_base::util::scope::Scope;
 use etcd_log::KeyRange;
 use etcd_projections::client_ranges;
 
 use super::counter::Measure;
 use super::prefixes::Prefixes;
-use crate::base::util::point_in_time::PointInTime;
-use crate::base::util::scope::Scope;
 
 /// A request for the top writers and the largest data.
 #[derive(Clone, Debug)]
-pub(crate) struct TopQuery {
-    pub(crate) scope: Scope,
+pub struct TopQuery {
+    pub scope: Scope,
     /// The state after which changes count; by default five minutes before the end, or the oldest.
-    pub(crate) from: Option<PointInTime>,
+    pub from: Option<PointInTime>,
     /// The state up to which they count; by default the newest.
-    pub(crate) to: Option<PointInTime>,
+    pub to: Option<PointInTime>,
     /// The number of rows of each table.
-    pub(crate) limit: usize,
+    pub limit: usize,
     /// The order of the writers.
-    pub(crate) sort: Measure,
+    pub sort: Measure,
     /// The number of parts of a prefix after the selected key, at least one; by default it is chosen.
-    pub(crate) depth: Option<usize>,
+    pub depth: Option<usize>,
 }
 
 impl TopQuery {
     /// The maximum of `limit`.
-    pub(crate) const MAX_LIMIT: usize = 1000;
+    pub const MAX_LIMIT: usize = 1000;
 
     /// The maximum of `depth`. Each level has a counter.
-    pub(crate) const MAX_DEPTH: usize = 8;
+    pub const MAX_DEPTH: usize = 8;
 
     /// Returns an empty counter of prefixes.
     pub(super) fn prefixes(&self, measure: Measure) -> Prefixes {
@@ -38,7 +38,7 @@ impl TopQuery {
 
     /// Returns the selected parts of some ranges, sorted and without overlaps; `None` if there are none. The
     /// keys of the system are then left out.
-    pub(crate) fn within(&self, ranges: &[KeyRange]) -> Option<Vec<KeyRange>> {
+    pub fn within(&self, ranges: &[KeyRange]) -> Option<Vec<KeyRange>> {
         let selected = self.scope.ranges();
         let pairs = itertools::iproduct!(&selected, ranges);
         let shared = KeyRange::union(pairs.filter_map(|(one, other)| shared(one, other)).collect());

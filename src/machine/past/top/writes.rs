@@ -2,14 +2,14 @@
 
 use etcd_log::{GapCause, KeyRange, LogTime};
 use etcd_projections::{Gap, Position};
+use etcd_storage::events::Written;
 
 use super::counter::{Counter, MAX_BYTES, Measure, Row, Usage, shortened};
 use super::query::TopQuery;
 use super::report::{KeyWrites, PrefixWrites, ReportedBound, UserWrites, WritesReport, share};
-use crate::machine::past::error::PastError;
-use crate::machine::past::moment::Span;
-use crate::machine::past::reader::Reader;
-use crate::storage::events::Written;
+use crate::past::error::PastError;
+use crate::past::moment::Span;
+use crate::past::reader::Reader;
 
 /// The work from which a span is sampled, in small changes.
 const MAX_WORK: u64 = 1 << 20;

@@ -5,18 +5,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_base::util::blocking::blocking;
 use etcd_log::{Index, LogStorage, RaftIndex};
 use etcd_projections::Erasures;
+use etcd_storage::directory::machine_storage::MachineStorage;
+use etcd_storage::erasure_pass::{EraseError, LocalFiles, LogFiles, Pace, Progress, Unerasable};
 use tokio::time::{Instant, sleep};
 
-use crate::base::util::blocking::blocking;
-use crate::machine::upkeep::context::Context;
-use crate::machine::upkeep::phase::{EraseStep, PassExtent, Recorded};
-use crate::machine::upkeep::plan::Loss;
-use crate::machine::upkeep::starts::next_entry;
-use crate::machine::upkeep::trim::{TrimError, TrimJobs};
-use crate::storage::directory::machine_storage::MachineStorage;
-use crate::storage::erasure_pass::{EraseError, LocalFiles, LogFiles, Pace, Progress, Unerasable};
+use crate::upkeep::context::Context;
+use crate::upkeep::phase::{EraseStep, PassExtent, Recorded};
+use crate::upkeep::plan::Loss;
+use crate::upkeep::starts::next_entry;
+use crate::upkeep::trim::{TrimError, TrimJobs};
 
 /// The interval at which a step looks whether Raft, the log or the event store has done its part.
 const INTERVAL: Duration = Duration::from_millis(50);
@@ -61,7 +61,7 @@ struct Work {
 }
 
 impl<L: LogStorage> Eraser<L> {
-    pub(in crate::machine::upkeep) fn new(
+    pub(in crate::upkeep) fn new(
         context: Context<L>,
         trim: TrimJobs<L>,
         progress: Progress,

@@ -3,6 +3,10 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use etcd_base::retention_types::Point;
+use etcd_base::util::blocking::blocking;
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_cluster::peers::{HistoryPart, PeerRefusal, Request};
 use etcd_log::{Index, LogFormat, LogStorage, MemberRole, NodeId, RaftIndex};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tempfile::NamedTempFile;
@@ -10,16 +14,12 @@ use tokio::sync::oneshot;
 
 use super::filler::{BackfillSource, FillHistory};
 use super::transfer::{self, FetchError, SILENCE, ask_entries, ask_offer, download, entries_in};
-use crate::base::retention_types::Point;
-use crate::base::util::blocking::blocking;
-use crate::base::util::error_chain::ErrorChain;
-use crate::cluster::peers::{HistoryPart, PeerRefusal, Request};
-use crate::machine::upkeep::context::Context;
-use crate::machine::upkeep::phase::{
+use crate::upkeep::context::Context;
+use crate::upkeep::phase::{
     MissingAttempt, PassExtent, PlannedFetch, Setback, Transfer, WaitStatus,
 };
-use crate::machine::upkeep::plan::{Fetch, Offers};
-use crate::machine::upkeep::trim::TrimJobs;
+use crate::upkeep::plan::{Fetch, Offers};
+use crate::upkeep::trim::TrimJobs;
 
 /// Gets history from other machines. It keeps nothing between two jobs.
 #[derive(Clone)]
@@ -41,7 +41,7 @@ struct Needed {
 }
 
 impl<L: LogStorage> Fetcher<L> {
-    pub(in crate::machine::upkeep) fn new(
+    pub(in crate::upkeep) fn new(
         context: Context<L>,
         trim: TrimJobs<L>,
         backfill: BackfillSource,

@@ -6,17 +6,17 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_base::retention_types::Offer;
+use etcd_base::util::blocking::blocking;
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_cluster::peers::{HistoryPart, Incoming, PeerRefusal, Response, encode_entries};
 use etcd_log::{Entry, Index, RaftIndex};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use tokio_stream::StreamExt as _;
 
-use crate::base::retention_types::Offer;
-use crate::base::util::blocking::blocking;
-use crate::base::util::error_chain::ErrorChain;
-use crate::cluster::peers::{HistoryPart, Incoming, PeerRefusal, Response, encode_entries};
-use crate::machine::upkeep::handle::Upkeep;
-use crate::machine::upkeep::starts::next_entry;
+use crate::upkeep::handle::Upkeep;
+use crate::upkeep::starts::next_entry;
 
 /// The size of the entries in one piece.
 const PIECE_BYTES: usize = 1 << 20;

@@ -5,20 +5,20 @@ use std::io::{self, BufReader, Read as _, Write as _};
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_base::retention_types::Offer;
+use etcd_base::util::blocking::blocking;
+use etcd_cluster::peers::{
+    CallError, Conversation, MAX_BYTES, PeerRefusal, Peers, ProgressTimeout, Request, Response,
+    ResponsePart, split_entries,
+};
 use etcd_log::{BackfillError, Entry, Index, IoError, LogError, NodeId, RaftIndex};
+use etcd_storage::checkpoint::{CheckpointError, CheckpointStore};
+use etcd_storage::directory::disk_space::DiskSpace;
 use tempfile::NamedTempFile;
 
 use super::filler::FillHistory;
 use super::serve::Oldest;
-use crate::base::retention_types::Offer;
-use crate::base::util::blocking::blocking;
-use crate::cluster::peers::{
-    CallError, Conversation, MAX_BYTES, PeerRefusal, Peers, ProgressTimeout, Request, Response,
-    ResponsePart, split_entries,
-};
-use crate::machine::upkeep::trim::TrimError;
-use crate::storage::checkpoint::{CheckpointError, CheckpointStore};
-use crate::storage::directory::disk_space::DiskSpace;
+use crate::upkeep::trim::TrimError;
 
 /// How long the other machine may be silent during a transfer.
 pub(super) const SILENCE: Duration = Duration::from_secs(30);
@@ -212,14 +212,14 @@ pub(super) async fn fill(
 
 #[cfg(test)]
 mod tests {
+    use etcd_base::util::timeout;
+    use etcd_cluster::peers::testing::{Respond, peers_with};
+    use etcd_cluster::peers::{Incoming, encode_entries};
     use etcd_log::{LogId, LogStorage as _, Wal, WalOptions, Write};
     use tempfile::TempDir;
     use tokio::time::Instant;
 
     use super::*;
-    use crate::base::util::timeout;
-    use crate::cluster::peers::testing::{Respond, peers_with};
-    use crate::cluster::peers::{Incoming, encode_entries};
 
     const WHOLE: Oldest = Oldest { entry: RaftIndex(0), before: Index(0) };
 

@@ -14,10 +14,10 @@
 use std::time::Duration;
 
 use etcd_log::Index;
+use etcd_storage::erasure_pass::LogFiles;
 use tokio::time::Instant;
 
 use super::messages::{Effect, EraseStep, Facts, Job, Notice, Recorded};
-use crate::storage::erasure_pass::LogFiles;
 
 /// The first pause after a failure. It doubles with each further one.
 const MIN_PAUSE: Duration = Duration::from_secs(1);
@@ -38,9 +38,9 @@ const STREAM_LAG: Duration = Duration::from_secs(10);
 #[derive(Clone, Debug)]
 pub(crate) struct Erasing {
     pub(super) stage: Stage,
-    pub(crate) recorded: Recorded,
+    pub recorded: Recorded,
     /// Why the last pass has failed. It stays until one succeeds.
-    pub(crate) failure: Option<String>,
+    pub failure: Option<String>,
     /// The newest postponed erasure that all current streams have passed.
     pub(crate) passed_by_streams: Index,
     /// The pause after the next failure.

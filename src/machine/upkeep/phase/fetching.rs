@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use super::messages::{
     Effect, Facts, Job, MissingAttempt, Notice, PlannedFetch, Setback, Transfer, WaitStatus,
 };
-use crate::machine::upkeep::plan::{Fetch, Offers};
+use crate::upkeep::plan::{Fetch, Offers};
 
 /// The pause between two rounds. It doubles while nothing changes on this machine.
 const MIN_PAUSE: Duration = Duration::from_secs(1);

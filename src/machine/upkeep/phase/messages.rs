@@ -4,30 +4,30 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_base::retention_types::Point;
 use etcd_log::{Index, NodeId, RaftIndex};
+use etcd_storage::erasure_pass::LogFiles;
 use tokio::time::Instant;
 
-use crate::base::retention_types::Point;
-use crate::machine::upkeep::plan::{Fetch, Offers};
-use crate::storage::erasure_pass::LogFiles;
+use crate::upkeep::plan::{Fetch, Offers};
 
 /// What is true of the machine at an event. No job owns any of it.
 #[derive(Clone, Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "independent measurements")]
 pub(crate) struct Facts {
-    pub(crate) now: Instant,
+    pub now: Instant,
     /// The newest erasure that is applied.
     pub(crate) last_erasure: Index,
     /// The newest one that must not be postponed: a user has asked for it, or something needs clean files.
     pub(crate) urgent_erasure: Index,
     /// The memory that the keys take, in bytes. The cost of a pass grows with it.
-    pub(crate) footprint: u64,
+    pub footprint: u64,
     /// Whether the log continues after a checkpoint from the leader, and lacks the entries before it.
     pub(crate) lacks_entries: bool,
     /// The newest sealed file that is damaged.
     pub(crate) damaged_file: Option<String>,
     /// The first entry after the base.
-    pub(crate) base: Option<RaftIndex>,
+    pub base: Option<RaftIndex>,
     /// Whether writes are refused for lack of space.
     pub(crate) is_disk_full: bool,
     /// Whether the directory could outgrow its limit between two ticks.
@@ -127,8 +127,8 @@ pub(crate) enum EraseStep {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Recorded {
     /// The newest erasure whose values are in no file.
-    pub(crate) done: Index,
-    pub(crate) files: LogFiles,
+    pub done: Index,
+    pub files: LogFiles,
     /// The pass that this process has begun, and not completed.
     pub(crate) unfinished: Option<PassExtent>,
 }
@@ -137,9 +137,9 @@ pub(crate) struct Recorded {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PassExtent {
     /// The newest erasure that it carries out.
-    pub(crate) erasure: Index,
+    pub erasure: Index,
     /// The last entry that it redacts.
-    pub(crate) last: RaftIndex,
+    pub last: RaftIndex,
 }
 
 /// How long a fetch of missing entries has waited.
@@ -150,14 +150,14 @@ pub(crate) struct WaitStatus {
     /// See [`Offers::is_out_of_space`].
     pub(crate) is_out_of_space: bool,
     /// The source of the last attempt. That has failed, so the others get a turn.
-    pub(crate) skipped: Option<NodeId>,
+    pub skipped: Option<NodeId>,
 }
 
 /// An attempt to fetch missing entries. The facts show whether it has succeeded.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct MissingAttempt {
     /// The machine that was to send them.
-    pub(crate) source: Option<NodeId>,
+    pub source: Option<NodeId>,
     /// The voters that made no offer, unless another machine had all entries.
     pub(crate) silent: Vec<Arc<str>>,
     pub(crate) setback: Option<Setback>,
@@ -166,7 +166,7 @@ pub(crate) struct MissingAttempt {
 /// The next part to fetch for a log without a gap.
 #[derive(Clone, Debug)]
 pub(crate) struct PlannedFetch {
-    pub(crate) fetch: Fetch,
+    pub fetch: Fetch,
     /// Whether it makes the history longer.
     pub(crate) is_older: bool,
 }

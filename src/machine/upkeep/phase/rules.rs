@@ -16,13 +16,14 @@
 //! So if an erasure, a fetch and a full disk meet, trimming makes room first, missing entries come next, then the
 //! erasure, and older history last.
 
+use etcd_storage::erasure_pass::LogFiles;
+
 use super::erasing::{self, Erasing};
 use super::fetching::Fetching;
 use super::messages::{Effect, EraseStep, Event, Facts, Recorded, Transfer};
 use super::refilling::Refilling;
 use super::trimming::Trimming;
-use crate::machine::upkeep::plan::Fetch;
-use crate::storage::erasure_pass::LogFiles;
+use crate::upkeep::plan::Fetch;
 
 /// What each kind of work is doing.
 #[derive(Debug)]

@@ -21,16 +21,16 @@ use std::error::Error;
 use std::path::Path;
 use std::time::Duration;
 
+use etcd_base::retention_types::Offer;
+use etcd_base::util::{scripts_are_tests, timeout};
 use etcd_log::{Index, NodeId, RaftIndex};
+use etcd_storage::erasure_pass::LogFiles;
 use test_each_file::test_each_path;
 use tokio::time::Instant;
 
 use super::erasing::Stage;
 use super::*;
-use crate::base::retention_types::Offer;
-use crate::base::util::{scripts_are_tests, timeout};
-use crate::machine::upkeep::plan::{Fetch, Offers};
-use crate::storage::erasure_pass::LogFiles;
+use crate::upkeep::plan::{Fetch, Offers};
 
 const SOURCE: NodeId = NodeId(2);
 
@@ -45,9 +45,9 @@ fn run(script: &Path) {
 #[test]
 fn all_scripts_are_tests() {
     scripts_are_tests::check(
-        Path::new(env!("CARGO_MANIFEST_DIR")),
+        Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../..")),
         "tests/scripts/upkeep",
-        "machine::upkeep::phase::scripts::upkeep",
+        "upkeep::phase::scripts::upkeep",
     );
 }
 

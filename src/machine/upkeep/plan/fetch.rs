@@ -11,13 +11,13 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
+use etcd_base::retention_types::{Offer, Point, Settings};
 use etcd_log::{Index, NodeId, RaftIndex, Retain};
 use itertools::Itertools as _;
 
 use super::inventory::Inventory;
 use super::planner::Planner;
 use super::spacing::base_for;
-use crate::base::retention_types::{Offer, Point, Settings};
 
 /// A second point lets the machine start if the newest checkpoint is damaged.
 const MIN_POINTS: usize = 2;
@@ -26,7 +26,7 @@ const MIN_POINTS: usize = 2;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Offers {
     /// Those that have arrived.
-    pub(crate) known: BTreeMap<NodeId, Offer>,
+    pub known: BTreeMap<NodeId, Offer>,
     /// Whether a voter has not responded, or cannot send yet.
     pub(crate) is_partial: bool,
     /// Whether that has lasted so long that a shorter history will do.

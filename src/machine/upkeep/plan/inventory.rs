@@ -3,11 +3,10 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use etcd_base::retention_types::Point;
 use etcd_log::{Index, LogFile, LogTime, RaftIndex};
-
-use crate::base::retention_types::Point;
-use crate::storage::directory::disk_space::Volume;
-use crate::storage::erasure_pass::Unerasable;
+use etcd_storage::directory::disk_space::Volume;
+use etcd_storage::erasure_pass::Unerasable;
 
 /// Sets the size of the log after each point. Files count whole, since they can only be deleted whole.
 pub(crate) fn add_lengths(points: &mut [Point], files: &[LogFile]) {
@@ -40,26 +39,26 @@ fn overhang(file: &LogFile, entry: RaftIndex) -> u64 {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct LogPart {
     /// Its entries.
-    pub(crate) entries: Range<RaftIndex>,
+    pub entries: Range<RaftIndex>,
     /// Its size.
-    pub(crate) bytes: u64,
+    pub bytes: u64,
     /// How long ago this machine wrote it. Only a retention by age needs this.
-    pub(crate) age: Duration,
+    pub age: Duration,
 }
 
 /// What one plan passes on to the next.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Carryover {
     /// The largest size that the directory was allowed to reach. It outlasts the process.
-    pub(crate) granted: Option<u64>,
+    pub granted: Option<u64>,
     /// What an earlier release has left, until history is deleted for the first time. It outlasts the process, too.
     pub(crate) inheritance: Option<Inheritance>,
     /// The history that was deleted on purpose, and is not fetched again.
-    pub(crate) deleted: Option<Deleted>,
+    pub deleted: Option<Deleted>,
     /// The size of the event store before a part of it had to go.
     pub(crate) events_bytes: u64,
     /// The checkpoints up to this entry stay: the log before it is incomplete, or mixed.
-    pub(crate) pinned: Option<RaftIndex>,
+    pub pinned: Option<RaftIndex>,
     /// Whether the sealed files have left the margin of an explicit size free at some time since the start.
     pub(crate) has_margin: bool,
 }
@@ -75,11 +74,11 @@ impl Carryover {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Inheritance {
     /// Its size, with the next checkpoint.
-    pub(crate) size: u64,
+    pub size: u64,
     /// The size of the log that could be read.
-    pub(crate) log: u64,
+    pub log: u64,
     /// The first entry of that log.
-    pub(crate) base: RaftIndex,
+    pub base: RaftIndex,
 }
 
 /// History that was deleted on purpose.
@@ -95,31 +94,31 @@ pub(crate) struct Deleted {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Inventory {
     /// The first entry that is not deleted.
-    pub(crate) first: RaftIndex,
+    pub first: RaftIndex,
     /// The sealed files, oldest first.
-    pub(crate) sealed: Vec<LogPart>,
+    pub sealed: Vec<LogPart>,
     /// The entries that are missing before a checkpoint from the leader.
-    pub(crate) missing: Option<Range<RaftIndex>>,
+    pub missing: Option<Range<RaftIndex>>,
     /// The entries of the newest sealed file that is damaged.
-    pub(crate) damaged: Option<Range<RaftIndex>>,
+    pub damaged: Option<Range<RaftIndex>>,
     /// The points that lead into the log, oldest first. The first one is the base.
-    pub(crate) points: Vec<Point>,
+    pub points: Vec<Point>,
     /// The checkpoints that are damaged or end before the log, each by the first entry after it.
     pub(crate) useless: Vec<RaftIndex>,
     /// What an erasure has left.
     pub(crate) unerasable: Unerasable,
     /// The point before which an operator has given up the history, since it is damaged.
     pub(crate) abandoned_before: Option<RaftIndex>,
-    /// Whether the log is [mixed](crate::storage::erasure_pass::LogFiles::Mixed).
+    /// Whether the log is [mixed](etcd_storage::erasure_pass::LogFiles::Mixed).
     pub(crate) is_mixed: bool,
     /// The last command in the continuous backup, if there is one.
     pub(crate) backed_up: Option<Index>,
     /// The current logged time.
-    pub(crate) now: LogTime,
+    pub now: LogTime,
     /// The time on the clock of this machine. The logged time stays ahead of it after a jump.
-    pub(crate) clock: LogTime,
+    pub clock: LogTime,
     /// The size of the keys and values.
-    pub(crate) data_bytes: u64,
+    pub data_bytes: u64,
     /// The size that a checkpoint of them has at most, if that is known.
     pub(crate) max_checkpoint: Option<u64>,
     /// The usual amount of log between two checkpoints.
@@ -133,7 +132,7 @@ pub(crate) struct Inventory {
     /// The size of files that are about to go, or to become a checkpoint.
     pub(crate) passing_bytes: u64,
     /// The file system; `None` if its size is unknown.
-    pub(crate) volume: Option<Volume>,
+    pub volume: Option<Volume>,
     /// Whether writes are refused for lack of space.
     pub(crate) is_disk_full: bool,
     /// What the last plan has passed on.

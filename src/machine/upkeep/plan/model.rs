@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use etcd_base::retention_types::{Offer, Point, Settings};
 use etcd_log::{Index, NodeId, RaftIndex, Retain};
+use etcd_storage::directory::disk_space::Volume;
 
 use super::*;
-use crate::base::retention_types::{Offer, Point, Settings};
-use crate::storage::directory::disk_space::Volume;
 
 pub(super) const MIB: u64 = 1 << 20;
 pub(super) const DAY: Duration = Duration::from_hours(24);

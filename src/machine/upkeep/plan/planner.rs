@@ -4,21 +4,21 @@
 //! beyond the limit of the directory. If writes would still be refused, stored events go, since the log can
 //! restore them.
 
+use etcd_base::health::DiskForData;
+use etcd_base::retention_types::{HistoryStatus, Point, Settings};
 use etcd_log::{RaftIndex, Retain};
 
 use super::inventory::{Carryover, Deleted, Inventory, LogPart};
 use super::space::Space;
 use super::spacing::{Spacing, base_for, margin};
-use crate::base::health::DiskForData;
-use crate::base::retention_types::{HistoryStatus, Point, Settings};
 
 /// What a machine does next with its own files.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct TrimPlan {
     /// The next change of its files. Afterwards it needs a new plan.
-    pub(crate) step: Option<TrimStep>,
+    pub step: Option<TrimStep>,
     /// The bounds that have led to it.
-    pub(crate) space: Space,
+    pub space: Space,
     /// The most log that the disk allows between two checkpoints, in bytes.
     pub(crate) max_distance: u64,
     /// Whether there is space to restore events that no request waits for.
@@ -26,7 +26,7 @@ pub(crate) struct TrimPlan {
     /// By how many bytes the directory can grow before something has to go.
     pub(crate) headroom: u64,
     /// The status for operators.
-    pub(crate) status: HistoryStatus,
+    pub status: HistoryStatus,
     /// What the data alone needs, and what the volume has for it.
     pub(crate) disk_for_data: DiskForData,
     /// What the next plan has to know.

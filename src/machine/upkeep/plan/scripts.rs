@@ -17,12 +17,12 @@ use std::fmt::Write as _;
 use std::path::Path;
 use std::time::Duration;
 
+use etcd_base::util::{scripts_are_tests, timeout};
 use etcd_log::Index;
 use test_each_file::test_each_path;
 
 use super::model::{DAY, FILE, MIB, Machine};
 use super::{Carryover, TrimStep};
-use crate::base::util::{scripts_are_tests, timeout};
 
 /// More files than any script writes before history is deleted.
 const MAX_FILES: usize = 500;
@@ -38,9 +38,9 @@ fn run(script: &Path) {
 #[test]
 fn all_scripts_are_tests() {
     scripts_are_tests::check(
-        Path::new(env!("CARGO_MANIFEST_DIR")),
+        Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../..")),
         "tests/scripts/retention",
-        "machine::upkeep::plan::scripts::retention",
+        "upkeep::plan::scripts::retention",
     );
 }
 

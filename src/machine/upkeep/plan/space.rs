@@ -18,9 +18,10 @@
 //! The limit is the share or the minimum, whichever is larger, up to the ceiling. A grant raises it, even beyond that.
 //! While writes are accepted, an inheritance raises both the limit and the ceiling.
 
+use etcd_base::retention_types::Settings;
+use etcd_storage::directory::disk_space::Volume;
+
 use super::inventory::{Inheritance, Inventory};
-use crate::base::retention_types::Settings;
-use crate::storage::directory::disk_space::Volume;
 
 /// Larger than any volume, and small enough to be added up.
 const UNLIMITED: u64 = 1 << 60;

@@ -5,12 +5,12 @@
 
 use std::time::Duration;
 
+use etcd_base::retention_types::{Point, Settings};
 use etcd_log::Retain;
+use etcd_storage::checkpoint::MAX_REPLAY;
 
 use super::inventory::Inventory;
 use super::space::Space;
-use crate::base::retention_types::{Point, Settings};
-use crate::storage::checkpoint::MAX_REPLAY;
 
 /// The number of newest checkpoints that are not thinned out.
 const NEWEST: usize = 3;

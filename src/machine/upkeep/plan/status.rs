@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use bytesize::ByteSize;
 use chrono::DateTime;
+use etcd_base::retention_types::{HistoryLimit, HistoryStatus, Point, retain_text};
 use etcd_log::{RaftIndex, Retain};
 
 use super::planner::Planner;
-use crate::base::retention_types::{HistoryLimit, HistoryStatus, Point, retain_text};
 
 impl Planner<'_> {
     pub(super) fn status(&self) -> HistoryStatus {

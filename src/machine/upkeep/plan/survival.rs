@@ -4,12 +4,12 @@
 //! works out what would remain, and compares that with the promises of the manual. Its bounds are looser than those
 //! of the plan, so a right plan always passes.
 
+use etcd_base::retention_types::{Point, Settings};
 use etcd_log::{RaftIndex, Retain};
 
 use super::fetch::{Fetch, Offers};
 use super::inventory::Inventory;
 use super::planner::TrimStep;
-use crate::base::retention_types::{Point, Settings};
 
 /// What a deletion would lose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -137,12 +137,12 @@ fn room_for_writes(settings: &Settings, has: &Inventory) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use etcd_base::retention_types::Offer;
     use etcd_log::{Index, NodeId};
 
     use super::*;
-    use crate::base::retention_types::Offer;
-    use crate::machine::upkeep::plan::Cause;
-    use crate::machine::upkeep::plan::model::{DAY, MIB, Machine};
+    use crate::upkeep::plan::Cause;
+    use crate::upkeep::plan::model::{DAY, MIB, Machine};
 
     /// Returns a machine with 80 days of history, on a volume that is nearly empty.
     fn machine(retain: Option<Retain>) -> Machine {

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use etcd_base::retention_types::{HistoryLimit, Offer, Point};
 use etcd_log::{Index, LogFile, LogTime, NodeId, RaftIndex, Retain};
 use proptest::prelude::*;
 
 use super::model::{DAY, FILE, MIB, Machine};
 use super::*;
-use crate::base::retention_types::{HistoryLimit, Offer, Point};
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(12))]

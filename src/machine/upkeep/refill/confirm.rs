@@ -12,13 +12,13 @@
 
 use std::ops::Range;
 
+use etcd_base::util::pacer::Pacer;
+use etcd_cluster::publishing::replay::{Replay, ReplayError, SecondState};
 use etcd_log::{Digest, RaftIndex};
 use etcd_projections::Position;
 use etcd_projections::ReplayError::Diverged;
 
 use super::refiller::Refiller;
-use crate::base::util::pacer::Pacer;
-use crate::cluster::publishing::replay::{Replay, ReplayError, SecondState};
 
 /// The number of commands to confirm at a time, if there are enough checks.
 const PART_COMMANDS: u64 = 20_000;

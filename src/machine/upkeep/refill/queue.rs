@@ -14,17 +14,16 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use etcd_base::util::lock::lock;
+use etcd_cluster::publishing::cursor::Cursor;
+use etcd_cluster::publishing::replay::ReplayError;
 use etcd_log::{EventNumber, Index, LogTime, RaftIndex};
 use etcd_projections::Position;
+use etcd_storage::checkpoint::CheckpointFile;
+use etcd_storage::directory::log_stream::LogSource;
+use etcd_storage::events::EventStore;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
-
-use crate::base::util::lock::lock;
-use crate::cluster::publishing::cursor::Cursor;
-use crate::cluster::publishing::replay::ReplayError;
-use crate::storage::checkpoint::CheckpointFile;
-use crate::storage::directory::log_stream::LogSource;
-use crate::storage::events::EventStore;
 
 /// The interval at which a request looks at the store again: not only the filling of gaps adds
 /// events to it.
@@ -59,11 +58,11 @@ struct QueueState {
 #[derive(Clone, Debug)]
 pub(crate) struct MissingPart {
     /// The whole gap.
-    pub(crate) gap: Range<Position>,
+    pub gap: Range<Position>,
     /// The checkpoint at which the part begins; `None` at the start of the gap.
-    pub(crate) from: Option<CheckpointFile>,
+    pub from: Option<CheckpointFile>,
     /// The part. The time of a checkpoint is not known, and replaced by the latest one.
-    pub(crate) range: Range<Position>,
+    pub range: Range<Position>,
 }
 
 /// The first entry of the log and the epoch of the store. While both are the same, what could not

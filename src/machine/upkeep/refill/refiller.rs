@@ -8,23 +8,23 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_base::util::blocking::{blocking, spawn_busy};
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_base::util::pacer::Pacer;
+use etcd_cluster::publishing::replay::{Replay, ReplayError, SecondState};
+use etcd_cluster::reads_and_writes::Shutdown;
 use etcd_log::{LogError, LogId, RaftIndex};
 use etcd_projections::Position;
+use etcd_storage::directory::disk_space::DiskSpace;
+use etcd_storage::events::{EventFiller, EventStore, Record};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::confirm::Confirmed;
 use super::queue::{self, MissingPart, Sources, Unfillable};
-use crate::base::util::blocking::{blocking, spawn_busy};
-use crate::base::util::error_chain::ErrorChain;
-use crate::base::util::pacer::Pacer;
-use crate::cluster::publishing::replay::{Replay, ReplayError, SecondState};
-use crate::cluster::reads_and_writes::Shutdown;
-use crate::machine::upkeep::context::Context;
-use crate::machine::upkeep::handle::Upkeep;
-use crate::machine::upkeep::starts::{ReplayStart, next_entry};
-use crate::storage::directory::disk_space::DiskSpace;
-use crate::storage::events::{EventFiller, EventStore, Record};
+use crate::upkeep::context::Context;
+use crate::upkeep::handle::Upkeep;
+use crate::upkeep::starts::{ReplayStart, next_entry};
 
 /// Filling pauses for as long as it has worked, so that it uses at most half a core.
 const PAUSE_FACTOR: u32 = 1;
@@ -79,7 +79,7 @@ pub(crate) struct Refiller {
 
 impl Refiller {
     /// Works on the part that is next. Returns `false` if there is none.
-    pub(in crate::machine::upkeep) async fn refill_next<L>(context: Context<L>) -> bool {
+    pub(in crate::upkeep) async fn refill_next<L>(context: Context<L>) -> bool {
         let Context { upkeep, stored, events, shutdown, .. } = context;
         let Some(events) = events else { return false };
         let this = Self { upkeep, events, disk: stored.disk, shutdown };

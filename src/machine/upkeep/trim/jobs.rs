@@ -3,18 +3,18 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use etcd_base::util::blocking::blocking;
+use etcd_base::util::lock::lock;
+use etcd_cluster::publishing::log_clock::LogClock;
 use etcd_log::LogStorage;
+use etcd_storage::backup::BackupTask;
+use etcd_storage::checkpoint::max_checkpoint_bytes;
+use etcd_storage::erasure_pass::Unerasable;
 use tokio::time::sleep;
 
 use super::trimmer::{Situation, TrimError, Trimmed, Trimmer, last_before};
-use crate::base::util::blocking::blocking;
-use crate::base::util::lock::lock;
-use crate::cluster::publishing::log_clock::LogClock;
-use crate::machine::upkeep::context::Context;
-use crate::machine::upkeep::plan::{Fetch, Offers, TrimStep};
-use crate::storage::backup::BackupTask;
-use crate::storage::checkpoint::max_checkpoint_bytes;
-use crate::storage::erasure_pass::Unerasable;
+use crate::upkeep::context::Context;
+use crate::upkeep::plan::{Fetch, Offers, TrimStep};
 
 /// The shortest interval between the plans that follow writes.
 const MIN_INTERVAL: Duration = Duration::from_millis(50);
@@ -30,7 +30,7 @@ pub(crate) struct TrimJobs<L> {
 }
 
 impl<L: LogStorage> TrimJobs<L> {
-    pub(in crate::machine::upkeep) fn new(
+    pub(in crate::upkeep) fn new(
         context: Context<L>,
         trimmer: Trimmer<L>,
         clock: LogClock,

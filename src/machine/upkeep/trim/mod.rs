@@ -8,4 +8,4 @@ mod without_log;
 
 pub(super) use jobs::TrimJobs;
 pub(crate) use trimmer::{Situation, TrimError, Trimmed, Trimmer};
-pub(crate) use without_log::free_without_log;
+pub use without_log::free_without_log;

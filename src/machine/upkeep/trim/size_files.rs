@@ -9,10 +9,10 @@ use std::fs;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
+use etcd_base::util::files::if_found;
 use etcd_log::{IoError, RaftIndex, write_durably};
 
-use crate::base::util::files::if_found;
-use crate::machine::upkeep::plan::{Carryover, Inheritance};
+use crate::upkeep::plan::{Carryover, Inheritance};
 
 const GRANTED: &str = "granted";
 const INHERITED: &str = "inherited";

@@ -8,18 +8,18 @@ use std::ops::Range;
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use etcd_base::retention_types::Point;
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_base::util::files::paths_in;
 use etcd_log::{LogFile, LogStorage, LogTime, RaftIndex};
+use etcd_storage::checkpoint::{
+    CheckpointError, CheckpointFile, CheckpointStore, check_hash, read_position,
+};
+use etcd_storage::directory::machine_storage::MachineStorage;
 use rustix::io::Errno;
 use tokio::time::Instant;
 
-use crate::base::retention_types::Point;
-use crate::base::util::error_chain::ErrorChain;
-use crate::base::util::files::paths_in;
-use crate::machine::upkeep::plan::{Inventory, LogPart, add_lengths};
-use crate::storage::checkpoint::{
-    CheckpointError, CheckpointFile, CheckpointStore, check_hash, read_position,
-};
-use crate::storage::directory::machine_storage::MachineStorage;
+use crate::upkeep::plan::{Inventory, LogPart, add_lengths};
 
 /// The interval at which a checkpoint is verified, and the one while it cannot be read.
 const VERIFY_INTERVAL: Duration = Duration::from_hours(24);

@@ -1,4 +1,4 @@
-//! The trimmer: carries out the [plans](crate::machine::upkeep::plan) for the files of a machine. All of it blocks.
+//! The trimmer: carries out the [plans](crate::upkeep::plan) for the files of a machine. All of it blocks.
 //!
 //! ```text
 //! files ─▶ inventory ─▶ plan ─▶ check ─▶ one step ─▶ files …
@@ -8,22 +8,22 @@
 
 use std::time::Duration;
 
+use etcd_base::retention_types::{AgeClock, Point, Settings};
+use etcd_base::util::clock::Clock;
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_base::util::rate_limit::RateLimit;
 use etcd_log::{Index, LogError, LogStorage, LogTime, RaftIndex, Retain};
+use etcd_storage::checkpoint::{CheckpointDistance, CheckpointError, CheckpointFile};
+use etcd_storage::directory::machine_storage::MachineStorage;
+use etcd_storage::erasure_pass::Unerasable;
+use etcd_storage::events::EventStore;
 
 use super::size_files::SizeFiles;
 use super::stocktaking::Stocktaking;
-use crate::base::retention_types::{AgeClock, Point, Settings};
-use crate::base::util::clock::Clock;
-use crate::base::util::error_chain::ErrorChain;
-use crate::base::util::rate_limit::RateLimit;
-use crate::machine::upkeep::plan::{
+use crate::upkeep::plan::{
     Carryover, Cause, Fetch, Inventory, Loss, Offers, TrimPlan, TrimStep, check_fetch, check_step,
     plan_fetch, plan_trim,
 };
-use crate::storage::checkpoint::{CheckpointDistance, CheckpointError, CheckpointFile};
-use crate::storage::directory::machine_storage::MachineStorage;
-use crate::storage::erasure_pass::Unerasable;
-use crate::storage::events::EventStore;
 
 /// The interval between equal log lines.
 const LOG_INTERVAL: Duration = Duration::from_hours(1);
@@ -32,18 +32,18 @@ const LOG_INTERVAL: Duration = Duration::from_hours(1);
 #[derive(Debug, Default)]
 pub(crate) struct Situation {
     /// The last entry that is applied.
-    pub(crate) applied: Option<RaftIndex>,
+    pub applied: Option<RaftIndex>,
     /// The last entry that Raft no longer reads.
-    pub(crate) purged: Option<RaftIndex>,
+    pub purged: Option<RaftIndex>,
     /// The last entries of the checkpoints that contradict the log.
-    pub(crate) wrong: Vec<RaftIndex>,
+    pub wrong: Vec<RaftIndex>,
     pub(crate) unerasable: Unerasable,
     pub(crate) abandoned_before: Option<RaftIndex>,
     pub(crate) is_mixed: bool,
     pub(crate) backed_up: Option<Index>,
     /// The logged time.
-    pub(crate) time: LogTime,
-    pub(crate) data_bytes: u64,
+    pub time: LogTime,
+    pub data_bytes: u64,
     pub(crate) max_checkpoint: Option<u64>,
 }
 
@@ -67,11 +67,11 @@ pub(crate) enum TrimError {
 #[derive(Debug)]
 pub(crate) struct Trimmed {
     /// The last plan. Its step waits for Raft, or has had no effect yet.
-    pub(crate) plan: TrimPlan,
+    pub plan: TrimPlan,
     /// The points that remain.
-    pub(crate) points: Vec<Point>,
+    pub points: Vec<Point>,
     /// What a planned deletion would have lost, so that it was refused.
-    pub(crate) refused: Option<Loss>,
+    pub refused: Option<Loss>,
 }
 
 /// Makes the plans of a machine, and carries out their steps.

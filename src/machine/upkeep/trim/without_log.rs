@@ -3,13 +3,13 @@
 use std::fs;
 use std::path::PathBuf;
 
-use crate::base::util::files::paths_in;
-use crate::storage::directory::data_dir::DataDir;
-use crate::storage::directory::disk_space::BALLAST;
+use etcd_base::util::files::paths_in;
+use etcd_storage::directory::data_dir::DataDir;
+use etcd_storage::directory::disk_space::BALLAST;
 
 /// Deletes one file that no history depends on, when the disk is too full to open the log and make a plan.
 /// Returns whether there was one.
-pub(crate) fn free_without_log(dir: &DataDir) -> bool {
+pub fn free_without_log(dir: &DataDir) -> bool {
     let with_extension = |dir: PathBuf, extension: &str| {
         let paths = paths_in(&dir).unwrap_or_default().into_iter();
         // Of event files, the newest has no value that another one refers to.

@@ -244,11 +244,11 @@ impl Fields<'_> {
 
 #[cfg(test)]
 mod tests {
+    use etcd_base::util::fuzz::fuzz;
     use futures_util::FutureExt as _;
     use tokio::io::AsyncReadExt;
 
     use super::*;
-    use crate::base::util::fuzz::fuzz;
 
     /// The preface, and empty settings.
     const START: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";

@@ -7,6 +7,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use etcd_base::memory::Pool;
+use etcd_base::memory::Reservation;
 use http_body_util::BodyExt as _;
 use hyper::body::{Body as _, Incoming};
 use hyper::{Request, header};
@@ -15,8 +17,6 @@ use tokio::time::timeout;
 use super::body_timeout::{BodyTimeout, TimedOut};
 use super::connection_state::ConnectionState;
 use super::http2::CALL_WINDOW;
-use crate::base::memory::Pool;
-use crate::base::memory::Reservation;
 
 /// How long a connection may be silent while a body is incomplete, or waits for memory.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -41,11 +41,11 @@ const SMALL_BYTES: usize = 4 << 10;
 const COPIED_BYTES: usize = 4 << 20;
 
 /// A body, and the memory that is reserved for it.
-pub(in crate::server::api) type ReadBody = (Vec<u8>, Option<Reservation>);
+pub(in crate::api) type ReadBody = (Vec<u8>, Option<Reservation>);
 
 /// Why a body was not read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum BodyError {
+pub(crate) enum BodyError {
     /// It exceeds its limit.
     TooLarge,
     /// The client did not send it in time.
@@ -59,7 +59,7 @@ pub enum BodyError {
 /// Reads a body of at most `max` bytes. Once it is no longer small, memory is reserved for its length. That
 /// is announced by a header, or by its first bytes (`length_of`). An unknown length counts as
 /// [`COPIED_BYTES`] until the body exceeds that, and then as `max`.
-pub(in crate::server::api) async fn read(
+pub(in crate::api) async fn read(
     body: &mut Incoming,
     max: usize,
     length_of: fn(&[u8]) -> Option<usize>,
@@ -131,7 +131,7 @@ pub(super) async fn reserve_instead(
 }
 
 /// As [`read`], for HTTP/1, whose clients read no response before they have sent the whole body.
-pub(in crate::server::api) async fn read_or_discard(
+pub(in crate::api) async fn read_or_discard(
     request: &mut Request<Incoming>,
     max: usize,
     connection: &ConnectionState,
@@ -150,7 +150,7 @@ pub(in crate::server::api) async fn read_or_discard(
 /// Skips the unread rest of a body if it is small, and returns whether the body has ended. If not, hyper
 /// closes the connection, and the response has to say so: a client would send its next write on that
 /// connection, and not learn the outcome.
-pub(in crate::server::api) async fn skip_rest(
+pub(in crate::api) async fn skip_rest(
     request: &mut Request<Incoming>,
     connection: &ConnectionState,
 ) -> bool {
@@ -182,12 +182,12 @@ async fn next_data(body: &mut Incoming) -> Result<Option<Bytes>, BodyError> {
 
 #[cfg(test)]
 mod tests {
+    use etcd_base::memory::Memory;
+    use etcd_base::util::timeout;
     use futures_util::future::join_all;
     use tokio::time::Instant;
 
     use super::*;
-    use crate::base::memory::Memory;
-    use crate::base::util::timeout;
 
     /// h2 buffers the window of each request that waits. The smallest plan has 64 MiB for bodies at most.
     #[tokio::test(start_paused = true)]

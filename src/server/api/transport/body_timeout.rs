@@ -14,10 +14,10 @@ use std::sync::atomic::Ordering;
 use std::task::Poll;
 use std::time::Duration;
 
+use etcd_base::memory::Pool;
 use tokio::time::{Instant, timeout};
 
 use super::connection_state::ConnectionState;
-use crate::base::memory::Pool;
 
 /// The longest time that is counted at once.
 const SLICE: Duration = Duration::from_millis(100);
@@ -103,12 +103,12 @@ impl<'c> BodyTimeout<'c> {
 
 #[cfg(test)]
 mod tests {
+    use etcd_base::memory::Memory;
+    use etcd_base::util::timeout;
     use tokio::sync::mpsc;
     use tokio::time::{advance, sleep};
 
     use super::*;
-    use crate::base::memory::Memory;
-    use crate::base::util::timeout;
 
     const TIMEOUT: Duration = Duration::from_secs(5);
     const LONGEST: usize = 1 << 20;

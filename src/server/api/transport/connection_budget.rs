@@ -29,18 +29,18 @@ const UNKNOWN: u64 = 1024;
 
 /// The maximum number of connections of each type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::server::api) struct ConnectionBudget {
+pub(in crate::api) struct ConnectionBudget {
     /// Connections from other machines.
-    pub(in crate::server::api) peers: usize,
+    pub(in crate::api) peers: usize,
     /// Client connections with full service.
-    pub(in crate::server::api) regular: usize,
+    pub(in crate::api) regular: usize,
     /// Client connections that are only served health and metrics.
-    pub(in crate::server::api) reserve: usize,
+    pub(in crate::api) reserve: usize,
 }
 
 impl ConnectionBudget {
     /// Divides the limit on open files of this process.
-    pub(in crate::server::api) fn divide() -> Self {
+    pub(in crate::api) fn divide() -> Self {
         Self::of(rlimit::Resource::NOFILE.get_soft().unwrap_or(UNKNOWN))
     }
 

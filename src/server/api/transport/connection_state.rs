@@ -3,15 +3,14 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
+use etcd_base::memory::{Memory, Pool, Reservation};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::base::memory::{Memory, Pool, Reservation};
-
 /// The state of a connection.
 #[derive(Debug)]
-pub(in crate::server::api) struct ConnectionState {
-    pub(in crate::server::api) memory: Memory,
+pub(in crate::api) struct ConnectionState {
+    pub(in crate::api) memory: Memory,
     begun: AtomicU64,
     ended: AtomicU64,
     aborted: Notify,
@@ -22,17 +21,17 @@ pub(in crate::server::api) struct ConnectionState {
     pub(super) received: AtomicU64,
     /// Whether it speaks HTTP/2, and whether it has carried a gRPC call.
     pub(super) is_http2: AtomicBool,
-    pub(in crate::server::api) has_calls: AtomicBool,
+    pub(in crate::api) has_calls: AtomicBool,
     /// Whether a client that closes its sending side counts as gone.
-    pub(in crate::server::api) ends_at_half_close: AtomicBool,
+    pub(in crate::api) ends_at_half_close: AtomicBool,
 }
 
 /// Counts a request as in progress, until this is dropped.
 #[derive(Debug)]
-pub(in crate::server::api) struct InProgress(Arc<ConnectionState>);
+pub(in crate::api) struct InProgress(Arc<ConnectionState>);
 
 impl ConnectionState {
-    pub(in crate::server::api) fn new(memory: Memory) -> Arc<Self> {
+    pub(in crate::api) fn new(memory: Memory) -> Arc<Self> {
         Arc::new(Self {
             memory,
             begun: AtomicU64::new(0),
@@ -49,11 +48,11 @@ impl ConnectionState {
 
     /// Waits until there is memory for a large response. It must be made and counted without waiting again.
     /// The reservation stands for it while it is made.
-    pub(in crate::server::api) async fn until_room(&self, bytes: usize) -> Reservation {
+    pub(in crate::api) async fn until_room(&self, bytes: usize) -> Reservation {
         self.memory.reserve(Pool::Responses, bytes).await
     }
 
-    pub(in crate::server::api) fn begin_request(self: &Arc<Self>) -> InProgress {
+    pub(in crate::api) fn begin_request(self: &Arc<Self>) -> InProgress {
         self.begun.fetch_add(1, Ordering::Relaxed);
         InProgress(Arc::clone(self))
     }

@@ -9,9 +9,8 @@ use std::pin::{Pin, pin};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
 
+use etcd_base::util::lock::lock;
 use tokio::io::AsyncWrite;
-
-use crate::base::util::lock::lock;
 
 /// The most that is collected.
 const MAX_BYTES: usize = 64 << 10;
@@ -121,11 +120,11 @@ impl<W: AsyncWrite + Unpin> AsyncWrite for Cork<W> {
 
 #[cfg(test)]
 mod tests {
+    use etcd_base::util::timeout;
     use futures_util::FutureExt as _;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
 
     use super::*;
-    use crate::base::util::timeout;
 
     #[tokio::test]
     async fn writes_are_sent_together_when_the_connection_waits() {

@@ -15,13 +15,12 @@ use hyper::StatusCode;
 use hyper::header::{HeaderName, HeaderValue};
 
 /// The header of every error response that holds its code.
-pub(in crate::server::api) const X_ETCD_ERROR: HeaderName = HeaderName::from_static("x-etcd-error");
+pub(in crate::api) const X_ETCD_ERROR: HeaderName = HeaderName::from_static("x-etcd-error");
 
 macro_rules! codes {
     ($($(#[doc = $doc:literal])+ $code:ident = $name:literal, $status:ident;)*) => {
         /// The kind of an error.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        #[non_exhaustive]
         pub enum ErrorCode {
             $($(#[doc = $doc])+ $code,)*
         }

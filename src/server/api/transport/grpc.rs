@@ -17,6 +17,8 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
+use etcd_base::memory::Pool;
+use etcd_machine::operations::ReadPermit;
 use hyper::body::{Body, Frame};
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode};
@@ -27,8 +29,6 @@ use super::connection_state::ConnectionState;
 use super::message_stream::{MessageStream, PIECE_BYTES, Pace, Status, StreamPart};
 use super::response::TruncatedBody;
 use super::slow_readers::PIECE_TIMEOUT;
-use crate::base::memory::Pool;
-use crate::machine::operations::ReadPermit;
 
 /// The content type of requests and responses. Requests may name an encoding after it.
 const GRPC: &str = "application/grpc";
@@ -50,7 +50,7 @@ const ENCODED: &AsciiSet = &CONTROLS.add(b'%');
 
 /// A status code of gRPC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::server::api) enum Code {
+pub(in crate::api) enum Code {
     Unknown = 2,
     InvalidArgument = 3,
     DeadlineExceeded = 4,
@@ -67,7 +67,7 @@ pub(in crate::server::api) enum Code {
 
 impl Code {
     /// Returns its name, as gRPC for Go writes it.
-    pub(in crate::server::api) fn name(self) -> &'static str {
+    pub(in crate::api) fn name(self) -> &'static str {
         match self {
             Self::Unknown => "Unknown",
             Self::InvalidArgument => "InvalidArgument",
@@ -85,7 +85,7 @@ impl Code {
     }
 
     /// Returns the code that stands for an HTTP status of an error.
-    pub(in crate::server::api) fn of_http(status: StatusCode) -> Self {
+    pub(in crate::api) fn of_http(status: StatusCode) -> Self {
         match status {
             StatusCode::BAD_REQUEST | StatusCode::PAYLOAD_TOO_LARGE => Self::InvalidArgument,
             StatusCode::REQUEST_TIMEOUT => Self::DeadlineExceeded,
@@ -98,7 +98,7 @@ impl Code {
     }
 
     /// Returns the HTTP status that stands for it, as in etcd's gateway.
-    pub(in crate::server::api) fn http_status(self) -> StatusCode {
+    pub(in crate::api) fn http_status(self) -> StatusCode {
         match self {
             Self::InvalidArgument | Self::FailedPrecondition | Self::OutOfRange => {
                 StatusCode::BAD_REQUEST
@@ -117,10 +117,7 @@ impl Code {
 
 /// Why a call failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::server::api) struct Failure(
-    pub(in crate::server::api) Code,
-    pub(in crate::server::api) &'static str,
-);
+pub(in crate::api) struct Failure(pub(in crate::api) Code, pub(in crate::api) &'static str);
 
 impl fmt::Display for Failure {
     /// Writes it as clients of gRPC show it.
@@ -130,19 +127,19 @@ impl fmt::Display for Failure {
 }
 
 /// Clients repeat a read after this code.
-pub(in crate::server::api) const NO_MEMORY: Failure =
+pub(in crate::api) const NO_MEMORY: Failure =
     Failure(Code::Unavailable, "etcdserver: no memory for the response; try again");
 const TOO_LARGE: Failure = Failure(Code::ResourceExhausted, "the response is larger than 4 GiB");
 
 /// Returns whether an HTTP/2 request is a gRPC call.
-pub(in crate::server::api) fn is_call<B>(request: &Request<B>) -> bool {
+pub(in crate::api) fn is_call<B>(request: &Request<B>) -> bool {
     let content_type = request.headers().get(header::CONTENT_TYPE).map(HeaderValue::as_bytes);
     let encoding = content_type.and_then(|it| it.strip_prefix(GRPC.as_bytes()));
     request.method() == Method::POST && matches!(encoding, Some([] | [b'+' | b';', ..]))
 }
 
 /// Parses the timeout of a call.
-pub(in crate::server::api) fn parse_timeout(text: &str) -> Option<Duration> {
+pub(in crate::api) fn parse_timeout(text: &str) -> Option<Duration> {
     let (number, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
     // The protocol permits no longer number.
     let count = number.parse::<u64>().ok().filter(|count| *count < 100_000_000)?;
@@ -159,11 +156,11 @@ pub(in crate::server::api) fn parse_timeout(text: &str) -> Option<Duration> {
 }
 
 /// The encoding of a message, in parts.
-pub(in crate::server::api) type Parts = Box<dyn Iterator<Item = Bytes> + Send>;
+pub(in crate::api) type Parts = Box<dyn Iterator<Item = Bytes> + Send>;
 
 /// Returns the response with a message. A large one has its permit, or else other memory, until it is sent. Its
 /// parts are encoded when the client takes them. Without memory, the call fails as `unsent`.
-pub(in crate::server::api) async fn respond<M: Message + 'static>(
+pub(in crate::api) async fn respond<M: Message + 'static>(
     message: M,
     parts: fn(M) -> Parts,
     (permit, unsent): (Option<ReadPermit>, Failure),
@@ -194,17 +191,13 @@ pub(in crate::server::api) async fn respond<M: Message + 'static>(
 }
 
 /// Returns the response with the messages of a stream.
-pub(in crate::server::api) fn stream_response(messages: MessageStream) -> Response<GrpcBody> {
+pub(in crate::api) fn stream_response(messages: MessageStream) -> Response<GrpcBody> {
     response(GrpcBody { messages: Some(messages), ..GrpcBody::default() })
 }
 
 /// Appends a message of a stream with its frame, and with `further` fields that are encoded already. Watches
 /// send what is large in fragments.
-pub(in crate::server::api) fn write_framed<M: Message>(
-    message: &M,
-    further: &[u8],
-    out: &mut Vec<u8>,
-) {
+pub(in crate::api) fn write_framed<M: Message>(message: &M, further: &[u8], out: &mut Vec<u8>) {
     write_framed_with(message.encoded_len() + further.len(), message, out);
     out.extend_from_slice(further);
 }
@@ -223,7 +216,7 @@ fn frame_start(length: usize) -> [u8; FRAME_BYTES] {
 }
 
 /// Returns the response to a call that failed.
-pub(in crate::server::api) fn failed(failure: Failure) -> Response<GrpcBody> {
+pub(in crate::api) fn failed(failure: Failure) -> Response<GrpcBody> {
     let mut response = response(GrpcBody::default());
     response.headers_mut().extend(status(Err(failure)));
     response.extensions_mut().insert(failure.0);
@@ -241,7 +234,7 @@ fn status(status: Status) -> HeaderMap {
 }
 
 /// Returns the code of a response that has failed from its beginning.
-pub(in crate::server::api) fn code_of(response: &Response<GrpcBody>) -> Option<Code> {
+pub(in crate::api) fn code_of(response: &Response<GrpcBody>) -> Option<Code> {
     response.extensions().get().copied()
 }
 
@@ -253,7 +246,7 @@ fn response(body: GrpcBody) -> Response<GrpcBody> {
 
 /// The body of a response: a message or several, then the trailers.
 #[derive(Default)]
-pub(in crate::server::api) struct GrpcBody {
+pub(in crate::api) struct GrpcBody {
     rest: Bytes,
     trailers: Option<HeaderMap>,
     messages: Option<MessageStream>,

@@ -4,6 +4,7 @@ use std::io::Read as _;
 use std::pin::Pin;
 
 use bytes::{Buf, Bytes, BytesMut};
+use etcd_base::util::blocking::{LONG_BYTES, busy};
 use flate2::bufread::GzDecoder;
 use futures_util::stream::{self, Stream};
 use http_body_util::BodyExt as _;
@@ -15,7 +16,6 @@ use prost::Message;
 use super::body::{self, BodyError, ReadBody};
 use super::connection_state::ConnectionState;
 use super::grpc::{Code, FRAME_BYTES, Failure};
-use crate::base::util::blocking::{LONG_BYTES, busy};
 
 const ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
 
@@ -34,7 +34,7 @@ const MAX_READS: usize = 200_000;
 const OPERATION_READS: usize = 32;
 
 const MALFORMED: Failure = Failure(Code::Internal, "malformed message");
-pub(in crate::server::api) const TOO_MANY_FIELDS: Failure =
+pub(in crate::api) const TOO_MANY_FIELDS: Failure =
     Failure(Code::InvalidArgument, "the message has too many fields");
 const TOO_LARGE: Failure =
     Failure(Code::ResourceExhausted, "the message is larger than the limit of requests");
@@ -43,8 +43,7 @@ const TOO_LONG: Failure =
 const NOT_GZIP: Failure = Failure(Code::Unimplemented, "only gzip is supported as compression");
 
 /// The requests of a stream.
-pub(in crate::server::api) type Requests<M> =
-    Pin<Box<dyn Stream<Item = Result<M, Failure>> + Send>>;
+pub(in crate::api) type Requests<M> = Pin<Box<dyn Stream<Item = Result<M, Failure>> + Send>>;
 
 impl From<BodyError> for Failure {
     fn from(error: BodyError) -> Self {
@@ -60,20 +59,20 @@ impl From<BodyError> for Failure {
 }
 
 /// The body of a call.
-pub(in crate::server::api) struct GrpcRequest {
+pub(in crate::api) struct GrpcRequest {
     body: Incoming,
     is_gzip: bool,
 }
 
 impl GrpcRequest {
-    pub(in crate::server::api) fn split(request: Request<Incoming>) -> (hyper::Uri, Self) {
+    pub(in crate::api) fn split(request: Request<Incoming>) -> (hyper::Uri, Self) {
         let (parts, body) = request.into_parts();
         let is_gzip = parts.headers.get(ENCODING).is_some_and(|name| name == "gzip");
         (parts.uri, Self { body, is_gzip })
     }
 
     /// Reads the only message, without its frame and its compression. It may be a little over `limit`.
-    pub(in crate::server::api) async fn message(
+    pub(in crate::api) async fn message(
         mut self,
         limit: usize,
         connection: &ConnectionState,
@@ -92,7 +91,7 @@ impl GrpcRequest {
     }
 
     /// Decodes the messages of a stream as they arrive.
-    pub(in crate::server::api) fn messages<M: Message + Default + 'static>(self) -> Requests<M> {
+    pub(in crate::api) fn messages<M: Message + Default + 'static>(self) -> Requests<M> {
         Box::pin(stream::try_unfold((self, BytesMut::new()), async |(mut call, mut received)| {
             let message = call.next_message(&mut received).await?;
             Ok(message
@@ -154,7 +153,7 @@ fn decompress(frame: &[u8], length: usize) -> Result<Vec<u8>, Failure> {
 }
 
 /// Decodes a message that is known to have so many operations.
-pub(in crate::server::api) fn decode<M: Message + Default>(
+pub(in crate::api) fn decode<M: Message + Default>(
     message: Vec<u8>,
     operations: usize,
 ) -> Result<M, Failure> {
@@ -196,11 +195,11 @@ impl Buf for CountedReads {
 
 #[cfg(test)]
 mod tests {
+    use etcd_base::util::fuzz::fuzz;
     use flate2::Compression;
     use flate2::bufread::GzEncoder;
 
     use super::*;
-    use crate::base::util::fuzz::fuzz;
 
     fn compressed(message: &[u8]) -> Vec<u8> {
         let mut gzip = Vec::new();

@@ -21,6 +21,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use etcd_base::tls::{HandshakeAddresses, PortKind, RefusalCause};
+use etcd_machine::operations::Shutdown;
 use futures_util::{FutureExt as _, StreamExt as _};
 use http_body_util::{Either, StreamBody};
 use hyper::Request;
@@ -42,8 +44,6 @@ use super::protocol_detection::{
 use super::request_guard::MAX_HEADER_BYTES;
 use super::response::{Body, Response};
 use super::socket::Socket;
-use crate::base::tls::{HandshakeAddresses, PortKind, RefusalCause};
-use crate::machine::operations::Shutdown;
 
 /// The beginning of an HTTP/2 connection (RFC 9113, section 3.4). It decides with TLS too: some clients offer
 /// HTTP/2 in the handshake, and speak only HTTP/1.
@@ -55,7 +55,7 @@ const HTTP2: &[u8] = b"PRI * HTTP/2.0";
 const LAST_REQUEST_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The result of a request handler.
-pub(in crate::server::api) enum HandlerResult {
+pub(in crate::api) enum HandlerResult {
     /// A response, which may be streamed.
     Ready(hyper::Response<Body>),
     /// A response that may take long.
@@ -64,7 +64,7 @@ pub(in crate::server::api) enum HandlerResult {
 
 impl HandlerResult {
     /// Waits for the response.
-    pub(in crate::server::api) async fn response(self) -> hyper::Response<Body> {
+    pub(in crate::api) async fn response(self) -> hyper::Response<Body> {
         match self {
             Self::Ready(response) => response,
             Self::Deferred(response) => response.await,
@@ -73,13 +73,13 @@ impl HandlerResult {
 }
 
 /// A connection.
-pub(in crate::server::api) struct Http1 {
-    pub(in crate::server::api) socket: Socket,
-    pub(in crate::server::api) state: Arc<ConnectionState>,
+pub(in crate::api) struct Http1 {
+    pub(in crate::api) socket: Socket,
+    pub(in crate::api) state: Arc<ConnectionState>,
     /// Set while other clients wait for the slot of this one.
-    pub(in crate::server::api) full_flags: Vec<FullFlag>,
+    pub(in crate::api) full_flags: Vec<FullFlag>,
     /// Whether a client may speak HTTP/2 instead.
-    pub(in crate::server::api) accepts_http2: bool,
+    pub(in crate::api) accepts_http2: bool,
 }
 
 /// How a connection ends.
@@ -97,7 +97,7 @@ enum End {
 impl Http1 {
     /// Serves the connection until it ends, the machine closes, it is `evicted` from its slot, or the
     /// credentials of the client have `expired`. Returns the socket at once if the client speaks HTTP/2.
-    pub(in crate::server::api) async fn serve<F: Future<Output = HandlerResult>>(
+    pub(in crate::api) async fn serve<F: Future<Output = HandlerResult>>(
         self,
         handler: impl Fn(Request<Incoming>) -> F,
         shutdown: Shutdown,

@@ -9,6 +9,7 @@ use std::pin::pin;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use etcd_machine::operations::Shutdown;
 use hyper::body::{Body, Incoming};
 use hyper::server::conn::http2;
 use hyper::service::HttpService;
@@ -21,7 +22,6 @@ use super::full_flag::FullFlag;
 use super::monitor::{CHECK_INTERVAL, HEADER_TIMEOUT, IDLE_TIMEOUT};
 use super::request_guard::MAX_HEADER_BYTES;
 use super::socket::Socket;
-use crate::machine::operations::Shutdown;
 
 /// The maximum number of concurrent calls on one connection.
 const MAX_CALLS: u32 = 10_000;
@@ -50,7 +50,7 @@ const PING_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// Serves a connection until it ends, is idle, the machine closes, or the credentials of the
 /// client have `expired`.
-pub(in crate::server::api) async fn serve_http2<S, B>(
+pub(in crate::api) async fn serve_http2<S, B>(
     socket: Socket,
     state: &ConnectionState,
     full_flags: &[FullFlag],
@@ -136,6 +136,8 @@ mod tests {
     use std::future::pending;
 
     use bytes::Bytes;
+    use etcd_base::memory::Memory;
+    use etcd_base::util::timeout;
     use http_body_util::Full;
     use hyper::Response;
     use hyper::service::service_fn;
@@ -146,8 +148,6 @@ mod tests {
 
     use super::super::socket::Wire;
     use super::*;
-    use crate::base::memory::Memory;
-    use crate::base::util::timeout;
 
     /// The preface of a client, its empty settings, and `GET http://a/` on the first stream.
     const REQUEST: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\

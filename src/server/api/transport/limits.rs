@@ -10,12 +10,12 @@ use std::num::{NonZeroU32, NonZeroUsize};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use etcd_base::util::lock::lock;
+use etcd_base::util::network::network;
+use etcd_base::util::rate_limit::RateLimit;
 use etcd_log::UserName;
 
 use super::full_flag::FullFlag;
-use crate::base::util::lock::lock;
-use crate::base::util::network::network;
-use crate::base::util::rate_limit::RateLimit;
 
 /// The number of tracked clients from which inactive ones are removed.
 const TRACKED_CLIENTS: usize = 10_000;
@@ -33,7 +33,7 @@ pub struct Limits {
 
 /// Counts the connections from each address. Clones share the counts.
 #[derive(Clone, Debug)]
-pub(in crate::server::api) struct AddressLimits {
+pub(in crate::api) struct AddressLimits {
     max: Option<NonZeroUsize>,
     from: Arc<Mutex<HashMap<IpAddr, AddressConnections>>>,
 }
@@ -48,19 +48,19 @@ struct AddressConnections {
 
 /// An address has reached its limit of connections.
 #[derive(Debug)]
-pub(in crate::server::api) struct TooMany;
+pub(in crate::api) struct TooMany;
 
 /// Counts a connection until it is dropped.
 #[derive(Debug)]
-pub(in crate::server::api) struct CountedConnection {
+pub(in crate::api) struct CountedConnection {
     address: IpAddr,
     all: AddressLimits,
     /// Set while the address is at its limit.
-    pub(in crate::server::api) full_flag: FullFlag,
+    pub(in crate::api) full_flag: FullFlag,
 }
 
 impl AddressLimits {
-    pub(in crate::server::api) fn new(max: Option<NonZeroUsize>) -> Self {
+    pub(in crate::api) fn new(max: Option<NonZeroUsize>) -> Self {
         Self { max, from: Arc::default() }
     }
 
@@ -69,7 +69,7 @@ impl AddressLimits {
     /// # Errors
     ///
     /// If the address has reached its limit.
-    pub(in crate::server::api) fn admit(
+    pub(in crate::api) fn admit(
         &self,
         address: impl FnOnce() -> Option<IpAddr>,
     ) -> Result<Option<Arc<CountedConnection>>, TooMany> {
@@ -78,7 +78,7 @@ impl AddressLimits {
     }
 
     /// As [`Self::admit`], for a client whose address is known.
-    pub(in crate::server::api) fn admit_address(
+    pub(in crate::api) fn admit_address(
         &self,
         address: IpAddr,
     ) -> Result<Option<Arc<CountedConnection>>, TooMany> {
@@ -112,7 +112,7 @@ impl Drop for CountedConnection {
 
 /// The unit to which a rate limit applies.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(in crate::server::api) enum RateKey {
+pub(in crate::api) enum RateKey {
     /// A user, from any address.
     User(UserName),
     /// An address, for requests without a user.
@@ -121,7 +121,7 @@ pub(in crate::server::api) enum RateKey {
 
 /// A rate limit for each client: a token bucket that holds the requests of one second.
 #[derive(Debug)]
-pub(in crate::server::api) struct RequestRates {
+pub(in crate::api) struct RequestRates {
     /// The time in which one token is refilled.
     interval: Duration,
     /// When the bucket of each client is full again. One that is missing is full.
@@ -131,7 +131,7 @@ pub(in crate::server::api) struct RequestRates {
 
 impl RequestRates {
     /// Allows this many requests per second, and as many in a burst.
-    pub(in crate::server::api) fn new(max: NonZeroU32) -> Self {
+    pub(in crate::api) fn new(max: NonZeroU32) -> Self {
         let last_cleanup = RateLimit::every(SECOND);
         Self { interval: SECOND / max.get(), full: Mutex::default(), last_cleanup }
     }
@@ -141,7 +141,7 @@ impl RequestRates {
     /// # Errors
     ///
     /// With the time to wait, if the limit is exceeded.
-    pub(in crate::server::api) fn count(&self, key: &RateKey) -> Result<(), Duration> {
+    pub(in crate::api) fn count(&self, key: &RateKey) -> Result<(), Duration> {
         let now = Instant::now();
         let mut all = lock(&self.full);
         // This visits all entries, so it is done at most once a second.

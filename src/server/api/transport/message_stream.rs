@@ -15,6 +15,10 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
+use etcd_base::memory::Pool;
+use etcd_base::metrics::{CountedCall, MessageCounter};
+use etcd_base::util::lock::lock;
+use etcd_base::util::task;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
 
@@ -22,16 +26,12 @@ use super::connection_state::ConnectionState;
 use super::grpc::{Code, Failure};
 use super::response::TruncatedBody;
 use super::slow_readers::{PIECE_TIMEOUT, RESPONSE_TIMEOUT, until_read};
-use crate::base::memory::Pool;
-use crate::base::metrics::{CountedCall, MessageCounter};
-use crate::base::util::lock::lock;
-use crate::base::util::task;
 
 /// The size of a piece. A stream that is not read holds three at most.
 pub(super) const PIECE_BYTES: usize = 32 << 10;
 
 /// Smaller messages are not counted, since a call takes more memory than that anyway.
-pub(in crate::server::api) const SMALL_BYTES: usize = 4 << 10;
+pub(in crate::api) const SMALL_BYTES: usize = 4 << 10;
 
 /// How long a message of a stream may wait to be read. A client may be busy with the last one.
 const MESSAGE_TIMEOUT: Duration = Duration::from_mins(1);
@@ -39,10 +39,10 @@ const MESSAGE_TIMEOUT: Duration = Duration::from_mins(1);
 const UNREAD: Failure = Failure(Code::Unavailable, "the client did not read the responses in time");
 
 /// How a response ends.
-pub(in crate::server::api) type Status = Result<(), Failure>;
+pub(in crate::api) type Status = Result<(), Failure>;
 
 /// Appends a message, with further fields that are already encoded as protobuf.
-pub(in crate::server::api) type Encode<M> = fn(&M, &[u8], &mut Vec<u8>);
+pub(in crate::api) type Encode<M> = fn(&M, &[u8], &mut Vec<u8>);
 
 /// How fast the connection takes a large message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,7 +55,7 @@ pub(super) enum Pace {
 
 /// A part of a response.
 #[derive(Debug)]
-pub(in crate::server::api) enum StreamPart {
+pub(in crate::api) enum StreamPart {
     Piece { bytes: Bytes, ends_message: bool },
     End(Status),
 }
@@ -88,7 +88,7 @@ impl LargeMessage {
 }
 
 /// The receiving end.
-pub(in crate::server::api) struct MessageStream {
+pub(in crate::api) struct MessageStream {
     sent: mpsc::Receiver<Sent>,
     /// The last large message.
     large: Weak<LargeMessage>,
@@ -100,7 +100,7 @@ pub(in crate::server::api) struct MessageStream {
 
 impl MessageStream {
     /// Returns the messages that a task sends, until it ends.
-    pub(in crate::server::api) fn spawn<F>(
+    pub(in crate::api) fn spawn<F>(
         connection: Arc<ConnectionState>,
         serve: impl FnOnce(MessageSender) -> F,
     ) -> Self
@@ -123,12 +123,12 @@ impl MessageStream {
     }
 
     /// Counts the bytes and the status that the connection takes as those of a call.
-    pub(in crate::server::api) fn counted_as(self, counted: CountedCall) -> Self {
+    pub(in crate::api) fn counted_as(self, counted: CountedCall) -> Self {
         Self { counted, ..self }
     }
 
     /// Waits for the next part. Nothing can follow half a message, so the stream must then be reset.
-    pub(in crate::server::api) fn poll_part(
+    pub(in crate::api) fn poll_part(
         &mut self,
         cx: &mut Context<'_>,
     ) -> Poll<Result<StreamPart, TruncatedBody>> {
@@ -163,7 +163,7 @@ impl MessageStream {
 
 /// Takes encoded messages. Clones share the channel.
 #[derive(Clone, Debug)]
-pub(in crate::server::api) struct MessageSender {
+pub(in crate::api) struct MessageSender {
     sender: mpsc::Sender<Sent>,
     connection: Arc<ConnectionState>,
     /// Whether a message was dropped because the client did not read.
@@ -172,7 +172,7 @@ pub(in crate::server::api) struct MessageSender {
 
 impl MessageSender {
     /// Returns a sender that encodes its messages.
-    pub(in crate::server::api) fn encoding<M>(self, encode: Encode<M>) -> ResponseSender<M> {
+    pub(in crate::api) fn encoding<M>(self, encode: Encode<M>) -> ResponseSender<M> {
         ResponseSender { output: self, encode, counter: MessageCounter::default() }
     }
 
@@ -241,11 +241,11 @@ fn pieces(part: Bytes) -> impl Iterator<Item = Bytes> {
 
 /// Small responses that are sent in one piece.
 #[derive(Debug, Default)]
-pub(in crate::server::api) struct Gathered(Vec<u8>);
+pub(in crate::api) struct Gathered(Vec<u8>);
 
 /// Takes the responses of a stream, one at a time, so that a slow client delays those that follow. Its
 /// methods return whether the client still reads; if not, the task must end.
-pub(in crate::server::api) struct ResponseSender<M> {
+pub(in crate::api) struct ResponseSender<M> {
     output: MessageSender,
     encode: Encode<M>,
     counter: MessageCounter,
@@ -253,7 +253,7 @@ pub(in crate::server::api) struct ResponseSender<M> {
 
 impl<M> ResponseSender<M> {
     /// Counts the responses.
-    pub(in crate::server::api) fn counting(self, counter: MessageCounter) -> Self {
+    pub(in crate::api) fn counting(self, counter: MessageCounter) -> Self {
         Self { counter, ..self }
     }
 
@@ -263,7 +263,7 @@ impl<M> ResponseSender<M> {
     }
 
     /// Sends a small response.
-    pub(in crate::server::api) async fn send(&self, message: M) -> bool {
+    pub(in crate::api) async fn send(&self, message: M) -> bool {
         let mut gathered = Gathered::default();
         self.append(&message, &[], &mut gathered.0);
         self.send_gathered(&mut gathered).await
@@ -271,7 +271,7 @@ impl<M> ResponseSender<M> {
 
     /// Adds a small response to those that are gathered, and sends them when they fill half a piece. It has
     /// `further` fields, which are encoded as protobuf.
-    pub(in crate::server::api) async fn gather(
+    pub(in crate::api) async fn gather(
         &self,
         gathered: &mut Gathered,
         message: &M,
@@ -282,17 +282,13 @@ impl<M> ResponseSender<M> {
     }
 
     /// Sends the responses that were gathered, if there are any.
-    pub(in crate::server::api) async fn send_gathered(&self, gathered: &mut Gathered) -> bool {
+    pub(in crate::api) async fn send_gathered(&self, gathered: &mut Gathered) -> bool {
         let bytes = Bytes::from(std::mem::take(&mut gathered.0));
         bytes.is_empty() || self.output.send_small(bytes).await
     }
 
     /// Makes a response of about this size when there is memory for it, and sends it.
-    pub(in crate::server::api) async fn send_large(
-        &self,
-        bytes: usize,
-        make: impl FnOnce() -> M,
-    ) -> bool {
+    pub(in crate::api) async fn send_large(&self, bytes: usize, make: impl FnOnce() -> M) -> bool {
         if bytes <= SMALL_BYTES {
             return self.send(make()).await;
         }
@@ -313,7 +309,7 @@ impl<M> ResponseSender<M> {
     }
 
     /// Waits until the client has gone.
-    pub(in crate::server::api) async fn closed(&self) {
+    pub(in crate::api) async fn closed(&self) {
         self.output.sender.closed().await;
     }
 }
@@ -322,11 +318,11 @@ impl<M> ResponseSender<M> {
 mod tests {
     use std::future::poll_fn;
 
+    use etcd_base::memory::Memory;
+    use etcd_base::util::timeout;
     use futures_util::FutureExt as _;
 
     use super::*;
-    use crate::base::memory::Memory;
-    use crate::base::util::timeout;
 
     /// A quarter of what the smallest plan has for responses.
     const RESERVED: usize = 16 << 20;

@@ -31,7 +31,7 @@ mod monitor;
 mod parked;
 pub(super) mod protocol_detection;
 mod request_guard;
-pub mod response;
+pub(crate) mod response;
 pub(super) mod slow_readers;
 pub(super) mod socket;
 mod state_headers;

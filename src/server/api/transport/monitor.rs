@@ -146,6 +146,9 @@ impl Monitor {
 mod tests {
     use std::future::poll_fn;
 
+    use etcd_base::memory::Memory;
+    use etcd_base::tls::testing::{Port, connected};
+    use etcd_base::util::timeout;
     use socket2::SockRef;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     use tokio::net::TcpStream;
@@ -153,9 +156,6 @@ mod tests {
 
     use super::super::socket::Wire;
     use super::*;
-    use crate::base::memory::Memory;
-    use crate::base::tls::testing::{Port, connected};
-    use crate::base::util::timeout;
 
     fn monitor(wire: Wire) -> Monitor {
         let connection = ConnectionState::new(Memory::of(0));
@@ -242,7 +242,7 @@ mod tests {
     #[tokio::test]
     async fn closed_tls_client_is_detected_when_slots_are_full() {
         timeout::begin();
-        let port = Port::new();
+        let port = Port::create();
         let (here, there, address) = connected().await;
         let shaking = tokio::join!(port.tls.accept(there), port.client.connect(&address, here));
         let (mut monitor, mut client) =

@@ -21,7 +21,7 @@ use super::connection_state::InProgress;
 use super::response::Body;
 
 /// A response that is not ready yet. It does not borrow from the request handler.
-pub(in crate::server::api) type Deferred = Pin<Box<dyn Future<Output = Response<Body>> + Send>>;
+pub(in crate::api) type Deferred = Pin<Box<dyn Future<Output = Response<Body>> + Send>>;
 
 /// From this size on, no further pieces are added to a write.
 const WRITE_BYTES: usize = 16 << 10;
@@ -201,6 +201,8 @@ mod tests {
     use std::convert::Infallible;
     use std::task::Waker;
 
+    use etcd_base::memory::Memory;
+    use etcd_base::util::timeout;
     use futures_util::{StreamExt as _, stream};
     use http_body_util::{Full, StreamBody};
     use hyper::body::Frame;
@@ -210,10 +212,8 @@ mod tests {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};
 
     use super::*;
-    use crate::base::memory::Memory;
-    use crate::base::util::timeout;
-    use crate::server::api::transport::connection_state::ConnectionState;
-    use crate::server::api::transport::response::{Pieces, TruncatedBody};
+    use crate::api::transport::connection_state::ConnectionState;
+    use crate::api::transport::response::{Pieces, TruncatedBody};
 
     fn park(response: Response<Body>) -> ParkedResponse {
         let request = ConnectionState::new(Memory::of(0)).begin_request();

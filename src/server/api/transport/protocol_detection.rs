@@ -20,10 +20,10 @@ use super::request_guard::MAX_HEADER_BYTES;
 use super::socket::Socket;
 
 /// The first byte of a TLS handshake (RFC 8446, section 5.1).
-pub(in crate::server::api) const HANDSHAKE: u8 = 0x16;
+pub(in crate::api) const HANDSHAKE: u8 = 0x16;
 
 /// The fatal alert `handshake_failure` (RFC 8446, section 6).
-pub(in crate::server::api) const HANDSHAKE_FAILURE: [u8; 7] = [0x15, 3, 3, 0, 2, 2, 40];
+pub(in crate::api) const HANDSHAKE_FAILURE: [u8; 7] = [0x15, 3, 3, 0, 2, 2, 40];
 
 /// How long a client may take to send the first byte.
 const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -32,14 +32,14 @@ const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(5);
 const LINGER: (u64, Duration) = (1 << 20, Duration::from_secs(1));
 
 /// Returns the first byte, without consuming it. Returns `None` if none arrives in time.
-pub(in crate::server::api) async fn first_byte(stream: &TcpStream) -> Option<u8> {
+pub(in crate::api) async fn first_byte(stream: &TcpStream) -> Option<u8> {
     let mut first = [0];
     let peeked = timeout(FIRST_BYTE_TIMEOUT, stream.peek(&mut first)).await;
     matches!(peeked, Ok(Ok(1..))).then_some(first[0])
 }
 
 /// Returns the bytes of an error response that ends its connection.
-pub(in crate::server::api) fn raw_error(code: ErrorCode, line: &str) -> Vec<u8> {
+pub(in crate::api) fn raw_error(code: ErrorCode, line: &str) -> Vec<u8> {
     let (status, name, length) = (code.status(), code.name(), line.len() + 1);
     let retry = if code == ErrorCode::Overloaded { "retry-after: 1\r\n" } else { "" };
     let text = format!(
@@ -51,7 +51,7 @@ pub(in crate::server::api) fn raw_error(code: ErrorCode, line: &str) -> Vec<u8> 
 
 /// Closes a connection after these bytes. It reads what the client still sends: closing a socket with unread
 /// data resets the connection, and the client may lose the last response.
-pub(in crate::server::api) async fn close_with(
+pub(in crate::api) async fn close_with(
     mut socket: impl AsyncRead + AsyncWrite + Unpin,
     bytes: &[u8],
 ) {

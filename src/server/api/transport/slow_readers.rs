@@ -15,6 +15,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use etcd_base::memory::{Hold, Pool, Reservation};
+use etcd_base::util::blocking::blocking_on_client;
+use etcd_base::util::lock::lock;
+use etcd_base::util::task;
 use futures_util::{StreamExt as _, TryFutureExt as _, stream};
 use hyper::body::Frame;
 use tokio::runtime::Handle;
@@ -23,19 +27,15 @@ use tokio::time::{Instant, timeout_at};
 
 use super::connection_state::ConnectionState;
 use super::response::{Pieces, TruncatedBody};
-use crate::base::memory::{Hold, Pool, Reservation};
-use crate::base::util::blocking::blocking_on_client;
-use crate::base::util::lock::lock;
-use crate::base::util::task;
 
 /// The size of the pieces in which a large response is sent.
-pub(in crate::server::api) const PIECE_BYTES: usize = 64 << 10;
+pub(in crate::api) const PIECE_BYTES: usize = 64 << 10;
 
 /// How long a piece may wait to be read.
 pub(super) const PIECE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long a response that holds memory or a view may take in all.
-pub(in crate::server::api) const RESPONSE_TIMEOUT: Duration = Duration::from_mins(5);
+pub(in crate::api) const RESPONSE_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// Waits until something is `read`. Fails at the deadline, or if the client reads nothing
 /// for `timeout`: responses on one connection share its speed, so the others may come first.
@@ -63,7 +63,7 @@ pub(super) async fn until_read<T>(
 
 /// Sends the pieces of a response. Clones share the channel.
 #[derive(Clone)]
-pub(in crate::server::api) struct PieceSender {
+pub(in crate::api) struct PieceSender {
     /// `None` marks the regular end.
     sender: mpsc::Sender<Option<Vec<u8>>>,
     connection: Arc<ConnectionState>,
@@ -72,7 +72,7 @@ pub(in crate::server::api) struct PieceSender {
 }
 
 /// Returns the pieces that `write` sends as a body, which must be read within `timeout`.
-pub(in crate::server::api) fn spawn_writer<F>(
+pub(in crate::api) fn spawn_writer<F>(
     connection: Arc<ConnectionState>,
     timeout: Option<Duration>,
     hold: Hold,
@@ -101,14 +101,14 @@ where
 }
 
 /// Returns a complete body in pieces.
-pub(in crate::server::api) fn pieces_of(body: Bytes, connection: Arc<ConnectionState>) -> Pieces {
+pub(in crate::api) fn pieces_of(body: Bytes, connection: Arc<ConnectionState>) -> Pieces {
     spawn_writer(connection, Some(RESPONSE_TIMEOUT), Hold::default(), move |output| async move {
         output.send_copies(&body).await
     })
 }
 
 /// Bytes that count as memory for responses until they are sent.
-pub(in crate::server::api) enum Counted {
+pub(in crate::api) enum Counted {
     /// The connection may keep them for any time.
     Whole(Bytes),
     /// They are abandoned if the client reads nothing while other responses wait for memory.
@@ -116,7 +116,7 @@ pub(in crate::server::api) enum Counted {
 }
 
 /// Counts a large body, or a large part of one.
-pub(in crate::server::api) fn counted(bytes: Bytes, connection: &Arc<ConnectionState>) -> Counted {
+pub(in crate::api) fn counted(bytes: Bytes, connection: &Arc<ConnectionState>) -> Counted {
     struct Owner(Bytes, #[expect(dead_code, reason = "it counts until it is dropped")] Reservation);
     impl AsRef<[u8]> for Owner {
         fn as_ref(&self) -> &[u8] {
@@ -146,7 +146,7 @@ pub(in crate::server::api) fn counted(bytes: Bytes, connection: &Arc<ConnectionS
 }
 
 /// Returns the pieces that a function writes, which blocks until the client reads them.
-pub(in crate::server::api) fn written_by(
+pub(in crate::api) fn written_by(
     connection: Arc<ConnectionState>,
     hold: Hold,
     write: impl FnOnce(&mut dyn io::Write) -> io::Result<()> + Send + 'static,
@@ -180,7 +180,7 @@ impl PieceSender {
     /// # Errors
     ///
     /// If that is not read in time. The response must then end.
-    pub(in crate::server::api) async fn piece(&self, piece: Vec<u8>) -> Result<(), TruncatedBody> {
+    pub(in crate::api) async fn piece(&self, piece: Vec<u8>) -> Result<(), TruncatedBody> {
         if piece.len() <= 2 * PIECE_BYTES {
             return self.send(Some(piece)).await;
         }
@@ -218,12 +218,12 @@ impl PieceSender {
 
 #[cfg(test)]
 mod tests {
+    use etcd_base::memory::Memory;
+    use etcd_base::util::timeout;
     use futures_util::TryStreamExt as _;
     use tokio::time::sleep;
 
     use super::*;
-    use crate::base::memory::Memory;
-    use crate::base::util::timeout;
 
     async fn length(pieces: Pieces) -> Option<usize> {
         let frames: Vec<_> = pieces.try_collect().await.ok()?;

@@ -13,6 +13,9 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use etcd_base::util::lock::lock;
+use etcd_base::util::os::set_send_timeout;
+use etcd_cluster::peers::Stream;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
@@ -20,9 +23,6 @@ use tokio_rustls::server::TlsStream;
 
 use super::error_code::{ErrorCode, X_ETCD_ERROR};
 use super::request_guard::RequestGuard;
-use crate::base::util::lock::lock;
-use crate::base::util::os::set_send_timeout;
-use crate::cluster::peers::Stream;
 
 /// TCP keepalive: the idle time before the first probe, the interval, and the number of probes. It
 /// also detects a client that has closed its sending side and then disappeared: its system forgets
@@ -34,7 +34,7 @@ const SEND_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// The socket of a client. Clones share it, and belong to one task.
 #[derive(Clone, Debug)]
-pub(in crate::server::api) struct Socket(Arc<Mutex<SocketState>>);
+pub(in crate::api) struct Socket(Arc<Mutex<SocketState>>);
 
 #[derive(Debug)]
 pub(super) struct SocketState {
@@ -49,7 +49,7 @@ pub(super) struct SocketState {
 }
 
 #[derive(Debug)]
-pub(in crate::server::api) enum Wire {
+pub(in crate::api) enum Wire {
     Plain(TcpStream),
     Tls(Box<TlsStream<TcpStream>>),
     Unix(UnixStream),
@@ -57,7 +57,7 @@ pub(in crate::server::api) enum Wire {
 }
 
 impl Socket {
-    pub(in crate::server::api) fn new(wire: Wire) -> Self {
+    pub(in crate::api) fn new(wire: Wire) -> Self {
         let state = SocketState {
             wire,
             unread: vec![],
@@ -157,7 +157,7 @@ impl SocketState {
 /// # Errors
 ///
 /// If the connection is already closed.
-pub(in crate::server::api) fn prepare(stream: &TcpStream) -> io::Result<()> {
+pub(in crate::api) fn prepare(stream: &TcpStream) -> io::Result<()> {
     // Responses are written whole, so waiting for more data would only delay them.
     stream.set_nodelay(true)?;
     // A watch may be silent for days, so only keepalive detects a client that has disappeared.

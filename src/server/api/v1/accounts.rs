@@ -18,10 +18,12 @@
 use std::str::FromStr;
 use std::time::Duration;
 
+use etcd_base::util::error_chain::ErrorChain;
 use etcd_log::{
     Command, Grant, KeyPath, KeyRange, RoleChange, RoleName, SecretHash, TokenChange, TokenId,
     TokenOf, UserChange, UserName,
 };
+use etcd_machine::operations::{Client, RotateError};
 use hyper::Method;
 use percent_encoding::percent_decode_str;
 use serde::Serialize;
@@ -32,10 +34,8 @@ use super::json;
 use super::problem::Problem;
 use super::request::{Fields, REQUEST_TIMEOUT};
 use super::write::changed;
-use crate::base::util::error_chain::ErrorChain;
-use crate::machine::operations::{Client, RotateError};
-use crate::server::api::transport::error_code::ErrorCode;
-use crate::server::api::transport::response::Response;
+use crate::api::transport::error_code::ErrorCode;
+use crate::api::transport::response::Response;
 
 /// Routes requests below `/v1/auth`; `path` is the rest of the path.
 pub(super) async fn route(

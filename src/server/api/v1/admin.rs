@@ -1,5 +1,7 @@
 //! Requests that are not about a key: the leader, the history, backups, metrics and health.
 
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_machine::operations::{BackUpError, Client, Unavailable};
 use hyper::Method;
 
 use super::api_request::ApiRequest;
@@ -8,10 +10,8 @@ use super::health::Probe;
 use super::problem::Problem;
 use super::request::{Fields, REQUEST_TIMEOUT};
 use super::{health, machines, past, pulse};
-use crate::base::util::error_chain::ErrorChain;
-use crate::machine::operations::{BackUpError, Client, Unavailable};
-use crate::server::api::transport::error_code::ErrorCode;
-use crate::server::api::transport::response::Response;
+use crate::api::transport::error_code::ErrorCode;
+use crate::api::transport::response::Response;
 
 /// The paths that are only read.
 const PATHS: [&str; 9] = [
@@ -82,7 +82,7 @@ async fn back_up(client: &Client, request: &mut ApiRequest) -> Result<Response, 
 }
 
 /// Returns the name and version of this program.
-pub(in crate::server::api) fn version() -> Response {
+pub(in crate::api) fn version() -> Response {
     Response::text(format_args!("etcd {}", env!("CARGO_PKG_VERSION")))
 }
 

@@ -4,22 +4,22 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_machine::operations::Unavailable;
 use hyper::Request;
 use hyper::body::Incoming;
 
 use super::idempotency::RequestIdUse;
-use crate::machine::operations::Unavailable;
-use crate::server::api::transport::body::{self, BodyError, ReadBody};
-use crate::server::api::transport::connection_state::ConnectionState;
-use crate::server::api::transport::slow_readers::PIECE_BYTES;
+use crate::api::transport::body::{self, BodyError, ReadBody};
+use crate::api::transport::connection_state::ConnectionState;
+use crate::api::transport::slow_readers::PIECE_BYTES;
 
 /// A request to the API. It is passed by reference: each function that took it by value would make
 /// the future of the request larger by its size.
-pub(in crate::server::api) struct ApiRequest {
-    pub(in crate::server::api) http: Request<Incoming>,
-    pub(in crate::server::api) connection: Arc<ConnectionState>,
+pub(in crate::api) struct ApiRequest {
+    pub(in crate::api) http: Request<Incoming>,
+    pub(in crate::api) connection: Arc<ConnectionState>,
     /// The use of `X-Request-Id` in writes.
-    pub(in crate::server::api) request_id_use: RequestIdUse,
+    pub(in crate::api) request_id_use: RequestIdUse,
 }
 
 impl ApiRequest {
@@ -39,10 +39,7 @@ impl ApiRequest {
     }
 
     /// Reads a body of at most `max` bytes.
-    pub(in crate::server::api) async fn read_body(
-        &mut self,
-        max: usize,
-    ) -> Result<ReadBody, BodyError> {
+    pub(in crate::api) async fn read_body(&mut self, max: usize) -> Result<ReadBody, BodyError> {
         body::read_or_discard(&mut self.http, max, &self.connection).await
     }
 }

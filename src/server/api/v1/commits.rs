@@ -8,6 +8,8 @@
 //!
 //! The two routes are one stream in two formats (`commits_format`).
 
+use etcd_base::util::point_in_time::StartPoint;
+use etcd_machine::operations::Client;
 use etcd_projections::Bookmark;
 
 use super::api_request::ApiRequest;
@@ -15,10 +17,8 @@ use super::commits_body::Body;
 use super::commits_format::Format;
 use super::problem::Problem;
 use super::request::{Fields, REQUEST_TIMEOUT};
-use crate::base::util::point_in_time::StartPoint;
-use crate::machine::operations::Client;
-use crate::server::api::transport::error_code::ErrorCode;
-use crate::server::api::transport::response::Response;
+use crate::api::transport::error_code::ErrorCode;
+use crate::api::transport::response::Response;
 
 /// Streams the commits after the bookmark `after`. Without one, begins at `start`.
 pub(super) async fn commits(

@@ -5,6 +5,9 @@ use std::io::{self, Write};
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_base::util::blocking::{LONG_BYTES, busy};
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_machine::operations::{CommitStream, CommitsError, PastState, StateError, StatePoint};
 use etcd_projections::{Bookmark, Commit, KeyChange};
 use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
@@ -14,12 +17,9 @@ use tokio::time::timeout;
 
 use super::api_request::ApiRequest;
 use super::commits_format::Format;
-use crate::base::util::blocking::{LONG_BYTES, busy};
-use crate::base::util::error_chain::ErrorChain;
-use crate::machine::operations::{CommitStream, CommitsError, PastState, StateError, StatePoint};
-use crate::server::api::transport::connection_state::ConnectionState;
-use crate::server::api::transport::response::Pieces;
-use crate::server::api::transport::slow_readers::written_by;
+use crate::api::transport::connection_state::ConnectionState;
+use crate::api::transport::response::Pieces;
+use crate::api::transport::slow_readers::written_by;
 
 /// How long a stream is quiet before it sends a heartbeat.
 const HEARTBEAT: Duration = Duration::from_secs(15);

@@ -13,15 +13,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_log::{Command, IdempotentCommand, KeyPath, RequestHash, RequestId, TestAndSet, Ttl};
+use etcd_machine::operations::{Client, Freshness};
 use etcd_projections::Refusal;
 use tokio::time::Instant;
 
 use super::precondition::Precondition;
 use super::problem::Problem;
 use super::write::{Write, Written};
-use crate::machine::operations::{Client, Freshness};
-use crate::server::api::transport::error_code::ErrorCode;
-use crate::server::api::transport::response::Response;
+use crate::api::transport::error_code::ErrorCode;
+use crate::api::transport::response::Response;
 
 /// How often a set is proposed while other clients change the value.
 const MAX_ATTEMPTS: usize = 100;

@@ -6,15 +6,15 @@
 //! ```
 
 use etcd_log::Index;
+use etcd_machine::operations::{Client, DropError};
 use hyper::Method;
 
 use super::api_request::ApiRequest;
 use super::escapes::to_vec;
 use super::problem::Problem;
 use super::request::{Fields, REQUEST_TIMEOUT};
-use crate::machine::operations::{Client, DropError};
-use crate::server::api::transport::error_code::ErrorCode;
-use crate::server::api::transport::response::Response;
+use crate::api::transport::error_code::ErrorCode;
+use crate::api::transport::response::Response;
 
 /// Routes a request to `/v1/damage`.
 pub(super) async fn route(client: &Client, request: &mut ApiRequest) -> Result<Response, Problem> {

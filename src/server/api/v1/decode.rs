@@ -3,7 +3,10 @@
 //! The client sends the values, and no key is read. So the response reveals nothing that the client could
 //! not read, and unsaved changes can be compared too.
 
+use etcd_base::decode::{Decoded, Line, Secrets, difference};
+use etcd_base::util::blocking::busy;
 use etcd_log::Value;
+use etcd_machine::operations::{Client, Unavailable};
 use serde::Serialize;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
@@ -12,11 +15,8 @@ use super::escapes::to_vec;
 use super::form;
 use super::problem::Problem;
 use super::request::REQUEST_TIMEOUT;
-use crate::base::decode::{Decoded, Line, Secrets, difference};
-use crate::base::util::blocking::busy;
-use crate::machine::operations::{Client, Unavailable};
-use crate::server::api::transport::body::BodyError;
-use crate::server::api::transport::response::Response;
+use crate::api::transport::body::BodyError;
+use crate::api::transport::response::Response;
 
 /// Enough for two of the largest values, with each byte escaped.
 const MAX_BODY_BYTES: usize = 10 << 20;
@@ -114,8 +114,9 @@ fn value(field: &[u8]) -> Result<Value, Problem> {
 
 #[cfg(test)]
 mod tests {
+    use etcd_base::util::timeout;
+
     use super::*;
-    use crate::base::util::timeout;
 
     #[tokio::test(start_paused = true)]
     async fn request_is_refused_if_others_take_too_long() {

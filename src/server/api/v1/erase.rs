@@ -9,6 +9,7 @@
 use std::borrow::Cow;
 
 use etcd_log::{Command, Index, KeyPath, KeyRange, Revision, escape_key};
+use etcd_machine::operations::{Client, Erasable};
 use etcd_projections::{Refusal, Retention, is_reserved};
 use hyper::Method;
 use serde::Serialize;
@@ -17,9 +18,8 @@ use super::api_request::ApiRequest;
 use super::escapes::to_vec;
 use super::problem::Problem;
 use super::request::{Fields, REQUEST_TIMEOUT};
-use crate::machine::operations::{Client, Erasable};
-use crate::server::api::transport::error_code::ErrorCode;
-use crate::server::api::transport::response::Response;
+use crate::api::transport::error_code::ErrorCode;
+use crate::api::transport::response::Response;
 
 #[derive(Serialize)]
 struct ErasedLine {

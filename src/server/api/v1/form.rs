@@ -17,7 +17,7 @@ use std::borrow::Cow;
 use hyper::header::{self, HeaderMap, HeaderValue};
 
 use super::problem::Problem;
-use crate::server::api::transport::error_code::ErrorCode;
+use crate::api::transport::error_code::ErrorCode;
 
 /// Refuses a body that is not a form.
 pub(super) fn check_form(body: &[u8], is_known: impl Fn(&[u8]) -> bool) -> Result<(), Problem> {
@@ -93,8 +93,9 @@ fn hex(digits: &[u8]) -> Option<u8> {
 
 #[cfg(test)]
 mod tests {
+    use etcd_base::util::fuzz::fuzz;
+
     use super::*;
-    use crate::base::util::fuzz::fuzz;
 
     #[test]
     fn fuzzed_text_is_decoded_like_a_url() {

@@ -6,6 +6,9 @@
 //! writes                                                 405
 //! ```
 
+use etcd_base::util::blocking::busy;
+use etcd_base::util::scope::Scope;
+use etcd_machine::operations::{PointInTime, TreeView, View};
 use etcd_projections::State;
 use hyper::body::Incoming;
 use hyper::header::HeaderValue;
@@ -17,11 +20,8 @@ use super::problem::Problem;
 use super::request::{self, Fields};
 use super::stream::StreamFormat;
 use super::{admin, below, frozen_watch, ignored};
-use crate::base::util::blocking::busy;
-use crate::base::util::scope::Scope;
-use crate::machine::operations::{PointInTime, TreeView, View};
-use crate::server::api::same_origin::SameOrigin;
-use crate::server::api::transport::response::{Body, Response};
+use crate::api::same_origin::SameOrigin;
+use crate::api::transport::response::{Body, Response};
 
 /// Responds to a request from a fixed state.
 pub async fn respond(state: &State, mut request: Request<Incoming>) -> hyper::Response<Body> {

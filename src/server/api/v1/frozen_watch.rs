@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use etcd_log::{EventNumber, KeyPath};
+use etcd_machine::past::{ReplayedWatch, Seen, WatchError};
 use etcd_projections::{Position, State};
 use futures_util::stream;
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
@@ -20,10 +21,9 @@ use super::request::{Fields, MAX_BODY_BYTES};
 use super::stream::StreamFormat;
 use super::watch::{check_cluster, filter, format, last_event_id, problem, start};
 use super::write::changed;
-use crate::machine::past::{ReplayedWatch, Seen, WatchError};
-use crate::server::api::transport::body::BodyError;
-use crate::server::api::transport::error_code::ErrorCode;
-use crate::server::api::transport::response::{Pieces, Response};
+use crate::api::transport::body::BodyError;
+use crate::api::transport::error_code::ErrorCode;
+use crate::api::transport::response::{Pieces, Response};
 
 /// How long a client may take to send its form.
 const BODY_TIMEOUT: Duration = Duration::from_secs(5);

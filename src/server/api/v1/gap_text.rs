@@ -1,12 +1,11 @@
 //! The messages for a read or a watch that meets a gap of a mirror.
 
 use etcd_log::GapCause;
+use etcd_machine::operations::PointInTime;
 use etcd_projections::Gap;
 
-use crate::machine::operations::PointInTime;
-
 /// Describes that a point in time is in a gap, and names the nearest ones that can be read.
-pub(crate) fn read_in_gap(subject: &str, moment: PointInTime, gap: &Gap) -> String {
+pub fn read_in_gap(subject: &str, moment: PointInTime, gap: &Gap) -> String {
     let before = PointInTime::Revision(gap.start.revision);
     let after = gap.end.map(|end| (PointInTime::Revision(end.revision), end.position.time));
     let text = match (gap.cause, after) {

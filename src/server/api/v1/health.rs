@@ -12,15 +12,15 @@ use std::borrow::Cow;
 use std::fmt::Write as _;
 use std::time::Duration;
 
+use etcd_base::health::{Code, FullDisk};
+use etcd_machine::operations::{Client, Unavailable};
 use hyper::Request;
 
 use super::form::decode;
 use super::problem::Problem;
 use super::request::{Fields, REQUEST_TIMEOUT};
-use crate::base::health::{Code, FullDisk};
-use crate::machine::operations::{Client, Unavailable};
-use crate::server::api::transport::error_code::ErrorCode;
-use crate::server::api::transport::response::Response;
+use crate::api::transport::error_code::ErrorCode;
+use crate::api::transport::response::Response;
 
 /// The checks of `/readyz`.
 const CHECKS: [&str; 6] = [
@@ -39,7 +39,7 @@ const ARCHIVE_INTACT: (&str, &str) = ("archive_intact", "data_corruption");
 const SERIALIZABLE_READ: &str = "serializable_read";
 
 /// The reason why a new cluster does not serve clients.
-pub(in crate::server::api) const NEW_CLUSTER: &str =
+pub(in crate::api) const NEW_CLUSTER: &str =
     "This Cluster Is New: A Majority Of Its Machines Has Not Joined Yet";
 
 /// The default timeout. Probes are frequent, and most give up after a second.
@@ -47,14 +47,14 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(900);
 
 /// A request to `/livez` or `/readyz`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::server::api) enum Probe {
+pub(in crate::api) enum Probe {
     Live,
     /// All checks, or only one.
     Ready(Option<&'static str>),
 }
 
 /// Returns the probe of a path.
-pub(in crate::server::api) fn probe(path: &str) -> Option<Probe> {
+pub(in crate::api) fn probe(path: &str) -> Option<Probe> {
     match path {
         "/livez" | "/livez/serializable_read" => Some(Probe::Live),
         "/readyz" => Some(Probe::Ready(None)),
@@ -134,7 +134,7 @@ fn not_ready(why: &'static str) -> Problem {
 
 /// Responds as long as the process responds. A missing majority, a full disk or an exceeded quota
 /// is no reason for a restart, which would not help.
-pub(in crate::server::api) fn live() -> Response {
+pub(in crate::api) fn live() -> Response {
     Response::text("ok")
 }
 

@@ -24,7 +24,7 @@ const MALFORMED_QUOTES: &str =
     r#"Idempotency-Key: Malformed Quoted String; Its Escapes Are \" And \\"#;
 
 /// The header that identifies a request in logs.
-pub(in crate::server::api) const X_REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
+pub(in crate::api) const X_REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 
 /// The use of `X-Request-Id` in writes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -41,9 +41,7 @@ pub enum RequestIdUse {
 /// # Errors
 ///
 /// If there are several, or it is malformed.
-pub(in crate::server::api) fn idempotency_key(
-    request: &ApiRequest,
-) -> Result<Option<RequestId>, Problem> {
+pub(in crate::api) fn idempotency_key(request: &ApiRequest) -> Result<Option<RequestId>, Problem> {
     let mut keys = request.headers().get_all(IDEMPOTENCY_KEY).iter();
     match (keys.next(), keys.next()) {
         (Some(key), None) => parse(key.as_bytes().trim_ascii()).map(Some),
@@ -92,8 +90,9 @@ fn malformed(header: &str) -> Problem {
 
 #[cfg(test)]
 mod tests {
+    use etcd_base::util::fuzz::fuzz;
+
     use super::*;
-    use crate::base::util::fuzz::fuzz;
 
     fn key(text: &str) -> Result<String, Problem> {
         parse(text.as_bytes()).map(|key| key.to_string())

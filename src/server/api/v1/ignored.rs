@@ -7,13 +7,13 @@
 //! A write refuses such fields. A read cannot, since clients of the first etcd send them. But one
 //! that looks like a filter must not go unnoticed.
 
+use etcd_base::util::scope::Scope;
 use hyper::Request;
 use hyper::header::HeaderValue;
 
 use super::request::{Fields, key};
 use super::split;
 use super::stream::StreamFormat;
-use crate::base::util::scope::Scope;
 
 /// Returns the ignored fields of a GET or HEAD, other than a watch. These do not read a body.
 pub(super) fn of_read<B>(request: &Request<B>, has_body: bool) -> Option<HeaderValue> {

@@ -7,14 +7,14 @@
 use std::borrow::Cow;
 
 use chrono::{Local, SecondsFormat};
+use etcd_base::util::blocking::{LONG_BYTES, busy};
 use etcd_log::{Erased, Index, KeyPath, LogTime, MemberRole, UserName, Value};
+use etcd_machine::operations::{Client, Details, Member, MemberStatus, Seen, is_removed};
 use etcd_projections::{Position, Quota, TreeChange, TreeEntry, TreeEvent, unknown_variant};
+use etcd_storage::events::Origin;
 use serde::Serialize;
 
 use super::escapes::to_vec;
-use crate::base::util::blocking::{LONG_BYTES, busy};
-use crate::machine::operations::{Client, Details, Member, MemberStatus, Seen, is_removed};
-use crate::storage::events::Origin;
 
 pub use super::event_line::EventDetail;
 use super::event_line::EventLine;
@@ -41,7 +41,7 @@ struct MachineLine<'a> {
 }
 
 /// Serializes a machine; `newest` is the highest applied index of all machines.
-pub fn machine(listed: &MemberStatus, newest: Index, details: Option<Details>) -> Vec<u8> {
+pub(crate) fn machine(listed: &MemberStatus, newest: Index, details: Option<Details>) -> Vec<u8> {
     let MemberStatus { machine, votes, role, status } = listed;
     let role = match status {
         None => "unreachable",
@@ -64,7 +64,7 @@ pub fn machine(listed: &MemberStatus, newest: Index, details: Option<Details>) -
 }
 
 /// Serializes a member that was added and has not started yet.
-pub fn unstarted_machine(member: &Member) -> Vec<u8> {
+pub(crate) fn unstarted_machine(member: &Member) -> Vec<u8> {
     to_vec(&MachineLine {
         name: &member.name_or_id(),
         id: member.node.to_string(),
@@ -79,7 +79,7 @@ pub fn unstarted_machine(member: &Member) -> Vec<u8> {
 
 /// Serializes an event in the format of the first etcd, where an expiry is a delete. The same event
 /// always gives the same bytes.
-pub fn event(event: &TreeEvent) -> Vec<u8> {
+pub(crate) fn event(event: &TreeEvent) -> Vec<u8> {
     busy(event.size() > LONG_BYTES, || event_line(event, local).to_vec())
 }
 
@@ -148,7 +148,7 @@ fn shown(previous: &Value) -> Option<&Value> {
 }
 
 /// Serializes a node at an index and a time, in the format of the first etcd.
-pub fn node(key: &KeyPath, node: &TreeEntry, index: Index, now: LogTime) -> Vec<u8> {
+pub(crate) fn node(key: &KeyPath, node: &TreeEntry, index: Index, now: LogTime) -> Vec<u8> {
     node_line(key, node, (index, now), local).to_vec()
 }
 
@@ -179,7 +179,7 @@ fn node_line<'a>(
 }
 
 /// Serializes a child of a directory for a listing of names.
-pub fn child(name: &str, node: &TreeEntry) -> Vec<u8> {
+pub(crate) fn child(name: &str, node: &TreeEntry) -> Vec<u8> {
     #[derive(Serialize)]
     #[serde(rename_all = "PascalCase")]
     struct Child<'a> {
@@ -244,7 +244,7 @@ fn seen_line(action: &'static str, seen: Seen) -> Vec<u8> {
 }
 
 /// Serializes the line after the state of a subtree, with the position of that state.
-pub fn state(key: &KeyPath, position: Position) -> Vec<u8> {
+pub(crate) fn state(key: &KeyPath, position: Position) -> Vec<u8> {
     to_vec(&PositionLine::at("STATE", Some(key), position))
 }
 
@@ -270,7 +270,7 @@ pub fn net_change(key: &KeyPath, from: Option<&Value>, to: Option<&Value>) -> Ve
 
 /// Serializes the deletion of a directory with everything below it: the number of deleted keys, and
 /// the index of the command.
-pub fn deleted_tree(key: &KeyPath, changed: Option<u32>, index: Index) -> Vec<u8> {
+pub(crate) fn deleted_tree(key: &KeyPath, changed: Option<u32>, index: Index) -> Vec<u8> {
     #[derive(Serialize)]
     struct Deleted<'a> {
         action: &'a str,
@@ -285,7 +285,7 @@ pub fn deleted_tree(key: &KeyPath, changed: Option<u32>, index: Index) -> Vec<u8
 }
 
 /// Serializes a quota and its usage.
-pub fn quota(quota: &Quota) -> Vec<u8> {
+pub(crate) fn quota(quota: &Quota) -> Vec<u8> {
     #[derive(Serialize)]
     struct Line<'a> {
         prefix: &'a str,
@@ -296,7 +296,7 @@ pub fn quota(quota: &Quota) -> Vec<u8> {
 }
 
 /// Serializes the end of a part of the timeline, and the number of changes in it.
-pub fn timeline_part(end: Position, changes: Option<u64>) -> Vec<u8> {
+pub(crate) fn timeline_part(end: Position, changes: Option<u64>) -> Vec<u8> {
     #[derive(Serialize)]
     struct Line {
         index: u64,
@@ -338,7 +338,7 @@ pub(super) fn summary(client: &Client, summary: &Summary) -> Vec<u8> {
 }
 
 /// Serializes a new token. It cannot be retrieved later.
-pub fn token(token: &str, event: &TreeEvent) -> Vec<u8> {
+pub(crate) fn token(token: &str, event: &TreeEvent) -> Vec<u8> {
     #[derive(Serialize)]
     struct Added<'a> {
         token: &'a str,
@@ -352,7 +352,7 @@ pub fn token(token: &str, event: &TreeEvent) -> Vec<u8> {
 }
 
 /// Serializes the reason why a stream ends early.
-pub fn error(why: &str) -> Vec<u8> {
+pub(crate) fn error(why: &str) -> Vec<u8> {
     #[derive(Serialize)]
     struct Error<'a> {
         error: &'a str,

@@ -8,13 +8,13 @@ use serde::Serialize as _;
 use super::escapes::{GoFormatter, needs_no_escape};
 
 /// A JSON object that is being written.
-pub(in crate::server::api) struct JsonObject {
+pub(in crate::api) struct JsonObject {
     text: Vec<u8>,
 }
 
 impl JsonObject {
     /// Begins an object of this size with the field `action`, which has no character to escape.
-    pub(in crate::server::api) fn of_action(action: &str, bytes: usize) -> Self {
+    pub(in crate::api) fn of_action(action: &str, bytes: usize) -> Self {
         let mut text = Vec::with_capacity(bytes);
         text.extend_from_slice(br#"{"action":""#);
         text.extend_from_slice(action.as_bytes());
@@ -24,7 +24,7 @@ impl JsonObject {
 
     /// Adds a text, unless it is `None`.
     #[inline]
-    pub(in crate::server::api) fn text<'t, const N: usize>(
+    pub(in crate::api) fn text<'t, const N: usize>(
         &mut self,
         name: &[u8; N],
         text: impl Into<Option<&'t str>>,
@@ -37,7 +37,7 @@ impl JsonObject {
 
     /// Adds a number, unless it is `None`.
     #[inline]
-    pub(in crate::server::api) fn number<const N: usize>(
+    pub(in crate::api) fn number<const N: usize>(
         &mut self,
         name: &[u8; N],
         number: impl Into<Option<u64>>,
@@ -50,7 +50,7 @@ impl JsonObject {
 
     /// Adds an object, unless it is `None`.
     #[inline]
-    pub(in crate::server::api) fn object<const N: usize>(
+    pub(in crate::api) fn object<const N: usize>(
         &mut self,
         name: &[u8; N],
         object: Option<&impl serde::Serialize>,
@@ -62,7 +62,7 @@ impl JsonObject {
     }
 
     /// Adds a flag if it is set.
-    pub(in crate::server::api) fn flag<const N: usize>(&mut self, name: &[u8; N], flag: bool) {
+    pub(in crate::api) fn flag<const N: usize>(&mut self, name: &[u8; N], flag: bool) {
         if flag {
             self.name(name);
             self.text.extend_from_slice(b"true");
@@ -70,7 +70,7 @@ impl JsonObject {
     }
 
     /// Ends the object.
-    pub(in crate::server::api) fn end(mut self) -> Vec<u8> {
+    pub(in crate::api) fn end(mut self) -> Vec<u8> {
         self.text.push(b'}');
         self.text
     }

@@ -1,7 +1,10 @@
 //! `/v1/keys`, `/v1/testAndSet`, `/v1/list`: reading and writing keys.
 
+use etcd_base::memory::Pool;
+use etcd_base::util::scope::Scope;
 use etcd_log::Value;
 use etcd_log::{Command, KeyPath, TestAndSet};
+use etcd_machine::operations::{Client, Freshness, ReadError, TreeView};
 use etcd_projections::TreeEntry;
 use etcd_projections::{Refusal, is_reserved};
 
@@ -14,12 +17,9 @@ use super::request::{Fields, REQUEST_TIMEOUT};
 use super::subtree::subtree;
 use super::write::Write;
 use super::{conditional, past};
-use crate::base::memory::Pool;
-use crate::base::util::scope::Scope;
-use crate::machine::operations::{Client, Freshness, ReadError, TreeView};
-use crate::server::api::transport::error_code::ErrorCode;
-use crate::server::api::transport::response::Response;
-use crate::server::api::transport::slow_readers::PIECE_BYTES;
+use crate::api::transport::error_code::ErrorCode;
+use crate::api::transport::response::Response;
+use crate::api::transport::slow_readers::PIECE_BYTES;
 
 /// The fields of a set, with or without a condition.
 const SET: [&str; 8] =

@@ -22,7 +22,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_base::util::blocking::busy;
+use etcd_base::util::path_encoding::ENCODED;
+use etcd_base::util::scope::Scope;
 use etcd_log::{Index, KeyPath, LogId, LogTime, escape_key, unescape_key};
+use etcd_machine::operations::{Client, Items, PastError, Step, Traversal, TreeView};
 use etcd_projections::{Position, Refusal, TreeEntry};
 use itertools::Itertools as _;
 use percent_encoding::utf8_percent_encode;
@@ -33,15 +37,9 @@ use super::problem::Problem;
 use super::request::{Fields, start_field};
 use super::search::Search;
 use super::stream::StreamFormat;
-use crate::base::util::blocking::busy;
-use crate::base::util::path_encoding::ENCODED;
-use crate::base::util::scope::Scope;
-use crate::machine::operations::{Client, Items, PastError, Step, Traversal, TreeView};
-use crate::server::api::transport::connection_state::ConnectionState;
-use crate::server::api::transport::response::{Pieces, Response, TruncatedBody};
-use crate::server::api::transport::slow_readers::{
-    self, PIECE_BYTES, PieceSender, RESPONSE_TIMEOUT,
-};
+use crate::api::transport::connection_state::ConnectionState;
+use crate::api::transport::response::{Pieces, Response, TruncatedBody};
+use crate::api::transport::slow_readers::{self, PIECE_BYTES, PieceSender, RESPONSE_TIMEOUT};
 
 /// The maximum size of a listing that is written directly.
 const SHORT_BYTES: usize = 64 << 10;
@@ -454,11 +452,11 @@ impl ListingWriter<'_> {
 #[cfg(test)]
 mod tests {
     use etcd_log::{Batch, Command, LogTime};
+    use etcd_machine::operations::View;
     use etcd_projections::State;
     use futures_util::FutureExt as _;
 
     use super::*;
-    use crate::machine::operations::View;
 
     /// A directory with one file after many empty directories.
     fn many_empty() -> TreeView {

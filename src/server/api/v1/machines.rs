@@ -11,6 +11,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_log::MemberChange;
+use etcd_machine::operations::{
+    Client, Freshness, LeaveError, MemberAction, MemberError, MemberRefusal,
+};
 use futures_util::future::join_all;
 use hyper::{Method, Request};
 use percent_encoding::percent_decode_str;
@@ -19,11 +22,8 @@ use super::api_request::ApiRequest;
 use super::json;
 use super::problem::Problem;
 use super::request::{Fields, REQUEST_TIMEOUT};
-use crate::machine::operations::{
-    Client, Freshness, LeaveError, MemberAction, MemberError, MemberRefusal,
-};
-use crate::server::api::transport::error_code::ErrorCode;
-use crate::server::api::transport::response::Response;
+use crate::api::transport::error_code::ErrorCode;
+use crate::api::transport::response::Response;
 
 /// Routes a request about one machine. `path` follows `/v1/machines/`.
 pub(super) async fn route(

@@ -10,6 +10,9 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use etcd_log::Index;
+use etcd_machine::operations::{
+    Client, Freshness, GapStatus, MirrorState, MirrorStatus, VerifyError,
+};
 use etcd_projections::Gap;
 use hyper::Method;
 use serde::Serialize;
@@ -18,11 +21,8 @@ use super::api_request::ApiRequest;
 use super::escapes::to_vec;
 use super::problem::Problem;
 use super::request::{Fields, REQUEST_TIMEOUT};
-use crate::machine::operations::{
-    Client, Freshness, GapStatus, MirrorState, MirrorStatus, VerifyError,
-};
-use crate::server::api::transport::error_code::ErrorCode;
-use crate::server::api::transport::response::Response;
+use crate::api::transport::error_code::ErrorCode;
+use crate::api::transport::response::Response;
 
 /// The default timeout of a comparison, which reads all keys of the source with pauses.
 pub const VERIFY_TIMEOUT: Duration = Duration::from_hours(6);

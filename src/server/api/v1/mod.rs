@@ -16,7 +16,7 @@ pub mod feed_lines;
 mod form;
 pub mod frozen;
 mod frozen_watch;
-pub(crate) mod gap_text;
+pub mod gap_text;
 mod health;
 pub(super) mod idempotency;
 mod ignored;
@@ -28,7 +28,7 @@ mod machines;
 mod mirror;
 mod past;
 mod precondition;
-pub mod problem;
+pub(crate) mod problem;
 mod pulse;
 mod quotas;
 pub(super) mod request;
@@ -44,11 +44,11 @@ mod write;
 
 use std::pin::Pin;
 
+use etcd_machine::operations::Client;
 use hyper::Method;
 use hyper::body::Body as _;
 
 use super::transport::response::Response;
-use crate::machine::operations::Client;
 use api_request::ApiRequest;
 use commits_format::Format;
 use keys::WriteKind;
@@ -58,7 +58,7 @@ use problem::Problem;
 pub(super) use admin::version;
 pub(super) use health::{NEW_CLUSTER, Probe, live, probe};
 pub use mirror::VERIFY_TIMEOUT;
-pub(crate) use undo::PlanHead;
+pub use undo::PlanHead;
 
 /// The result of a route.
 pub(super) enum Reply {

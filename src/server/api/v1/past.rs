@@ -9,7 +9,15 @@
 
 use std::sync::Arc;
 
+use etcd_base::decode::field_manager;
+use etcd_base::util::blocking::busy;
+use etcd_base::util::key_pattern::KeyPattern;
+use etcd_base::util::scope::Scope;
 use etcd_log::{KeyPath, UserName, Value};
+use etcd_machine::operations::{
+    Client, Diff, HistoryQuery, NetChange, PastError, PastEvent, PastEvents, PointInTime,
+    Unavailable,
+};
 use etcd_projections::TreeEntry;
 use hyper::Request;
 use tokio::time::Instant;
@@ -20,18 +28,8 @@ use super::listing::{Listing, ListingKind, Selection};
 use super::mirror::GapLines;
 use super::problem::Problem;
 use super::request::{Fields, REQUEST_TIMEOUT};
-use crate::base::decode::field_manager;
-use crate::base::util::blocking::busy;
-use crate::base::util::key_pattern::KeyPattern;
-use crate::base::util::scope::Scope;
-use crate::machine::operations::{
-    Client, Diff, HistoryQuery, NetChange, PastError, PastEvent, PastEvents, PointInTime,
-    Unavailable,
-};
-use crate::server::api::transport::response::{Response, TruncatedBody};
-use crate::server::api::transport::slow_readers::{
-    self, PIECE_BYTES, PieceSender, RESPONSE_TIMEOUT,
-};
+use crate::api::transport::response::{Response, TruncatedBody};
+use crate::api::transport::slow_readers::{self, PIECE_BYTES, PieceSender, RESPONSE_TIMEOUT};
 
 /// The default and the maximum number of parts of a timeline.
 const PARTS: (usize, usize) = (100, 1000);

@@ -19,8 +19,8 @@ use hyper::header::{self, HeaderMap, HeaderName};
 
 use super::api_request::ApiRequest;
 use super::problem::Problem;
-use crate::server::api::transport::error_code::ErrorCode;
-use crate::server::api::transport::response::Response;
+use crate::api::transport::error_code::ErrorCode;
+use crate::api::transport::response::Response;
 
 const PARTIAL: &str = "Content-Range Is Not Supported: Send The Whole Value (curl Without -C)";
 
@@ -28,7 +28,7 @@ const MALFORMED: &str = "If-None-Match Must Be * Or Quoted Entity Tags";
 
 /// What a write requires of its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::server::api) enum Precondition {
+pub(in crate::api) enum Precondition {
     /// The key exists.
     Exists,
     /// The key does not exist.
@@ -51,7 +51,7 @@ impl Precondition {
     /// # Errors
     ///
     /// If the body is only a part of a value, or if a condition could be misunderstood.
-    pub(in crate::server::api) fn of_write(request: &ApiRequest) -> Result<Option<Self>, Problem> {
+    pub(in crate::api) fn of_write(request: &ApiRequest) -> Result<Option<Self>, Problem> {
         let headers = request.headers();
         if headers.contains_key(header::CONTENT_RANGE) {
             return Err(Problem::invalid(PARTIAL));
@@ -67,7 +67,7 @@ impl Precondition {
     }
 
     /// Returns the problem of a request whose precondition does not hold.
-    pub(in crate::server::api) fn failed(self) -> Problem {
+    pub(in crate::api) fn failed(self) -> Problem {
         let text = match self {
             Self::Exists => "Precondition Failed: The Key Does Not Exist",
             Self::Absent => "Precondition Failed: The Key Exists",
@@ -92,7 +92,7 @@ impl Match {
 }
 
 /// Refuses a precondition in a write that is not about one key, and so cannot decide it.
-pub(in crate::server::api) fn refuse_precondition(request: &ApiRequest) -> Result<(), Problem> {
+pub(in crate::api) fn refuse_precondition(request: &ApiRequest) -> Result<(), Problem> {
     match Precondition::of_write(request)? {
         None => Ok(()),
         Some(Precondition::Unsatisfiable) => Err(Precondition::Unsatisfiable.failed()),
@@ -103,10 +103,7 @@ pub(in crate::server::api) fn refuse_precondition(request: &ApiRequest) -> Resul
 }
 
 /// Applies the preconditions of a read to its response. They do not change an error (13.2.1).
-pub(in crate::server::api) fn conditional_response(
-    response: Response,
-    headers: &HeaderMap,
-) -> Response {
+pub(in crate::api) fn conditional_response(response: Response, headers: &HeaderMap) -> Response {
     if !response.is_ok() {
         return response;
     }

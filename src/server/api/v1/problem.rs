@@ -9,16 +9,16 @@ use std::borrow::Cow;
 use std::time::Duration;
 
 use bytesize::ByteSize;
+use etcd_base::health::{self, LimitKind};
+use etcd_cluster::authentication::LoginError;
 use etcd_log::{EventNumber, Index, Restore};
+use etcd_machine::operations::{Cursor, Node, ReadError, Unavailable, WriteError};
 use etcd_projections::{Denied, Permission, Refusal, unknown_variant};
 use hyper::header::{self, HeaderName, HeaderValue};
 
-use crate::base::health::{self, LimitKind};
-use crate::cluster::authentication::LoginError;
-use crate::machine::operations::{Cursor, Node, ReadError, Unavailable, WriteError};
-use crate::server::api::transport::body::BodyError;
-use crate::server::api::transport::error_code::ErrorCode;
-use crate::server::api::transport::response::Response;
+use crate::api::transport::body::BodyError;
+use crate::api::transport::error_code::ErrorCode;
+use crate::api::transport::response::Response;
 
 /// The supported authentication schemes (RFC 9110, section 11.6.1).
 const SCHEMES: HeaderValue =
@@ -41,7 +41,7 @@ const NAME_CHARS: usize = 64;
 
 /// Why a request fails.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Problem {
+pub(crate) struct Problem {
     /// The kind of the error, which determines the status.
     code: ErrorCode,
     text: Cow<'static, str>,
@@ -56,7 +56,7 @@ pub struct Problem {
 
 impl Problem {
     /// Creates a problem from its code and its line of text.
-    pub fn new(code: ErrorCode, text: impl Into<Cow<'static, str>>) -> Self {
+    pub(crate) fn new(code: ErrorCode, text: impl Into<Cow<'static, str>>) -> Self {
         Self {
             code,
             text: text.into(),
@@ -68,28 +68,28 @@ impl Problem {
     }
 
     /// Returns its line of text.
-    pub(in crate::server::api) fn text(&self) -> &str {
+    pub(in crate::api) fn text(&self) -> &str {
         &self.text
     }
 
     /// Replaces its line of text.
-    pub(in crate::server::api) fn with_text(self, text: &'static str) -> Self {
+    pub(in crate::api) fn with_text(self, text: &'static str) -> Self {
         Self { text: text.into(), ..self }
     }
 
     /// Returns the status of its response.
-    pub(in crate::server::api) fn status(&self) -> hyper::StatusCode {
+    pub(in crate::api) fn status(&self) -> hyper::StatusCode {
         self.code.status()
     }
 
     /// A part of the request is invalid.
-    pub fn invalid(text: impl Into<Cow<'static, str>>) -> Self {
+    pub(crate) fn invalid(text: impl Into<Cow<'static, str>>) -> Self {
         Self::new(ErrorCode::InvalidRequest, text)
     }
 
     /// A part of the request has an unknown name. The name is shortened: a client that does not
     /// send a form sends one field with a very long name.
-    pub fn unknown(what: &str, name: &str) -> Self {
+    pub(crate) fn unknown(what: &str, name: &str) -> Self {
         let end = name.char_indices().nth(NAME_CHARS).map_or(name.len(), |(at, _)| at);
         let rest = if end < name.len() { "..." } else { "" };
         let name = if name.is_empty() { "(No Name)" } else { &name[..end] };
@@ -97,39 +97,39 @@ impl Problem {
     }
 
     /// The key does not exist.
-    pub fn not_found() -> Self {
+    pub(crate) fn not_found() -> Self {
         Self::new(ErrorCode::KeyNotFound, NOT_FOUND)
     }
 
     /// The API has no such path.
-    pub fn unknown_path() -> Self {
+    pub(crate) fn unknown_path() -> Self {
         Self::new(ErrorCode::UnknownPath, NOT_FOUND)
     }
 
     /// The machine or token does not exist.
-    pub fn unknown_name() -> Self {
+    pub(crate) fn unknown_name() -> Self {
         Self::new(ErrorCode::NameNotFound, NOT_FOUND)
     }
 
     /// The path supports only these methods.
-    pub fn method(allowed: &'static str) -> Self {
+    pub(crate) fn method(allowed: &'static str) -> Self {
         Self::new(ErrorCode::MethodNotAllowed, "Method Not Allowed")
             .with(header::ALLOW, HeaderValue::from_static(allowed))
     }
 
     /// Only the owner of the data directory may send the request.
-    pub fn owner_only() -> Self {
+    pub(crate) fn owner_only() -> Self {
         let text = "Not Permitted: Use The Admin Socket In The Machine's Directory";
         Self::new(ErrorCode::NotPermitted, text)
     }
 
     /// The machine cannot respond now.
-    pub fn unavailable(code: ErrorCode, text: &'static str) -> Self {
+    pub(crate) fn unavailable(code: ErrorCode, text: &'static str) -> Self {
         Self::new(code, text).with(header::RETRY_AFTER, HeaderValue::from_static("1"))
     }
 
     /// The client has to wait before it tries again.
-    pub fn too_early(code: ErrorCode, what: &str, wait: Duration) -> Self {
+    pub(crate) fn too_early(code: ErrorCode, what: &str, wait: Duration) -> Self {
         // Fractions of a second are rounded up.
         let seconds = wait.as_secs() + u64::from(wait.subsec_nanos() > 0);
         let text = format!("{what}: Wait {seconds} Seconds");
@@ -161,12 +161,12 @@ impl Problem {
     }
 
     /// Closes the connection after the response.
-    pub fn closing(self) -> Self {
+    pub(crate) fn closing(self) -> Self {
         Self { closes_connection: true, ..self }
     }
 
     /// Adds what the machine knows of the cause: the machines that do not respond, or the setting that limits the data.
-    pub fn explained(self, node: &Node) -> Self {
+    pub(crate) fn explained(self, node: &Node) -> Self {
         if self.text == NEEDS_MEMORY {
             return self.naming_data_limit(node.kind_of_data_limit());
         }
@@ -180,7 +180,7 @@ impl Problem {
     }
 
     /// Names the setting that limits the data, if that limit is the cause.
-    pub(in crate::server::api) fn naming_data_limit(self, kind: LimitKind) -> Self {
+    pub(in crate::api) fn naming_data_limit(self, kind: LimitKind) -> Self {
         if self.text != NEEDS_MEMORY {
             return self;
         }
@@ -194,7 +194,7 @@ impl Problem {
     }
 
     /// Returns the response: a status, a code and a line of text.
-    pub fn into_response(self) -> Response {
+    pub(crate) fn into_response(self) -> Response {
         let mut response = Response::error(self.code, self.text);
         if let Some(condition) = self.condition {
             response = response.with(X_ETCD_CONDITION, HeaderValue::from_static(condition.name()));
@@ -242,13 +242,13 @@ fn text_of(reason: Unavailable) -> &'static str {
 }
 
 /// Describes that a watch starts before the oldest kept event.
-pub(in crate::server::api) fn history_expired(cursor: Cursor, oldest: Index) -> String {
+pub(in crate::api) fn history_expired(cursor: Cursor, oldest: Index) -> String {
     let (from, requested) = start_of(cursor);
     format!("Watch {from}: {requested} Is No Longer Kept; The Oldest Is {}", oldest.0)
 }
 
 /// Describes a watch that begins before the cluster was restored.
-pub(in crate::server::api) fn before_restore(cursor: Cursor, first: Cursor) -> String {
+pub(in crate::api) fn before_restore(cursor: Cursor, first: Cursor) -> String {
     let ((from, requested), (_, first)) = (start_of(cursor), start_of(first));
     format!(
         "Watch {from}: {requested} Is From Before The Cluster Was Restored; The Oldest Is {first}"
@@ -256,7 +256,7 @@ pub(in crate::server::api) fn before_restore(cursor: Cursor, first: Cursor) -> S
 }
 
 /// Describes a watch that begins after an event which the cluster does not have.
-pub(in crate::server::api) fn beyond_newest(after: EventNumber, newest: EventNumber) -> String {
+pub(in crate::api) fn beyond_newest(after: EventNumber, newest: EventNumber) -> String {
     let (requested, newest) = (after.0, newest.0);
     format!("Watch After Event: {requested} Is Not In This Cluster; The Newest Is {newest}")
 }
@@ -270,7 +270,7 @@ fn start_of(cursor: Cursor) -> (&'static str, u64) {
 
 /// Describes which permission is missing.
 #[deny(clippy::wildcard_enum_match_arm)]
-pub(in crate::server::api) fn not_permitted(denied: &Denied) -> String {
+pub(in crate::api) fn not_permitted(denied: &Denied) -> String {
     let Denied { by, wanted: permission } = denied;
     let Some(user) = by else { return "User Or Token Required".to_owned() };
     match permission {

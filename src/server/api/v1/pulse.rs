@@ -12,7 +12,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
+use etcd_cluster::publishing::filter::{Actions, Filter};
 use etcd_log::KeyPath;
+use etcd_machine::operations::{Client, Start, Watch};
 use etcd_projections::TreeEvent;
 use futures_util::stream;
 use hyper::Request;
@@ -23,9 +25,7 @@ use super::json;
 use super::problem::Problem;
 use super::request::{Fields, REQUEST_TIMEOUT};
 use super::stream::{StreamFormat, end_reason};
-use crate::cluster::publishing::filter::{Actions, Filter};
-use crate::machine::operations::{Client, Start, Watch};
-use crate::server::api::transport::response::{Pieces, Response};
+use crate::api::transport::response::{Pieces, Response};
 
 /// The minimum time between two lines.
 const MIN_INTERVAL: Duration = Duration::from_millis(250);

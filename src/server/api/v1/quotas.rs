@@ -1,6 +1,7 @@
 //! `/v1/quotas`: limits on the size of a subtree, and their usage.
 
 use etcd_log::{Command, KeyPath};
+use etcd_machine::operations::Client;
 use etcd_projections::quota_key;
 use hyper::{Method, Request};
 
@@ -9,8 +10,7 @@ use super::api_request::ApiRequest;
 use super::json;
 use super::problem::Problem;
 use super::request::{Fields, REQUEST_TIMEOUT};
-use crate::machine::operations::Client;
-use crate::server::api::transport::response::Response;
+use crate::api::transport::response::Response;
 
 /// Routes requests for one quota or all of them.
 pub(super) async fn route(

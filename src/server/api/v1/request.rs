@@ -11,23 +11,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytesize::ByteSize;
+use etcd_base::memory::Reservation;
+use etcd_base::util::blocking::{LONG_BYTES, busy, busy_limited};
+use etcd_cluster::authentication::PASSWORD_BYTES;
+use etcd_cluster::publishing::filter::Actions;
 use etcd_log::{EventNumber, Index, KeyRange, Right, Ttl, UserName, encode_value};
+use etcd_machine::operations::{Freshness, PointInTime, TtlPolicy};
+use etcd_storage::backup::{BackupUrl, InvalidUrl};
 use hyper::Request;
 
 use super::api_request::ApiRequest;
 use super::form::{check_form, check_raw};
 use super::problem::Problem;
-use crate::base::memory::Reservation;
-use crate::base::util::blocking::{LONG_BYTES, busy, busy_limited};
-use crate::cluster::authentication::PASSWORD_BYTES;
-use crate::cluster::publishing::filter::Actions;
-use crate::machine::operations::{Freshness, PointInTime, TtlPolicy};
-use crate::storage::backup::{BackupUrl, InvalidUrl};
 
-pub(in crate::server::api) use key::{key, start_field};
+pub(in crate::api) use key::{key, start_field};
 
 /// The default timeout of a request.
-pub(in crate::server::api) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+pub(in crate::api) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The maximum timeout of a request, in seconds: a year.
 const MAX_TIMEOUT: f64 = 365.0 * 24.0 * 3600.0;
@@ -116,7 +116,7 @@ pub(super) fn boolean(text: &[u8]) -> Option<bool> {
 /// occurs twice in one of them, a read uses the first, and a write is refused: the second may be
 /// the rest of a value that contains an unescaped `&`.
 #[derive(Debug, Default)]
-pub(in crate::server::api) struct Fields {
+pub(in crate::api) struct Fields {
     /// The body, followed by the query. Values are decoded in place.
     text: Vec<u8>,
     /// The values of the fields, as parts of the text.
@@ -133,7 +133,7 @@ pub(in crate::server::api) struct Fields {
 
 impl Fields {
     /// Parses the query of a request.
-    pub(in crate::server::api) fn of_query<B>(request: &Request<B>) -> Self {
+    pub(in crate::api) fn of_query<B>(request: &Request<B>) -> Self {
         let mut fields = Self::default();
         fields.add_query(request);
         fields
@@ -141,7 +141,7 @@ impl Fields {
 
     /// Parses the fields of a write that stores a value. With `raw=true` in the query, the body is
     /// the value, and all other fields are in the query.
-    pub(in crate::server::api) async fn of_set(request: &mut ApiRequest) -> Result<Self, Problem> {
+    pub(in crate::api) async fn of_set(request: &mut ApiRequest) -> Result<Self, Problem> {
         if request.uri().query().is_some() && Self::of_query(request).raw()? {
             return Box::pin(Self::of_raw_set(request)).await;
         }
@@ -167,7 +167,7 @@ impl Fields {
     }
 
     /// Parses the body and the query of a request. Refuses a body that is not a form.
-    pub(in crate::server::api) fn of_request(
+    pub(in crate::api) fn of_request(
         request: &mut ApiRequest,
     ) -> impl Future<Output = Result<Self, Problem>> {
         Self::of_form(request, false)
@@ -202,7 +202,7 @@ impl Fields {
 
     /// Removes all fields, and frees their text. Its memory stays reserved for the command that was made
     /// from them.
-    pub(in crate::server::api) fn clear(&mut self) {
+    pub(in crate::api) fn clear(&mut self) {
         (self.known, self.text) = Default::default();
     }
 
@@ -212,19 +212,19 @@ impl Fields {
     }
 
     /// Returns whether the request has a field.
-    pub(in crate::server::api) fn has(&self, name: &str) -> bool {
+    pub(in crate::api) fn has(&self, name: &str) -> bool {
         self.get(name).is_some()
     }
 
     /// Returns a field as text; `None` if it is empty.
-    pub(in crate::server::api) fn text(&self, name: &str) -> Result<Option<Arc<str>>, Problem> {
+    pub(in crate::api) fn text(&self, name: &str) -> Result<Option<Arc<str>>, Problem> {
         let Some(bytes) = self.get(name).filter(|bytes| !bytes.is_empty()) else { return Ok(None) };
         let text = std::str::from_utf8(bytes);
         text.map(|text| Some(Arc::from(text))).map_err(|_| Problem::invalid("Value Must Be UTF-8"))
     }
 
     /// Returns the bytes of a field; none if it is absent.
-    pub(in crate::server::api) fn raw_bytes(&self, name: &str) -> &[u8] {
+    pub(in crate::api) fn raw_bytes(&self, name: &str) -> &[u8] {
         self.get(name).unwrap_or_default()
     }
 
@@ -236,19 +236,19 @@ impl Fields {
 
     /// Returns a field that is true or false.
     #[inline]
-    pub(in crate::server::api) fn flag(&self, name: &str) -> Result<bool, Problem> {
+    pub(in crate::api) fn flag(&self, name: &str) -> Result<bool, Problem> {
         let Some(text) = self.get(name) else { return Ok(false) };
         boolean(text).ok_or_else(|| Problem::invalid(format!("{name} Must Be true Or false")))
     }
 
     /// Returns the value to store, which may be empty only in a raw request.
-    pub(in crate::server::api) fn value(&self) -> Result<Option<Arc<str>>, Problem> {
+    pub(in crate::api) fn value(&self) -> Result<Option<Arc<str>>, Problem> {
         if self.raw()? { Ok(self.bytes_of("value")) } else { self.text("value") }
     }
 
     /// Returns `prevValue`. A form cannot name the empty value, so an empty field in it is an error
     /// rather than no condition.
-    pub(in crate::server::api) fn prev_value(
+    pub(in crate::api) fn prev_value(
         &self,
         if_empty: &'static str,
     ) -> Result<Option<Arc<str>>, Problem> {
@@ -262,7 +262,7 @@ impl Fields {
     }
 
     /// Returns whether the key must not exist yet.
-    pub(in crate::server::api) fn creates(&self) -> Result<bool, Problem> {
+    pub(in crate::api) fn creates(&self) -> Result<bool, Problem> {
         match self.get("prevExist").map(boolean) {
             None => Ok(false),
             Some(Some(false)) => Ok(true),
@@ -271,11 +271,11 @@ impl Fields {
     }
 
     /// Returns whether the key may exist already.
-    pub(in crate::server::api) fn may_exist(&self) -> Result<bool, Problem> {
+    pub(in crate::api) fn may_exist(&self) -> Result<bool, Problem> {
         Ok(self.get("prevExist").is_none() || self.flag("prevExist")?)
     }
 
-    pub(in crate::server::api) fn ttl(&self) -> Result<Option<Ttl>, Problem> {
+    pub(in crate::api) fn ttl(&self) -> Result<Option<Ttl>, Problem> {
         let bad = "Set: TTL Must Be A Whole Number Of Seconds, 1 Or More";
         let ttl = self.number_or_none("ttl", bad)?;
         ttl.map(|ttl| Ttl::new(ttl.min(MAX_TTL)).ok_or(Problem::invalid(bad))).transpose()
@@ -283,17 +283,17 @@ impl Fields {
 
     /// Returns the index from which a watch starts; `None` for 0, which clients of the first etcd
     /// send for "no index".
-    pub(in crate::server::api) fn index(&self) -> Result<Option<Index>, Problem> {
+    pub(in crate::api) fn index(&self) -> Result<Option<Index>, Problem> {
         let index = self.number_or_none("index", "Watch From Index: Valid Index Required")?;
         Ok(index.filter(|index| *index > 0).map(Index))
     }
 
-    pub(in crate::server::api) fn after(&self) -> Result<Option<EventNumber>, Problem> {
+    pub(in crate::api) fn after(&self) -> Result<Option<EventNumber>, Problem> {
         self.get("after").map(event_number).transpose()
     }
 
     /// Returns the requested types of events.
-    pub(in crate::server::api) fn actions(&self) -> Result<Actions, Problem> {
+    pub(in crate::api) fn actions(&self) -> Result<Actions, Problem> {
         let Some(bytes) = self.get("action") else { return Ok(Actions::ALL) };
         let names = String::from_utf8_lossy(bytes);
         names.split(',').try_fold(Actions::NONE, |actions, name| {
@@ -304,7 +304,7 @@ impl Fields {
     }
 
     /// Returns the maximum number of results.
-    pub(in crate::server::api) fn limit(&self) -> Result<Option<usize>, Problem> {
+    pub(in crate::api) fn limit(&self) -> Result<Option<usize>, Problem> {
         let bad = "Limit Must Be A Whole Number, 1 Or More";
         match self.number("limit", bad)? {
             Some(0) => Err(Problem::invalid(bad)),
@@ -313,7 +313,7 @@ impl Fields {
     }
 
     /// Returns the point in time in a field; `shown` names the field in errors.
-    pub(in crate::server::api) fn point_in_time(
+    pub(in crate::api) fn point_in_time(
         &self,
         field: &str,
         shown: &str,
@@ -326,21 +326,21 @@ impl Fields {
     }
 
     /// Returns the user whose changes are requested.
-    pub(in crate::server::api) fn by(&self) -> Result<Option<UserName>, Problem> {
+    pub(in crate::api) fn by(&self) -> Result<Option<UserName>, Problem> {
         let Some(bytes) = self.get("by") else { return Ok(None) };
         let name = String::from_utf8_lossy(bytes);
         name.parse().map(Some).map_err(|_| Problem::unknown("By: Not The Name Of A User", &name))
     }
 
     /// Returns the size of a quota.
-    pub(in crate::server::api) fn bytes(&self) -> Result<Option<NonZeroU64>, Problem> {
+    pub(in crate::api) fn bytes(&self) -> Result<Option<NonZeroU64>, Problem> {
         let Some(text) = self.text("bytes")? else { return Ok(None) };
         let size = text.parse().ok().and_then(|size: ByteSize| NonZeroU64::new(size.as_u64()));
         size.map(Some).ok_or(Problem::invalid("Quota: Bytes Must Be A Size Like 8GiB"))
     }
 
     /// Returns the URL of the backup.
-    pub(in crate::server::api) fn backup_url(&self) -> Result<Option<BackupUrl>, Problem> {
+    pub(in crate::api) fn backup_url(&self) -> Result<Option<BackupUrl>, Problem> {
         let Some(url) = self.text("to")? else { return Ok(None) };
         url.parse()
             .map(Some)
@@ -348,12 +348,12 @@ impl Fields {
     }
 
     /// Returns the index after which the keys must not have changed.
-    pub(in crate::server::api) fn if_index(&self) -> Result<Option<Index>, Problem> {
+    pub(in crate::api) fn if_index(&self) -> Result<Option<Index>, Problem> {
         Ok(self.number("if_index", "if_index: Valid Index Required")?.map(Index))
     }
 
     /// Returns how a revert sets the time to live of keys.
-    pub(in crate::server::api) fn ttl_policy(&self) -> Result<TtlPolicy, Problem> {
+    pub(in crate::api) fn ttl_policy(&self) -> Result<TtlPolicy, Problem> {
         match self.get("ttl") {
             None | Some(b"rest") => Ok(TtlPolicy::Rest),
             Some(b"keep") => Ok(TtlPolicy::Keep),
@@ -363,11 +363,11 @@ impl Fields {
     }
 
     /// Returns whether authentication is to be enabled; `None` without the field.
-    pub(in crate::server::api) fn enabled(&self) -> Result<Option<bool>, Problem> {
+    pub(in crate::api) fn enabled(&self) -> Result<Option<bool>, Problem> {
         self.get("enabled").map(|_| self.flag("enabled")).transpose()
     }
 
-    pub(in crate::server::api) fn password(&self) -> Result<Option<Arc<str>>, Problem> {
+    pub(in crate::api) fn password(&self) -> Result<Option<Arc<str>>, Problem> {
         let password = self.text("password")?;
         if password.as_ref().is_some_and(|password| password.len() > PASSWORD_BYTES) {
             let text = format!("Password Must Have At Most {PASSWORD_BYTES} Bytes");
@@ -376,7 +376,7 @@ impl Fields {
         Ok(password)
     }
 
-    pub(in crate::server::api) fn right(&self) -> Result<Option<Right>, Problem> {
+    pub(in crate::api) fn right(&self) -> Result<Option<Right>, Problem> {
         let Some(right) = self.text("right")? else { return Ok(None) };
         right
             .parse()
@@ -384,18 +384,18 @@ impl Fields {
             .map_err(|_| Problem::invalid("Right Must Be read, write Or readwrite"))
     }
 
-    pub(in crate::server::api) fn range(&self) -> Result<Option<KeyRange>, Problem> {
+    pub(in crate::api) fn range(&self) -> Result<Option<KeyRange>, Problem> {
         let Some(range) = self.text("range")? else { return Ok(None) };
         range.parse().map(Some).map_err(|_| Problem::invalid("Range Must Be START,END"))
     }
 
     /// Returns whether each check is listed.
-    pub(in crate::server::api) fn verbose(&self) -> Result<bool, Problem> {
+    pub(in crate::api) fn verbose(&self) -> Result<bool, Problem> {
         self.flag_or_name("verbose")
     }
 
     /// Returns whether the body of the request or its response is a value alone.
-    pub(in crate::server::api) fn raw(&self) -> Result<bool, Problem> {
+    pub(in crate::api) fn raw(&self) -> Result<bool, Problem> {
         self.flag_or_name("raw")
     }
 
@@ -405,7 +405,7 @@ impl Fields {
     }
 
     /// Returns the timeout of the request.
-    pub(in crate::server::api) fn timeout(&self) -> Result<Option<Duration>, Problem> {
+    pub(in crate::api) fn timeout(&self) -> Result<Option<Duration>, Problem> {
         let Some(bytes) = self.get("timeout") else { return Ok(None) };
         let seconds = std::str::from_utf8(bytes).ok().and_then(|text| text.parse::<f64>().ok());
         let seconds = seconds.filter(|seconds| *seconds >= 0.0);
@@ -414,7 +414,7 @@ impl Fields {
     }
 
     /// Returns how fresh the read must be.
-    pub(in crate::server::api) fn freshness(&self) -> Result<Freshness, Problem> {
+    pub(in crate::api) fn freshness(&self) -> Result<Freshness, Problem> {
         if self.flag("stale")? {
             return Ok(Freshness::Stale);
         }
@@ -422,7 +422,7 @@ impl Fields {
         Ok(index.map_or(Freshness::Linearizable, |index| Freshness::AtLeast(Index(index))))
     }
 
-    pub(in crate::server::api) fn number(
+    pub(in crate::api) fn number(
         &self,
         name: &str,
         bad: &'static str,
@@ -446,7 +446,7 @@ fn number(bytes: &[u8]) -> Option<u64> {
 }
 
 /// Parses the number of the event after which a watch starts.
-pub(in crate::server::api) fn event_number(text: &[u8]) -> Result<EventNumber, Problem> {
+pub(in crate::api) fn event_number(text: &[u8]) -> Result<EventNumber, Problem> {
     let bad = Problem::invalid("Watch After Event: Valid Event Number Required");
     number(text).map(EventNumber).ok_or(bad)
 }

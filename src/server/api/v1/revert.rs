@@ -15,6 +15,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_log::{KeyPath, RequestId, UserName, Value};
+use etcd_machine::operations::{
+    Client, Conflict, ConflictReason, NetChange, PastError, PointInTime, Preview, RevertQuery,
+    RevertTarget as _, Reverted, Review, SourceWrite, Undone, WriteError,
+};
 use etcd_projections::{Refusal, is_reserved};
 use hyper::header::{HeaderName, HeaderValue};
 use itertools::Itertools as _;
@@ -27,13 +31,9 @@ use super::mirror::not_a_mirror;
 use super::past::{change_line, send_lines};
 use super::problem::Problem;
 use super::request::{Fields, REQUEST_TIMEOUT};
-use crate::machine::operations::{
-    Client, Conflict, ConflictReason, NetChange, PastError, PointInTime, Preview, RevertQuery,
-    RevertTarget as _, Reverted, Review, SourceWrite, Undone, WriteError,
-};
-use crate::server::api::transport::connection_state::ConnectionState;
-use crate::server::api::transport::response::Response;
-use crate::server::api::transport::slow_readers::{RESPONSE_TIMEOUT, spawn_writer};
+use crate::api::transport::connection_state::ConnectionState;
+use crate::api::transport::response::Response;
+use crate::api::transport::slow_readers::{RESPONSE_TIMEOUT, spawn_writer};
 
 /// The default timeout of a revert, which is enough for a million keys.
 const REVERT_TIMEOUT: Duration = Duration::from_mins(1);

@@ -5,16 +5,16 @@
 use std::io::{self, Write};
 use std::sync::Arc;
 
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_machine::operations::{Client, StateError};
 use serde::Serialize;
 
 use super::api_request::ApiRequest;
 use super::problem::Problem;
 use super::request::{Fields, REQUEST_TIMEOUT};
-use crate::base::util::error_chain::ErrorChain;
-use crate::machine::operations::{Client, StateError};
-use crate::server::api::transport::error_code::ErrorCode;
-use crate::server::api::transport::response::Response;
-use crate::server::api::transport::slow_readers::written_by;
+use crate::api::transport::error_code::ErrorCode;
+use crate::api::transport::response::Response;
+use crate::api::transport::slow_readers::written_by;
 
 /// Streams the state at `at`, or the newest one.
 pub(super) async fn state(client: &Client, request: &ApiRequest) -> Result<Response, Problem> {

@@ -15,7 +15,10 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use etcd_base::util::blocking::{LARGE_BYTES, busy};
+use etcd_base::util::error_chain::ErrorChain;
 use etcd_log::EventNumber;
+use etcd_machine::operations::{Seen, Watch, WatchError};
 use etcd_projections::TreeEvent;
 use futures_util::{FutureExt as _, TryFutureExt as _};
 use futures_util::{StreamExt as _, stream};
@@ -27,14 +30,9 @@ use super::gap_text::watch_at_gap;
 use super::json;
 use super::problem::{Problem, before_restore, beyond_newest, history_expired, not_permitted};
 use super::watch::problem;
-use crate::base::util::blocking::{LARGE_BYTES, busy};
-use crate::base::util::error_chain::ErrorChain;
-use crate::machine::operations::{Seen, Watch, WatchError};
-use crate::server::api::transport::connection_state::ConnectionState;
-use crate::server::api::transport::response::{
-    EVENT_STREAM, Pieces, Response, TruncatedBody, prefers,
-};
-use crate::server::api::transport::slow_readers::{Counted, PIECE_BYTES, counted};
+use crate::api::transport::connection_state::ConnectionState;
+use crate::api::transport::response::{EVENT_STREAM, Pieces, Response, TruncatedBody, prefers};
+use crate::api::transport::slow_readers::{Counted, PIECE_BYTES, counted};
 
 /// How long a stream is quiet before it sends a bookmark.
 const HEARTBEAT: Duration = Duration::from_secs(15);
@@ -325,11 +323,11 @@ fn next_heartbeat() -> Instant {
 
 #[cfg(test)]
 mod tests {
+    use etcd_base::util::timeout;
     use etcd_log::{Index, LogTime};
     use etcd_projections::Position;
 
     use super::*;
-    use crate::base::util::timeout;
 
     fn text(bytes: Vec<u8>) -> String {
         String::from_utf8(bytes).unwrap()
@@ -384,7 +382,7 @@ mod tests {
     #[test]
     fn error_is_the_last_line_of_either_form() {
         let end_reason =
-            history_expired(crate::machine::operations::Cursor::Number(EventNumber(3)), Index(17));
+            history_expired(etcd_machine::operations::Cursor::Number(EventNumber(3)), Index(17));
         let line = r#"{"error":"Watch From Event: 3 Is No Longer Kept; The Oldest Is 17"}"#;
         assert_eq!(
             text(StreamFormat::Lines { bookmarks: false }.error(&end_reason)),

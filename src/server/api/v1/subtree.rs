@@ -16,6 +16,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use etcd_base::util::scope::Scope;
+use etcd_cluster::publishing::filter::Filter;
+use etcd_machine::operations::{Client, Start};
 use futures_util::{StreamExt as _, stream};
 use hyper::Method;
 use hyper::body::Frame;
@@ -28,10 +31,7 @@ use super::request::{Fields, REQUEST_TIMEOUT};
 use super::stream::{EventStream, StreamFormat};
 use super::watch::{begin, filter, format, last_event_id};
 use super::{json, past};
-use crate::base::util::scope::Scope;
-use crate::cluster::publishing::filter::Filter;
-use crate::machine::operations::{Client, Start};
-use crate::server::api::transport::response::{Pieces, Response};
+use crate::api::transport::response::{Pieces, Response};
 
 /// Returns all files of a scope, followed by their events if the request asks for a stream.
 pub(super) async fn subtree(

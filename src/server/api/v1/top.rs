@@ -4,16 +4,16 @@
 //! GET  /v1/top/K?from=-1h&sort=bytes     {"writes":{…},"data":{…}}
 //! ```
 
+use etcd_base::util::blocking::{LONG_BYTES, busy};
+use etcd_base::util::scope::Scope;
 use etcd_log::KeyPath;
+use etcd_machine::operations::{Client, Measure, Top, TopQuery};
 
 use super::api_request::ApiRequest;
 use super::past::field_of;
 use super::problem::Problem;
 use super::request::{Fields, REQUEST_TIMEOUT};
-use crate::base::util::blocking::{LONG_BYTES, busy};
-use crate::base::util::scope::Scope;
-use crate::machine::operations::{Client, Measure, Top, TopQuery};
-use crate::server::api::transport::response::Response;
+use crate::api::transport::response::Response;
 
 /// The default number of rows of a table.
 const LIMIT: usize = 10;

@@ -13,6 +13,9 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use etcd_log::{KeyPath, Revision};
+use etcd_machine::operations::{
+    Basis, Client, Conflict, PastError, PlanId, Preview, RevertQuery, SourceState, Undo, WriteError,
+};
 use serde::{Deserialize, Serialize};
 
 use super::api_request::ApiRequest;
@@ -22,10 +25,7 @@ use super::mirror::not_a_mirror;
 use super::problem::Problem;
 use super::request::Fields;
 use super::revert::{self, FIELDS, apply, preview, subject, timeout};
-use crate::machine::operations::{
-    Basis, Client, Conflict, PastError, PlanId, Preview, RevertQuery, SourceState, Undo, WriteError,
-};
-use crate::server::api::transport::response::Response;
+use crate::api::transport::response::Response;
 
 /// The fields that only an undo has.
 const OWN_FIELDS: [&str; 5] = ["lost", "skip", "include", "plan", "within"];
@@ -33,23 +33,23 @@ const OWN_FIELDS: [&str; 5] = ["lost", "skip", "include", "plan", "within"];
 /// The first line of a plan.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct PlanHead {
+pub struct PlanHead {
     /// Its id.
-    pub(crate) plan: PlanId,
+    pub plan: PlanId,
     /// What to do outside the store before it is applied, and afterwards.
-    pub(crate) before: Vec<String>,
-    pub(crate) after: Vec<String>,
+    pub before: Vec<String>,
+    pub after: Vec<String>,
     /// What each hazard of its keys may cause.
     harms: BTreeMap<String, String>,
     /// For lost writes, the last revision before the restore.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) lost_after: Option<Revision>,
+    pub lost_after: Option<Revision>,
     /// On a mirror, the etcd that it is for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) source: Option<SourceState>,
+    pub source: Option<SourceState>,
     /// The error text that applying it is expected to get, for lack of permission or of room.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) refusal: Option<String>,
+    pub refusal: Option<String>,
 }
 
 impl PlanHead {

@@ -9,7 +9,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_base::util::scope::Scope;
+use etcd_cluster::publishing::filter::Filter;
 use etcd_log::{ClusterId, EventNumber, Index, KeyPath};
+use etcd_machine::operations::{Client, PastError, Seen, Start, Unavailable, Watch, WatchError};
 use etcd_projections::Position;
 use hyper::{Method, Request};
 use tokio::time::Instant;
@@ -21,14 +25,10 @@ use super::request::{Fields, REQUEST_TIMEOUT, event_number};
 use super::stream::{EventStream, StreamFormat};
 use super::write::changed;
 use super::{Reply, ignored};
-use crate::base::util::error_chain::ErrorChain;
-use crate::base::util::scope::Scope;
-use crate::cluster::publishing::filter::Filter;
-use crate::machine::operations::{Client, PastError, Seen, Start, Unavailable, Watch, WatchError};
-use crate::server::api::transport::connection_state::ConnectionState;
-use crate::server::api::transport::error_code::ErrorCode;
-use crate::server::api::transport::response::Response;
-use crate::server::api::transport::slow_readers::PIECE_BYTES;
+use crate::api::transport::connection_state::ConnectionState;
+use crate::api::transport::error_code::ErrorCode;
+use crate::api::transport::response::Response;
+use crate::api::transport::slow_readers::PIECE_BYTES;
 
 /// How long a response waits to learn whether a start beyond this machine's newest event is valid. After that,
 /// the watch begins, and fails later if it is not.

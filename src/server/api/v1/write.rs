@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_log::{Command, KeyPath, NodeId, RequestId};
+use etcd_machine::operations::Client;
 use etcd_projections::{
     Commit, Position, RecordedResult, Refusal, RequestRecord, TreeChange, TreeEvent,
 };
 
 use super::json;
 use super::problem::Problem;
-use crate::machine::operations::Client;
-use crate::server::api::transport::response::Response;
+use crate::api::transport::response::Response;
 
 const FOR_DIRECTORY: &str =
     "To delete a directory, add dir=true if it is empty, or else recursive=true";

@@ -4,18 +4,18 @@
 use std::str::FromStr;
 use std::time::Duration;
 
+use etcd_base::v3_messages::{
+    AuthStatusResponse, AuthenticateRequest, AuthenticateResponse, Empty, HeaderResponse,
+};
+use etcd_cluster::authentication::{LoginError, PASSWORD_BYTES};
 use etcd_log::{Command, SecretHash, UserChange, UserName};
+use etcd_machine::operations::{Accounts, Client, Freshness};
 use etcd_projections::Refusal;
 
 use super::Reply;
 use super::kv::{header, header_only};
-use crate::base::v3_messages::{
-    AuthStatusResponse, AuthenticateRequest, AuthenticateResponse, Empty, HeaderResponse,
-};
-use crate::cluster::authentication::{LoginError, PASSWORD_BYTES};
-use crate::machine::operations::{Accounts, Client, Freshness};
-use crate::server::api::transport::grpc::Code::{FailedPrecondition, InvalidArgument};
-use crate::server::api::transport::grpc::Failure;
+use crate::api::transport::grpc::Code::{FailedPrecondition, InvalidArgument};
+use crate::api::transport::grpc::Failure;
 
 pub(super) const ROOT_IS_NEEDED: Failure =
     Failure(InvalidArgument, "etcdserver: invalid auth management");

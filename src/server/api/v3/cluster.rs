@@ -3,22 +3,22 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_log::{MemberChange, MemberRole, NodeId};
-
-use super::Reply;
-use super::kv::header;
-use crate::base::v3_messages::{
+use etcd_base::v3_messages::{
     Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse,
     MemberPromoteRequest, MemberRemoveRequest, MemberUpdateRequest,
 };
-use crate::cluster::members::Reconfiguration;
-use crate::machine::operations::{
+use etcd_cluster::members::Reconfiguration;
+use etcd_log::{MemberChange, MemberRole, NodeId};
+use etcd_machine::operations::{
     self, Client, Freshness, LeaveError, MemberAction, MemberError, MemberRefusal,
 };
-use crate::server::api::transport::grpc::Code::{
+
+use super::Reply;
+use super::kv::header;
+use crate::api::transport::grpc::Code::{
     FailedPrecondition, InvalidArgument, NotFound, Unavailable, Unknown,
 };
-use crate::server::api::transport::grpc::Failure;
+use crate::api::transport::grpc::Failure;
 
 const MEMBER_NOT_FOUND: Failure = Failure(NotFound, "etcdserver: member not found");
 const UNHEALTHY: Failure = Failure(Unavailable, "etcdserver: unhealthy cluster");

@@ -11,6 +11,9 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+use etcd_base::metrics::MethodKind;
+use etcd_base::v3_messages::message;
+use etcd_machine::operations::Client;
 use prost::Message;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -18,12 +21,9 @@ use serde_json::Value;
 use super::form::in_snake_case;
 use super::methods::{METHODS, codecs};
 use super::{Reply, StreamSettings};
-use crate::base::metrics::MethodKind;
-use crate::base::v3_messages::message;
-use crate::machine::operations::Client;
-use crate::server::api::transport::grpc::Failure;
-use crate::server::api::transport::grpc_request::Requests;
-use crate::server::api::transport::message_stream::ResponseSender;
+use crate::api::transport::grpc::Failure;
+use crate::api::transport::grpc_request::Requests;
+use crate::api::transport::message_stream::ResponseSender;
 
 /// What etcd has and this store leaves out on purpose, with the fields within it.
 const LEFT_OUT: &[&str] = &[
@@ -102,7 +102,8 @@ fn output_of(program: &Path) -> String {
 #[test]
 #[ignore = "tools: builds etcd 3.7"]
 fn methods_and_messages_are_those_of_etcd() {
-    let build = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/clients/reference/build.sh");
+    let build = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."))
+        .join("tests/clients/reference/build.sh");
     let samples = Path::new(output_of(&build).trim_end()).join("samples");
     let mut theirs: BTreeMap<String, Method> = serde_json::from_str(&output_of(&samples)).unwrap();
     let settings =

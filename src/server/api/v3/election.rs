@@ -2,7 +2,12 @@
 
 use std::time::Duration;
 
+use etcd_base::v3_messages::{
+    CampaignRequest, CampaignResponse, HeaderResponse, KeyValue, LeaderKey, LeaderRequest,
+    LeaderResponse, ProclaimRequest,
+};
 use etcd_log::{KeyRange, Revision, Target, TxnStep};
+use etcd_machine::operations::Client;
 use etcd_projections::TreeChange;
 use futures_util::StreamExt as _;
 use prost::Message as _;
@@ -13,14 +18,9 @@ use super::queue::{QueueHead, WaitQueue, only_if, put};
 use super::range::{key_value, signed};
 use super::watch::count_watch;
 use super::{DEFAULT_TIMEOUT, Reply};
-use crate::base::v3_messages::{
-    CampaignRequest, CampaignResponse, HeaderResponse, KeyValue, LeaderKey, LeaderRequest,
-    LeaderResponse, ProclaimRequest,
-};
-use crate::machine::operations::Client;
-use crate::server::api::transport::grpc::{Code, Failure};
-use crate::server::api::transport::grpc_request::Requests;
-use crate::server::api::transport::message_stream::ResponseSender;
+use crate::api::transport::grpc::{Code, Failure};
+use crate::api::transport::grpc_request::Requests;
+use crate::api::transport::message_stream::ResponseSender;
 
 const NO_LEADER: Failure = Failure(Code::Unknown, "election: no leader");
 const NOT_LEADER: Failure = Failure(Code::Unknown, "election: not leader");

@@ -3,19 +3,19 @@
 use std::collections::BTreeSet;
 use std::sync::Mutex;
 
-use etcd_projections::{Denied, Refusal, unknown_variant};
-
-use crate::base::util::lock::lock;
-use crate::cluster::authentication::LoginError;
-use crate::machine::operations::{
+use etcd_base::util::lock::lock;
+use etcd_cluster::authentication::LoginError;
+use etcd_machine::operations::{
     PastError, ReadError, TxnError, Unavailable, WatchError, WriteError,
 };
-use crate::server::api::transport::grpc::Code::{
+use etcd_projections::{Denied, Refusal, unknown_variant};
+
+use crate::api::transport::grpc::Code::{
     DeadlineExceeded, FailedPrecondition, InvalidArgument, NotFound, OutOfRange, PermissionDenied,
     ResourceExhausted, Unauthenticated, Unavailable as IsUnavailable, Unimplemented,
 };
-use crate::server::api::transport::grpc::Failure;
-use crate::server::api::transport::grpc::NO_MEMORY;
+use crate::api::transport::grpc::Failure;
+use crate::api::transport::grpc::NO_MEMORY;
 
 pub(super) const EMPTY_KEY: Failure = Failure(InvalidArgument, "etcdserver: key is not provided");
 pub(super) const VALUE_PROVIDED: Failure =
@@ -72,7 +72,7 @@ const LEASE_EXISTS: Failure = Failure(FailedPrecondition, "etcdserver: lease alr
 const TOO_MANY_LEASES: Failure =
     Failure(ResourceExhausted, "etcdserver: more than 100000 leases, or keys of a lease");
 const NO_SPACE: Failure = Failure(ResourceExhausted, "etcdserver: mvcc: database space exceeded");
-pub(in crate::server::api) const TOO_MANY_REQUESTS: Failure =
+pub(in crate::api) const TOO_MANY_REQUESTS: Failure =
     Failure(ResourceExhausted, "etcdserver: too many requests");
 pub(super) const NO_LEADER: Failure = Failure(IsUnavailable, "etcdserver: no leader");
 /// etcd has no error for the reason.
@@ -97,7 +97,7 @@ pub(super) const AUTHENTICATE_AGAIN: Failure =
 
 /// Returns the failure of a gRPC call that was not admitted, such that a rate limit ends no watch for good.
 /// The Go client authenticates before each stream.
-pub(in crate::server::api) fn resumable(method: &str, failure: Failure) -> Failure {
+pub(in crate::api) fn resumable(method: &str, failure: Failure) -> Failure {
     let begins_watch =
         matches!(method, "/etcdserverpb.Watch/Watch" | "/etcdserverpb.Auth/Authenticate");
     if begins_watch && failure == TOO_MANY_REQUESTS { WATCH_LATER } else { failure }

@@ -1,13 +1,13 @@
 //! The events in the responses to a watch: its filters, and the fragments of a large response.
 
+use etcd_base::v3_messages::{
+    Event, EventType, FilterType, KeyValue, WatchCreateRequest, WatchResponse,
+};
 use etcd_log::{EventNumber, Revision, Value};
 use etcd_projections::{KeyChange, TreeChange};
 use prost::Message as _;
 
 use super::range::{key_value, signed};
-use crate::base::v3_messages::{
-    Event, EventType, FilterType, KeyValue, WatchCreateRequest, WatchResponse,
-};
 
 /// The size of a fragment of several events at most. It leaves room for their other fields in a message
 /// of 2 MiB.

@@ -4,6 +4,8 @@ use std::fmt::Display;
 use std::io;
 use std::sync::Arc;
 
+use etcd_base::util::blocking::{LONG_BYTES, busy};
+use etcd_base::util::text_file::without_mark;
 use prost::Message;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -11,14 +13,12 @@ use serde_json::{Map, Value, json};
 
 use super::txn_size::operations_in_protobuf;
 use super::{Reply, RequestLimits};
-use crate::base::util::blocking::{LONG_BYTES, busy};
-use crate::base::util::text_file::without_mark;
-use crate::server::api::transport::connection_state::ConnectionState;
-use crate::server::api::transport::grpc::{self, Code, Failure, GrpcBody};
-use crate::server::api::transport::grpc_request::{self, TOO_MANY_FIELDS};
-use crate::server::api::transport::response::Response;
-use crate::server::api::transport::slow_readers::written_by;
-use crate::server::api::v1::problem::Problem;
+use crate::api::transport::connection_state::ConnectionState;
+use crate::api::transport::grpc::{self, Code, Failure, GrpcBody};
+use crate::api::transport::grpc_request::{self, TOO_MANY_FIELDS};
+use crate::api::transport::response::Response;
+use crate::api::transport::slow_readers::written_by;
+use crate::api::v1::problem::Problem;
 
 /// The maximum number of fields, objects and lists in a request. An object needs a few bytes, but a hundred
 /// times as much memory once it is read.
@@ -31,7 +31,7 @@ const OPERATION_FIELDS: usize = 6;
 const IN_CAMEL_CASE: [&str; 5] = ["isLearner", "memberID", "peerURLs", "permType", "targetID"];
 
 /// How a request is read and a response written.
-pub(in crate::server::api) trait Encoding {
+pub(in crate::api) trait Encoding {
     type Response;
 
     /// Returns at least how many operations and conditions the body of a transaction has, without decoding it.
@@ -51,8 +51,8 @@ pub(in crate::server::api) trait Encoding {
 }
 
 /// Protobuf over gRPC.
-pub(in crate::server::api) struct Protobuf {
-    pub(in crate::server::api) connection: Arc<ConnectionState>,
+pub(in crate::api) struct Protobuf {
+    pub(in crate::api) connection: Arc<ConnectionState>,
 }
 
 impl Encoding for Protobuf {
@@ -135,7 +135,7 @@ pub(super) fn check(body: Vec<u8>, limits: RequestLimits) -> io::Result<Vec<u8>>
 }
 
 /// Why a call of the gateway has failed.
-pub(in crate::server::api) enum GatewayError {
+pub(in crate::api) enum GatewayError {
     /// As a call of gRPC would.
     Failed(Failure),
     /// The request is not valid JSON for its method.
@@ -149,7 +149,7 @@ impl GatewayError {
         Self::Invalid(format!("invalid request: {error}"))
     }
 
-    pub(in crate::server::api) fn code(&self) -> Code {
+    pub(in crate::api) fn code(&self) -> Code {
         match self {
             Self::Failed(Failure(code, _)) => *code,
             Self::Invalid(_) => Code::InvalidArgument,
@@ -158,7 +158,7 @@ impl GatewayError {
     }
 
     /// Returns its response, or the problem that the caller responds to.
-    pub(in crate::server::api) fn into_response(self) -> Result<Response, Problem> {
+    pub(in crate::api) fn into_response(self) -> Result<Response, Problem> {
         let code = self.code();
         let respond = |text| Response::json_with(code.http_status(), described(code, text));
         match self {
@@ -182,7 +182,7 @@ impl From<Problem> for GatewayError {
 }
 
 /// Describes a problem that the gateway shares with the v1 API.
-pub(in crate::server::api) fn describe_problem(problem: &Problem) -> Vec<u8> {
+pub(in crate::api) fn describe_problem(problem: &Problem) -> Vec<u8> {
     described(Code::of_http(problem.status()), problem.text())
 }
 

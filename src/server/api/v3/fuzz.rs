@@ -1,5 +1,11 @@
 //! Fuzz tests of what is read from a call before its user or its permissions are checked.
 
+use etcd_base::memory::Memory;
+use etcd_base::util::fuzz::fuzz;
+use etcd_base::v3_messages::{
+    AuthenticateRequest, GrantRequest, ProclaimRequest, TxnRequest, UserAddRequest, WatchRequest,
+    WatchRequestUnion,
+};
 use hyper::header::{self, HeaderMap, HeaderValue};
 use prost::Message;
 use serde::Serialize;
@@ -9,14 +15,8 @@ use super::form::{Encoding as _, Json, check, line};
 use super::range::range_of;
 use super::txn_size::operations_in_protobuf;
 use super::{Metadata, RequestLimits, gateway_method, txn};
-use crate::base::memory::Memory;
-use crate::base::util::fuzz::fuzz;
-use crate::base::v3_messages::{
-    AuthenticateRequest, GrantRequest, ProclaimRequest, TxnRequest, UserAddRequest, WatchRequest,
-    WatchRequestUnion,
-};
-use crate::server::api::transport::connection_state::ConnectionState;
-use crate::server::api::transport::grpc_request::decode;
+use crate::api::transport::connection_state::ConnectionState;
+use crate::api::transport::grpc_request::decode;
 
 const LIMITS: RequestLimits = RequestLimits::DEFAULT;
 

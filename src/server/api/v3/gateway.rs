@@ -9,6 +9,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use etcd_base::metrics::CountedCall;
+use etcd_base::util::blocking::{LARGE_BYTES, busy};
+use etcd_machine::operations::Client;
 use hyper::{Method, header};
 use serde_json::json;
 
@@ -17,19 +20,16 @@ use super::streams::{Stream, StreamSettings, until_late};
 use super::{
     Call, ETCD_VERSION, Metadata, RequestLimits, error, may_wait, methods, route, route_stream,
 };
-use crate::base::metrics::CountedCall;
-use crate::base::util::blocking::{LARGE_BYTES, busy};
-use crate::machine::operations::Client;
-use crate::server::api::transport::body::BodyError;
-use crate::server::api::transport::response::Response;
-use crate::server::api::v1::api_request::ApiRequest;
-use crate::server::api::v1::problem::Problem;
+use crate::api::transport::body::BodyError;
+use crate::api::transport::response::Response;
+use crate::api::v1::api_request::ApiRequest;
+use crate::api::v1::problem::Problem;
 
 const NO_WEBSOCKET: &str =
     "WebSocket is not supported: send a POST, and read a line for each response";
 
 /// Returns whether a path belongs to the gateway, even if it has no such method.
-pub(in crate::server::api) fn is_gateway(path: &str) -> bool {
+pub(in crate::api) fn is_gateway(path: &str) -> bool {
     below_version(path).is_some()
 }
 
@@ -39,12 +39,12 @@ fn below_version(path: &str) -> Option<&str> {
 }
 
 /// Returns the method that a path of the gateway stands for.
-pub(in crate::server::api) fn gateway_method(path: &str) -> Option<&'static str> {
+pub(in crate::api) fn gateway_method(path: &str) -> Option<&'static str> {
     methods::of_gateway(below_version(path)?)
 }
 
 /// Returns the version of etcd whose API this is, in the form in which its clients ask for it.
-pub(in crate::server::api) fn version() -> Response {
+pub(in crate::api) fn version() -> Response {
     Response::json(line(&json!({"etcdserver": ETCD_VERSION, "etcdcluster": ETCD_VERSION})))
 }
 
@@ -54,7 +54,7 @@ fn max_body_bytes(limits: RequestLimits) -> usize {
 }
 
 /// Responds to a request to the gateway.
-pub(in crate::server::api) async fn gateway(
+pub(in crate::api) async fn gateway(
     client: &Client,
     method: &str,
     request: &mut ApiRequest,

@@ -2,7 +2,14 @@
 
 use std::time::{Duration, Instant};
 
+use etcd_base::util::blocking::{LARGE_BYTES, busy};
+use etcd_base::v3_messages::{
+    CompactionRequest, DeleteRangeRequest, DeleteRangeResponse, HeaderResponse, PutRequest,
+    PutResponse, RangeRequest, RangeResponse, ResponseHeader, TxnRequest, TxnResponse,
+};
+use etcd_cluster::publishing::published::StateGuard;
 use etcd_log::{Command, KeyPath, KeyRange, PutLease, Revision, Txn, TxnStep, Value};
+use etcd_machine::operations::{Client, Freshness, PastError, RangeView, View, check_complete};
 use etcd_projections::{KeyChange, Permission};
 use prost::Message;
 
@@ -13,14 +20,7 @@ use super::range::{
 };
 use super::txn_response::Responder;
 use super::{RequestLimits, cap_timeout, error, parts, txn, txn_past};
-use crate::base::util::blocking::{LARGE_BYTES, busy};
-use crate::base::v3_messages::{
-    CompactionRequest, DeleteRangeRequest, DeleteRangeResponse, HeaderResponse, PutRequest,
-    PutResponse, RangeRequest, RangeResponse, ResponseHeader, TxnRequest, TxnResponse,
-};
-use crate::cluster::publishing::published::StateGuard;
-use crate::machine::operations::{Client, Freshness, PastError, RangeView, View, check_complete};
-use crate::server::api::transport::grpc::{Failure, NO_MEMORY};
+use crate::api::transport::grpc::{Failure, NO_MEMORY};
 
 /// Returns the header of a response.
 #[expect(clippy::unnecessary_wraps, reason = "messages have it as an optional field")]

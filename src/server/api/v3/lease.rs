@@ -6,7 +6,14 @@ use std::pin::pin;
 use std::sync::Mutex;
 use std::time::Duration;
 
+use etcd_base::util::lock::lock;
+use etcd_base::v3_messages::{
+    Empty, HeaderResponse, LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest,
+    LeaseKeepAliveResponse, LeaseLeasesResponse, LeaseRevokeRequest, LeaseStatus,
+    LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
+};
 use etcd_log::{LeaseId, Ttl};
+use etcd_machine::operations::{Client, ReadPermit};
 use futures_util::{FutureExt as _, StreamExt as _};
 
 use super::kv::{header, header_only};
@@ -14,16 +21,9 @@ use super::lease_schedule::KeepAlivePattern;
 use super::range::signed;
 use super::range::{KEY_BYTES, ResponseLimits};
 use super::{DEFAULT_TIMEOUT, Reply, cap_timeout, error};
-use crate::base::util::lock::lock;
-use crate::base::v3_messages::{
-    Empty, HeaderResponse, LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest,
-    LeaseKeepAliveResponse, LeaseLeasesResponse, LeaseRevokeRequest, LeaseStatus,
-    LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
-};
-use crate::machine::operations::{Client, ReadPermit};
-use crate::server::api::transport::grpc::Failure;
-use crate::server::api::transport::grpc_request::Requests;
-use crate::server::api::transport::message_stream::{Gathered, ResponseSender};
+use crate::api::transport::grpc::Failure;
+use crate::api::transport::grpc_request::Requests;
+use crate::api::transport::message_stream::{Gathered, ResponseSender};
 
 /// The memory for a lease in a list, with its encoding.
 const LISTED_LEASE_BYTES: usize = 32;

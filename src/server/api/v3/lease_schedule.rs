@@ -36,10 +36,10 @@ impl KeepAlivePattern {
 
 #[cfg(test)]
 mod tests {
+    use etcd_base::util::timeout;
     use tokio::time::advance;
 
     use super::*;
-    use crate::base::util::timeout;
 
     #[tokio::test(start_paused = true)]
     async fn client_that_waits_for_responses_has_a_schedule_only_after_a_pause() {

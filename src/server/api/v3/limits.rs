@@ -6,8 +6,7 @@
 use std::cmp::Ordering;
 
 use bytesize::ByteSize;
-
-use crate::base::memory::{COMMAND_COPIES, MemoryPlan, Pool, room_for_write};
+use etcd_base::memory::{COMMAND_COPIES, MemoryPlan, Pool, room_for_write};
 
 const MIB: usize = 1 << 20;
 
@@ -69,7 +68,7 @@ impl RequestLimits {
     }
 
     /// Returns the limits of a method. Only those for keys and values need more than the default.
-    pub(in crate::server::api) fn of_method(self, method: &str) -> Self {
+    pub(in crate::api) fn of_method(self, method: &str) -> Self {
         match method.strip_prefix("/etcdserverpb.KV/") {
             Some("Txn") => self,
             Some(_) => Self { bytes: self.bytes, ..Self::DEFAULT },

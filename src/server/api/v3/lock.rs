@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
+use etcd_base::v3_messages::{HeaderResponse, LockRequest, LockResponse, UnlockRequest};
 use etcd_log::{KeyRange, Txn, TxnStep};
+use etcd_machine::operations::Client;
 
 use super::Reply;
 use super::kv::{header, header_only, key_of};
 use super::queue::{QueueHead, WaitQueue};
-use crate::base::v3_messages::{HeaderResponse, LockRequest, LockResponse, UnlockRequest};
-use crate::machine::operations::Client;
-use crate::server::api::transport::grpc::Failure;
+use crate::api::transport::grpc::Failure;
 
 /// Waits for a lock, and returns the key that exists as long as it is held.
 pub(super) async fn lock(

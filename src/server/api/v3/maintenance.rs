@@ -3,22 +3,22 @@
 
 use std::time::Duration;
 
+use etcd_base::util::blocking::busy;
+use etcd_base::v3_messages::{
+    AlarmAction, AlarmMember, AlarmRequest, AlarmResponse, AlarmType, DowngradeInfo, Empty,
+    HashRequest, HashResponse, HealthResponse, MoveLeaderRequest, ServingStatus, StatusResponse,
+};
 use etcd_log::{Alarm, AlarmKind, Command, KeyRange, LogFormat, NodeId, Revision};
+use etcd_machine::operations::{
+    Client, Freshness, MemberAction, MemberError, MemberRefusal, PastError, RangeView,
+};
 use etcd_projections::{KeyRevisions, Refusal, compacted, unknown_variant};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::kv::header;
 use super::range::signed;
 use super::{ETCD_VERSION, Reply};
-use crate::base::util::blocking::busy;
-use crate::base::v3_messages::{
-    AlarmAction, AlarmMember, AlarmRequest, AlarmResponse, AlarmType, DowngradeInfo, Empty,
-    HashRequest, HashResponse, HealthResponse, MoveLeaderRequest, ServingStatus, StatusResponse,
-};
-use crate::machine::operations::{
-    Client, Freshness, MemberAction, MemberError, MemberRefusal, PastError, RangeView,
-};
-use crate::server::api::transport::grpc::{Code, Failure};
+use crate::api::transport::grpc::{Code, Failure};
 
 const NOT_LEADER: Failure = Failure(Code::FailedPrecondition, "etcdserver: not leader");
 const ALARM_ACTION: Failure = Failure(Code::InvalidArgument, "unknown action of an alarm");

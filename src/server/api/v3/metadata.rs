@@ -3,11 +3,11 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
+use etcd_machine::operations::Client;
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 
 use super::error::NO_LEADER;
-use crate::machine::operations::Client;
-use crate::server::api::transport::grpc::{self, Code, Failure};
+use crate::api::transport::grpc::{self, Code, Failure};
 
 /// The header in which clients of gRPC send their token.
 const TOKEN: HeaderName = HeaderName::from_static("token");
@@ -36,16 +36,16 @@ const INVALID_TIMEOUT: Failure =
 
 /// The headers of a call.
 #[derive(Debug)]
-pub(in crate::server::api) struct Metadata<'h>(Cow<'h, HeaderMap>);
+pub(in crate::api) struct Metadata<'h>(Cow<'h, HeaderMap>);
 
 impl<'h> Metadata<'h> {
     /// Reads the headers of a gRPC call.
-    pub(in crate::server::api) fn of(headers: &'h HeaderMap) -> Self {
+    pub(in crate::api) fn of(headers: &'h HeaderMap) -> Self {
         Self(Cow::Borrowed(headers))
     }
 
     /// Reads the headers of a request to the gateway.
-    pub(in crate::server::api) fn of_gateway(headers: &HeaderMap) -> Self {
+    pub(in crate::api) fn of_gateway(headers: &HeaderMap) -> Self {
         let mut metadata = HeaderMap::new();
         for name in [TOKEN, header::AUTHORIZATION, REQUIRES_LEADER, TIMEOUT] {
             let value =
@@ -56,7 +56,7 @@ impl<'h> Metadata<'h> {
     }
 
     /// Returns the credentials for a method, in the form of an `Authorization` header.
-    pub(in crate::server::api) fn credentials(&self, method: &str) -> Option<Cow<'_, [u8]>> {
+    pub(in crate::api) fn credentials(&self, method: &str) -> Option<Cow<'_, [u8]>> {
         let given = |name| self.0.get(name).filter(|value| !value.is_empty());
         let shown = given(TOKEN).or_else(|| given(header::AUTHORIZATION))?.as_bytes();
         if WITHOUT_CREDENTIALS.contains(&method) {
@@ -67,7 +67,7 @@ impl<'h> Metadata<'h> {
     }
 
     /// Returns the timeout that the client has set.
-    pub(in crate::server::api) fn timeout(&self) -> Result<Option<Duration>, Failure> {
+    pub(in crate::api) fn timeout(&self) -> Result<Option<Duration>, Failure> {
         let parse = |value: &HeaderValue| grpc::parse_timeout(value.to_str().ok()?);
         self.0.get(TIMEOUT).map(|value| parse(value).ok_or(INVALID_TIMEOUT)).transpose()
     }
@@ -77,12 +77,12 @@ impl<'h> Metadata<'h> {
         self.0.get(CLIENT_VERSION).map_or(&[], HeaderValue::as_bytes)
     }
 
-    pub(in crate::server::api) fn requires_leader(&self) -> bool {
+    pub(in crate::api) fn requires_leader(&self) -> bool {
         self.0.get(REQUIRES_LEADER).is_some_and(|value| value == "true")
     }
 
     /// Fails if the call requires a leader, and this machine knows none.
-    pub(in crate::server::api) fn check_leader(&self, client: &Client) -> Result<(), Failure> {
+    pub(in crate::api) fn check_leader(&self, client: &Client) -> Result<(), Failure> {
         let is_missing = self.requires_leader() && client.raft_status().leader.is_none();
         if is_missing { Err(NO_LEADER) } else { Ok(()) }
     }

@@ -3,15 +3,16 @@
 use std::pin::Pin;
 use std::sync::Arc;
 
+use etcd_base::metrics::MethodKind::{self, Bidirectional, ServerStream, Unary, Waiting};
+use etcd_base::metrics::{CountedCall, MethodMetrics, Metrics};
+use etcd_base::v3_messages::Empty;
+
 use super::form::Encoding;
 use super::streams::{Stream, StreamBody, serve};
 use super::{
     Call, ETCD_VERSION, Metadata, auth, cluster, election, error, kv, lease, lock, maintenance,
     range_stream, roles, snapshot, users, watch,
 };
-use crate::base::metrics::MethodKind::{self, Bidirectional, ServerStream, Unary, Waiting};
-use crate::base::metrics::{CountedCall, MethodMetrics, Metrics};
-use crate::base::v3_messages::Empty;
 
 /// Declares the methods. A row has the path in gRPC, the kind, the paths in the gateway below `/v3`, and
 /// the handler. That of a stream may take one of the stream's settings as a further argument. A `limited`
@@ -23,7 +24,7 @@ macro_rules! methods {
         unary { $($unary:literal $u_kind:ident $u_gateway:tt => $u_handler:expr;)* }
         streams { $($stream:literal $s_kind:ident $s_gateway:tt => $s_handler:path $(, $setting:ident)?;)* }
     ) => {
-        pub(in crate::server::api) const METHODS: &[(&str, MethodKind, &[&str])] = &[
+        pub(in crate::api) const METHODS: &[(&str, MethodKind, &[&str])] = &[
             $(($frequent, $f_kind, &$f_gateway),)*
             $(($limited, $l_kind, &$l_gateway),)*
             $(($unary, $u_kind, &$u_gateway),)*
@@ -31,7 +32,7 @@ macro_rules! methods {
         ];
 
         /// Responds to a call of a method without streams.
-        pub(in crate::server::api) async fn route<F: Encoding>(method: &str, call: Call<'_, F>) -> F::Response {
+        pub(in crate::api) async fn route<F: Encoding>(method: &str, call: Call<'_, F>) -> F::Response {
             let limits = call.limits;
             match method {
                 $($frequent => call.respond($f_handler).await,)*
@@ -44,7 +45,7 @@ macro_rules! methods {
         }
 
         /// Responds to a call of a method with a stream. Returns the body if it is another method.
-        pub(in crate::server::api) fn route_stream<B: StreamBody>(
+        pub(in crate::api) fn route_stream<B: StreamBody>(
             method: &str,
             stream: Stream<'_>,
             body: B,
@@ -154,7 +155,7 @@ pub(super) fn of_gateway(path: &str) -> Option<&'static str> {
 }
 
 /// Returns whether a method waits for other clients, and may take any time.
-pub(in crate::server::api) fn may_wait(method: &str) -> bool {
+pub(in crate::api) fn may_wait(method: &str) -> bool {
     position(method).is_some_and(|at| METHODS[at].1 == Waiting)
 }
 
@@ -163,20 +164,16 @@ fn position(method: &str) -> Option<usize> {
 }
 
 /// Counts the calls of each method.
-pub(in crate::server::api) struct CallCounters(Vec<Arc<MethodMetrics>>);
+pub(in crate::api) struct CallCounters(Vec<Arc<MethodMetrics>>);
 
 impl CallCounters {
-    pub(in crate::server::api) fn new(metrics: &Metrics) -> Self {
+    pub(in crate::api) fn new(metrics: &Metrics) -> Self {
         metrics.calls().set_api_version(ETCD_VERSION);
         Self(METHODS.iter().map(|(path, kind, _)| metrics.calls().method(path, *kind)).collect())
     }
 
     /// Counts a call as started. An unknown method is not counted, since a client may name any number.
-    pub(in crate::server::api) fn begin(
-        &self,
-        method: &str,
-        metadata: &Metadata<'_>,
-    ) -> CountedCall {
+    pub(in crate::api) fn begin(&self, method: &str, metadata: &Metadata<'_>) -> CountedCall {
         position(method).map(|at| self.0[at].begin(metadata.client_version())).unwrap_or_default()
     }
 }

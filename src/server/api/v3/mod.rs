@@ -46,6 +46,9 @@ mod watch_responses;
 use std::future::Future;
 use std::time::Duration;
 
+use etcd_base::metrics::CountedCall;
+use etcd_base::util::blocking::{LARGE_BYTES, busy};
+use etcd_machine::operations::{Client, ReadPermit};
 use prost::Message;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -53,9 +56,6 @@ use serde::de::DeserializeOwned;
 use self::error::REQUEST_TOO_LARGE;
 use self::form::Encoding;
 use super::transport::grpc::{Failure, Parts};
-use crate::base::metrics::CountedCall;
-use crate::base::util::blocking::{LARGE_BYTES, busy};
-use crate::machine::operations::{Client, ReadPermit};
 
 pub(super) use error::{TOO_MANY_REQUESTS, resumable};
 pub(super) use form::{GatewayError, Protobuf, describe_problem};

@@ -4,12 +4,12 @@
 use std::iter::once;
 
 use bytes::Bytes;
-use prost::Message;
-
-use crate::base::v3_messages::{
+use etcd_base::v3_messages::{
     DeleteRangeResponse, KeyValue, RangeResponse, Response, ResponseOp, TxnResponse,
 };
-use crate::server::api::transport::grpc::Parts;
+use prost::Message;
+
+use crate::api::transport::grpc::Parts;
 
 /// The size from which a part gets no further element.
 const PART_BYTES: usize = 24 << 10;
@@ -97,8 +97,9 @@ fn write_start(field: u8, length: usize, out: &mut Vec<u8>) {
 
 #[cfg(test)]
 mod tests {
+    use etcd_base::v3_messages::{PutResponse, ResponseHeader};
+
     use super::*;
-    use crate::base::v3_messages::{PutResponse, ResponseHeader};
 
     #[test]
     fn large_value_is_not_copied() {

@@ -9,9 +9,13 @@
 
 use std::time::Duration;
 
+use etcd_base::util::blocking::busy;
+use etcd_base::util::task;
+use etcd_base::v3_messages::LeaseGrantRequest;
 use etcd_log::{
     Comparison, Condition, KeyPath, KeyRange, PutLease, Revision, Target, Txn, TxnStep, Value,
 };
+use etcd_machine::operations::{Client, Freshness, RangeWatch, TxnError, TxnReceipt};
 use etcd_projections::{KeyRef, KeyTree};
 use tokio::sync::oneshot;
 
@@ -20,11 +24,7 @@ use super::lease::{self, lease_id};
 use super::range::{ResponseLimits, range_of, signed};
 use super::watch::count_watch;
 use super::{DEFAULT_TIMEOUT, error};
-use crate::base::util::blocking::busy;
-use crate::base::util::task;
-use crate::base::v3_messages::LeaseGrantRequest;
-use crate::machine::operations::{Client, Freshness, RangeWatch, TxnError, TxnReceipt};
-use crate::server::api::transport::grpc::{Code, Failure};
+use crate::api::transport::grpc::{Code, Failure};
 
 /// The lifetime of the lease for a client that names none, in seconds, as in etcd.
 const DEFAULT_TTL: i64 = 60;

@@ -6,14 +6,14 @@
 use std::cmp::Ordering;
 
 use bytes::Bytes;
+use etcd_base::memory::Hold;
+use etcd_base::v3_messages::{KeyValue, RangeRequest, RangeResponse, SortOrder, SortTarget};
 use etcd_log::{KeyPath, KeyRange, Revision};
+use etcd_machine::operations::{PastError, RangeView, ReadPermit};
 use etcd_projections::{KeyState, KeyTree};
 
 use super::{RequestLimits, error};
-use crate::base::memory::Hold;
-use crate::base::v3_messages::{KeyValue, RangeRequest, RangeResponse, SortOrder, SortTarget};
-use crate::machine::operations::{PastError, RangeView, ReadPermit};
-use crate::server::api::transport::grpc::Failure;
+use crate::api::transport::grpc::Failure;
 
 /// The memory for a key of a response, besides its bytes and its value.
 pub(super) const KEY_BYTES: usize = 224;

@@ -2,18 +2,18 @@
 //! size needs no pages, and takes the memory of one message; at an old revision, also that of the values
 //! that are read ahead.
 
+use etcd_base::util::blocking::busy;
+use etcd_base::v3_messages::{RangeRequest, RangeResponse, RangeStreamResponse};
+use etcd_machine::operations::{Client, PastError, RangeView};
 use futures_util::StreamExt as _;
 
 use super::kv::{header, read_lasting, read_now};
 use super::range::{KEY_BYTES, Query, key_value, range_of, response_size, signed};
 use super::{DEFAULT_TIMEOUT, error};
-use crate::base::util::blocking::busy;
-use crate::base::v3_messages::{RangeRequest, RangeResponse, RangeStreamResponse};
-use crate::machine::operations::{Client, PastError, RangeView};
-use crate::server::api::transport::grpc::{Failure, NO_MEMORY};
-use crate::server::api::transport::grpc_request::Requests;
-use crate::server::api::transport::message_stream::ResponseSender;
-use crate::server::api::transport::slow_readers::RESPONSE_TIMEOUT;
+use crate::api::transport::grpc::{Failure, NO_MEMORY};
+use crate::api::transport::grpc_request::Requests;
+use crate::api::transport::message_stream::ResponseSender;
+use crate::api::transport::slow_readers::RESPONSE_TIMEOUT;
 
 /// The size from which a message gets no further key.
 const MESSAGE_BYTES: usize = 1 << 20;

@@ -6,20 +6,20 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use etcd_base::v3_messages::{
+    Empty, GrantRequest, HeaderResponse, RangePermission, RevokeRequest, RoleAddRequest,
+    RoleRequest, RoleResponse, RolesResponse,
+};
 use etcd_log::{Command, Grant, KeyRange, LogFormat, Right, RoleChange, UserChange, UserName};
+use etcd_machine::operations::{Accounts, Client};
 use etcd_projections::Refusal;
 
 use super::Reply;
 use super::auth::{self, INVALID_NAME, ROOT_IS_NEEDED};
 use super::kv::{header, header_only};
 use super::range::range_of;
-use crate::base::v3_messages::{
-    Empty, GrantRequest, HeaderResponse, RangePermission, RevokeRequest, RoleAddRequest,
-    RoleRequest, RoleResponse, RolesResponse,
-};
-use crate::machine::operations::{Accounts, Client};
-use crate::server::api::transport::grpc::Code::{FailedPrecondition, InvalidArgument};
-use crate::server::api::transport::grpc::Failure;
+use crate::api::transport::grpc::Code::{FailedPrecondition, InvalidArgument};
+use crate::api::transport::grpc::Failure;
 
 const ROOT: &str = UserName::ROOT;
 

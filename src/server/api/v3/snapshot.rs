@@ -3,19 +3,19 @@
 use std::io::{self, BufWriter, Write};
 use std::time::Duration;
 
+use etcd_base::memory::Hold;
+use etcd_base::util::blocking::blocking_on_client;
+use etcd_base::v3_messages::{Empty, SnapshotResponse};
 use etcd_log::KeyRange;
+use etcd_machine::operations::View;
+use etcd_machine::operations::{Client, Freshness};
+use etcd_storage::etcd_files::snapshot::{SnapshotSettings, SnapshotWriter};
 use tokio::runtime::Handle;
 
 use super::{DEFAULT_TIMEOUT, ETCD_VERSION};
-use crate::base::memory::Hold;
-use crate::base::util::blocking::blocking_on_client;
-use crate::base::v3_messages::{Empty, SnapshotResponse};
-use crate::machine::operations::View;
-use crate::machine::operations::{Client, Freshness};
-use crate::server::api::transport::grpc::{Code, Failure};
-use crate::server::api::transport::grpc_request::Requests;
-use crate::server::api::transport::message_stream::ResponseSender;
-use crate::storage::etcd_files::snapshot::{SnapshotSettings, SnapshotWriter};
+use crate::api::transport::grpc::{Code, Failure};
+use crate::api::transport::grpc_request::Requests;
+use crate::api::transport::message_stream::ResponseSender;
 
 /// The size of the file's piece in one response.
 const PIECE_BYTES: usize = 256 << 10;

@@ -12,6 +12,9 @@ use std::task::{Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
+use etcd_base::metrics::CountedCall;
+use etcd_base::util::blocking::{LARGE_BYTES, busy};
+use etcd_machine::operations::Client;
 use futures_util::{TryStreamExt as _, stream};
 use hyper::body::Frame;
 use prost::Message;
@@ -21,37 +24,34 @@ use serde_json::json;
 
 use super::error;
 use super::form::{GatewayError, in_snake_case, last_line};
-use crate::base::metrics::CountedCall;
-use crate::base::util::blocking::{LARGE_BYTES, busy};
-use crate::machine::operations::Client;
-use crate::server::api::transport::connection_state::ConnectionState;
-use crate::server::api::transport::grpc::{self, Failure, GrpcBody};
-use crate::server::api::transport::grpc_request::{GrpcRequest, Requests};
-use crate::server::api::transport::message_stream::{MessageStream, ResponseSender, StreamPart};
-use crate::server::api::transport::response::Response;
+use crate::api::transport::connection_state::ConnectionState;
+use crate::api::transport::grpc::{self, Failure, GrpcBody};
+use crate::api::transport::grpc_request::{GrpcRequest, Requests};
+use crate::api::transport::message_stream::{MessageStream, ResponseSender, StreamPart};
+use crate::api::transport::response::Response;
 
 /// The interval at which a stream that requires a leader looks for one. It ends if there is none twice.
 const LEADER_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The settings of a stream.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::server::api) struct StreamSettings {
+pub(in crate::api) struct StreamSettings {
     /// The interval of the progress notifications of watches (`progress_notify`).
-    pub(in crate::server::api) notify_interval: Duration,
+    pub(in crate::api) notify_interval: Duration,
     /// Whether the stream ends when this machine knows no leader. Its client can then extend its leases
     /// through another machine before they end.
-    pub(in crate::server::api) requires_leader: bool,
+    pub(in crate::api) requires_leader: bool,
     /// The time after which the stream ends.
-    pub(in crate::server::api) timeout: Option<Duration>,
+    pub(in crate::api) timeout: Option<Duration>,
 }
 
 /// What all streams have in common.
-pub(in crate::server::api) struct Stream<'c> {
-    pub(in crate::server::api) client: &'c Client,
-    pub(in crate::server::api) connection: &'c Arc<ConnectionState>,
-    pub(in crate::server::api) settings: StreamSettings,
+pub(in crate::api) struct Stream<'c> {
+    pub(in crate::api) client: &'c Client,
+    pub(in crate::api) connection: &'c Arc<ConnectionState>,
+    pub(in crate::api) settings: StreamSettings,
     /// A stream that begins takes this over.
-    pub(in crate::server::api) counted: &'c mut CountedCall,
+    pub(in crate::api) counted: &'c mut CountedCall,
 }
 
 /// Serves a stream with a method until it ends, its time is over, the machine shuts down, or a required leader is missing.
@@ -114,7 +114,7 @@ async fn until_leaderless(client: &Client) {
 }
 
 /// The body of a request, which determines the form of the call.
-pub(in crate::server::api) trait StreamBody {
+pub(in crate::api) trait StreamBody {
     type Response;
 
     /// Decodes the requests, or returns the response to invalid ones.

@@ -2,6 +2,11 @@
 //!
 //! The log does not contain the reads, but for a mark.
 
+use etcd_base::util::blocking::{LARGE_BYTES, busy};
+use etcd_base::v3_messages::{
+    Compare, CompareResult, CompareTarget, RangeRequest, Request, RequestOp, TargetUnion,
+    TxnRequest,
+};
 use etcd_log::{Comparison, Condition, KeyRange, Revision, Target, Txn, TxnStep, Value};
 use etcd_projections::Permission;
 use prost::Message as _;
@@ -9,12 +14,7 @@ use prost::Message as _;
 use super::kv::put_step;
 use super::range::{Query, check_range, guarded_range, range_of};
 use super::{RequestLimits, error, txn_duplicates};
-use crate::base::util::blocking::{LARGE_BYTES, busy};
-use crate::base::v3_messages::{
-    Compare, CompareResult, CompareTarget, RangeRequest, Request, RequestOp, TargetUnion,
-    TxnRequest,
-};
-use crate::server::api::transport::grpc::Failure;
+use crate::api::transport::grpc::Failure;
 
 /// How many transactions may contain each other. The log's JSON reads no more than 40 levels.
 pub(super) const MAX_LEVELS: usize = 16;

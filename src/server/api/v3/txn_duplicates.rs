@@ -6,12 +6,12 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
+use etcd_base::v3_messages::{Request, RequestOp, TxnRequest};
 use etcd_log::KeyRange;
 
 use super::error;
 use super::range::range_of;
-use crate::base::v3_messages::{Request, RequestOp, TxnRequest};
-use crate::server::api::transport::grpc::Failure;
+use crate::api::transport::grpc::Failure;
 
 /// Refuses a transaction that puts a key, and also puts or deletes it in another operation.
 pub(super) fn check(request: &TxnRequest) -> Result<(), Failure> {

@@ -8,15 +8,15 @@
 
 use std::time::Duration;
 
+use etcd_base::v3_messages::{RangeRequest, Request, TxnRequest};
 use etcd_log::{KeyRange, Revision, Txn};
+use etcd_machine::operations::{Client, Freshness, TxnError, TxnReceipt};
 use etcd_projections::Refusal;
 use tokio::time::Instant;
 
 use super::range::{Query, ResponseLimits, range_of};
 use super::{RequestLimits, txn};
-use crate::base::v3_messages::{RangeRequest, Request, TxnRequest};
-use crate::machine::operations::{Client, Freshness, TxnError, TxnReceipt};
-use crate::server::api::transport::grpc::Failure;
+use crate::api::transport::grpc::Failure;
 
 /// The revision that replaces an unreadable one.
 const NEVER: i64 = i64::MAX;

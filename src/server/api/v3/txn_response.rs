@@ -7,21 +7,21 @@
 
 use std::time::Duration;
 
+use etcd_base::memory::{Hold, Pool};
+use etcd_base::util::blocking::busy;
+use etcd_base::v3_messages::{
+    DeleteRangeResponse, KeyValue, PutResponse, RangeRequest, RangeResponse, Request, Response,
+    ResponseHeader, ResponseOp, TxnRequest, TxnResponse,
+};
 use etcd_log::Revision;
+use etcd_machine::operations::{Client, PastError, RangeView, ReadPermit, TxnReceipt, View};
 use etcd_projections::{KeyChange, KeyTree, StepResult, TxnResult};
 use prost::Message as _;
 
 use super::error;
 use super::range::{KEY_BYTES, Query, ResponseLimits, key_value, range_of, signed};
 use super::txn::past_revision;
-use crate::base::memory::{Hold, Pool};
-use crate::base::util::blocking::busy;
-use crate::base::v3_messages::{
-    DeleteRangeResponse, KeyValue, PutResponse, RangeRequest, RangeResponse, Request, Response,
-    ResponseHeader, ResponseOp, TxnRequest, TxnResponse,
-};
-use crate::machine::operations::{Client, PastError, RangeView, ReadPermit, TxnReceipt, View};
-use crate::server::api::transport::grpc::{Failure, NO_MEMORY};
+use crate::api::transport::grpc::{Failure, NO_MEMORY};
 
 /// Responds to the operations of a transaction one after the other.
 pub(super) struct Responder<'r> {

@@ -5,14 +5,14 @@
 
 use std::time::Duration;
 
+use etcd_base::util::blocking::{LONG_COMMAND_BYTES, busy};
 use prost::encoding::{DecodeContext, WireType, decode_key, skip_field};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::form::Encoding;
 use super::txn::MAX_LEVELS;
 use super::{RequestLimits, error};
-use crate::base::util::blocking::{LONG_COMMAND_BYTES, busy};
-use crate::server::api::transport::grpc::Failure;
+use crate::api::transport::grpc::Failure;
 
 /// The field of `RequestOp` with a nested transaction.
 const NESTED: u32 = 4;

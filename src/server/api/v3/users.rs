@@ -2,21 +2,21 @@
 
 use std::time::Duration;
 
+use etcd_base::v3_messages::{
+    Empty, GrantRoleRequest, HeaderResponse, PasswordRequest, RevokeRoleRequest, RolesResponse,
+    UserAddRequest, UserRequest, UsersResponse,
+};
+use etcd_cluster::authentication::PASSWORD_BYTES;
 use etcd_log::{Command, SecretHash, UserChange, UserName};
+use etcd_machine::operations::{Accounts, Client};
 use etcd_projections::{Account, Refusal};
 
 use super::Reply;
 use super::auth::{self, INVALID_NAME, ROOT_IS_NEEDED, name_of};
 use super::kv::header;
 use super::roles::ROLE_NOT_FOUND;
-use crate::base::v3_messages::{
-    Empty, GrantRoleRequest, HeaderResponse, PasswordRequest, RevokeRoleRequest, RolesResponse,
-    UserAddRequest, UserRequest, UsersResponse,
-};
-use crate::cluster::authentication::PASSWORD_BYTES;
-use crate::machine::operations::{Accounts, Client};
-use crate::server::api::transport::grpc::Code::{FailedPrecondition, InvalidArgument};
-use crate::server::api::transport::grpc::Failure;
+use crate::api::transport::grpc::Code::{FailedPrecondition, InvalidArgument};
+use crate::api::transport::grpc::Failure;
 
 const EMPTY_NAME: Failure = Failure(InvalidArgument, "etcdserver: user name is empty");
 const USER_EXISTS: Failure = Failure(FailedPrecondition, "etcdserver: user name already exists");

@@ -14,7 +14,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use etcd_base::memory::{Pool, Reservation};
+use etcd_base::util::task;
+use etcd_base::v3_messages::{WatchCreateRequest, WatchRequest, WatchRequestUnion, WatchResponse};
 use etcd_log::{KeyRange, Revision};
+use etcd_machine::operations::{Client, RangeLookup, RangeWatch, WatchError};
 use futures_util::StreamExt as _;
 use tokio::task::coop::consume_budget;
 use tokio::task::{AbortHandle, Id as TaskId, JoinError, JoinSet};
@@ -26,15 +30,9 @@ use super::events::Options;
 use super::kv::header;
 use super::range::{range_of, signed};
 use super::watch_responses::WatchResponses;
-use crate::base::memory::{Pool, Reservation};
-use crate::base::util::task;
-use crate::base::v3_messages::{
-    WatchCreateRequest, WatchRequest, WatchRequestUnion, WatchResponse,
-};
-use crate::machine::operations::{Client, RangeLookup, RangeWatch, WatchError};
-use crate::server::api::transport::grpc::Failure;
-use crate::server::api::transport::grpc_request::Requests;
-use crate::server::api::transport::message_stream::ResponseSender;
+use crate::api::transport::grpc::Failure;
+use crate::api::transport::grpc_request::Requests;
+use crate::api::transport::message_stream::ResponseSender;
 
 /// The id in responses that concern no watch.
 const NO_WATCH: i64 = -1;

@@ -6,14 +6,14 @@
 //! A revision of over 64 MiB is always sent in fragments. Once 64 MiB of events wait for slow clients, so are those
 //! over 4 MiB. From 256 MiB on, or without free memory, so are those over 16 KiB (`past::old_events`).
 
+use etcd_base::v3_messages::WatchResponse;
 use etcd_log::Revision;
+use etcd_machine::operations::{Client, RangeWatch, WatchError};
 use etcd_projections::KeyChange;
 
 use super::events::{EncodedEvents, Fragment, Options};
 use super::kv::header;
-use crate::base::v3_messages::WatchResponse;
-use crate::machine::operations::{Client, RangeWatch, WatchError};
-use crate::server::api::transport::message_stream::{Gathered, ResponseSender, SMALL_BYTES};
+use crate::api::transport::message_stream::{Gathered, ResponseSender, SMALL_BYTES};
 
 /// Sends responses. Its methods return whether the client still takes them.
 pub(super) struct WatchResponses<'s> {

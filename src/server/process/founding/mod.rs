@@ -50,20 +50,20 @@ mod shared_address;
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_base::tls::{FlagNames, PortKind};
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_base::util::printable::Printable;
+use etcd_base::util::rate_limit::RateLimit;
+use etcd_cluster::peers::{
+    CallError, Connect, PeerRefusal, Peers, Request, Response, SAME_PROTOCOL,
+};
 use etcd_log::ClusterId;
+use etcd_machine::join::{Accepted, Applicant, JoinRefused, JoinRequest, PAUSES, speaks_http};
+use etcd_storage::directory::restored_file::RestoreOrigin;
 use futures_util::future::join_all;
 
 use super::listen::Listeners;
-use crate::base::tls::{FlagNames, PortKind};
-use crate::base::util::error_chain::ErrorChain;
-use crate::base::util::printable::Printable;
-use crate::base::util::rate_limit::RateLimit;
-use crate::cluster::peers::{
-    CallError, Connect, PeerRefusal, Peers, Request, Response, SAME_PROTOCOL,
-};
-use crate::machine::join::{Accepted, Applicant, JoinRefused, JoinRequest, PAUSES, speaks_http};
-use crate::server::api::NewMachine;
-use crate::storage::directory::restored_file::RestoreOrigin;
+use crate::api::NewMachine;
 use decision::{Decision, FoundingResponse, FoundingRounds};
 use shared_address::shared_address;
 

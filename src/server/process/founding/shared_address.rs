@@ -39,8 +39,9 @@ fn is_of_several(addresses: impl Iterator<Item = IpAddr>) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use etcd_base::util::timeout;
+
     use super::*;
-    use crate::base::util::timeout;
 
     #[tokio::test]
     async fn loopback_addresses_are_shared_by_computers() {

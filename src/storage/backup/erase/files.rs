@@ -8,14 +8,14 @@ use etcd_log::{Index, RaftIndex, Redact};
 use etcd_projections::Redaction;
 
 use super::{local_store, state_at};
-use crate::storage::backup::BackupError;
-use crate::storage::backup::listing::{Base, Part, Run};
-use crate::storage::backup::part::PartWriter;
-use crate::storage::backup::record::hash_of_file;
-use crate::storage::backup::series::{Existing, StoredSeries};
-use crate::storage::backup::stream::Parts;
-use crate::storage::checkpoint::CheckpointFile;
-use crate::storage::erasure_pass::{EraseError, Files, Pace, Replayed, Span, SpanEnd, SpanReplay};
+use crate::backup::BackupError;
+use crate::backup::listing::{Base, Part, Run};
+use crate::backup::part::PartWriter;
+use crate::backup::record::hash_of_file;
+use crate::backup::series::{Existing, StoredSeries};
+use crate::backup::stream::Parts;
+use crate::checkpoint::CheckpointFile;
+use crate::erasure_pass::{EraseError, Files, Pace, Replayed, Span, SpanEnd, SpanReplay};
 
 /// The files of a run during a pass.
 pub(super) struct BackupFiles<'p> {

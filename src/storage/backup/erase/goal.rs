@@ -10,11 +10,11 @@ use etcd_projections::{CheckpointItem, Commit, Erasure, Erasures};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::{Cleaning, state_at};
-use crate::storage::backup::BackupError;
-use crate::storage::backup::error::if_intact;
-use crate::storage::backup::listing::Run;
-use crate::storage::backup::stream::Parts;
-use crate::storage::erasure_pass::EraseError;
+use crate::backup::BackupError;
+use crate::backup::error::if_intact;
+use crate::backup::listing::Run;
+use crate::backup::stream::Parts;
+use crate::erasure_pass::EraseError;
 
 /// The erasures of a run, with its own numbers.
 pub(super) struct Goal {

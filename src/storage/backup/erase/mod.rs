@@ -21,9 +21,9 @@ use super::BackupError;
 use super::layout::record_of;
 use super::listing::{Base, Listing, Run};
 use super::series::StoredSeries;
-use crate::storage::checkpoint::{CheckpointStore, Contents, parse_name};
-use crate::storage::directory::value_file::ValueFile;
-use crate::storage::erasure_pass::{EraseError, Pace, run_pass};
+use crate::checkpoint::{CheckpointStore, Contents, parse_name};
+use crate::directory::value_file::ValueFile;
+use crate::erasure_pass::{EraseError, Pace, run_pass};
 
 use files::BackupFiles;
 use goal::Goal;
@@ -31,7 +31,7 @@ pub(crate) use remains::Remains;
 
 /// How a series relates to the history that has the erasures.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Relation {
+pub enum Relation {
     /// It has that history, and its machine may add to it.
     Continued,
     /// It gets no more commands. It may end before the erasures, or have another history.
@@ -39,23 +39,23 @@ pub(crate) enum Relation {
 }
 
 /// The cleaning of one series.
-pub(crate) struct Cleaning<'c> {
-    pub(crate) series: &'c StoredSeries,
-    pub(crate) relation: Relation,
+pub struct Cleaning<'c> {
+    pub series: &'c StoredSeries,
+    pub relation: Relation,
     /// All erasures of the cluster.
-    pub(crate) erasures: &'c Erasures,
+    pub erasures: &'c Erasures,
     /// The series that has them, which may be this one.
-    pub(crate) latest: &'c StoredSeries,
+    pub latest: &'c StoredSeries,
     /// Returns the value that a key has in the cluster now.
-    pub(crate) current_value: &'c dyn Fn(&KeyPath) -> Option<Value>,
+    pub current_value: &'c dyn Fn(&KeyPath) -> Option<Value>,
     /// The other series of the cluster at the destination.
-    pub(crate) others: &'c [StoredSeries],
-    pub(crate) pace: &'c mut Pace,
+    pub others: &'c [StoredSeries],
+    pub pace: &'c mut Pace,
 }
 
 impl Cleaning<'_> {
     /// Carries out the erasures that are not done yet. Blocks.
-    pub(crate) fn run(&mut self) -> Result<(), BackupError> {
+    pub fn run(&mut self) -> Result<(), BackupError> {
         self.clean().map_err(|error| match error {
             BackupError::Damaged(what) => BackupError::Unerasable(what),
             other => other,

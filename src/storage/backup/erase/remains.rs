@@ -14,10 +14,10 @@ use etcd_projections::{
 
 use super::goal::hash_of;
 use super::local_store;
-use crate::storage::backup::BackupError;
-use crate::storage::backup::listing::{Base, Listing, Part};
-use crate::storage::backup::series::StoredSeries;
-use crate::storage::erasure_pass::Pace;
+use crate::backup::BackupError;
+use crate::backup::listing::{Base, Listing, Part};
+use crate::backup::series::StoredSeries;
+use crate::erasure_pass::Pace;
 
 /// What the last search in a series has found.
 #[derive(Default)]

@@ -7,11 +7,11 @@ use etcd_log::Index;
 use etcd_projections::{Erasure, Erasures, Redaction};
 
 use super::{Cleaning, local_store};
-use crate::storage::backup::BackupError;
-use crate::storage::backup::error::if_intact;
-use crate::storage::backup::listing::{Base, Listing, Part};
-use crate::storage::backup::series::StoredSeries;
-use crate::storage::erasure_pass::erased_upto;
+use crate::backup::BackupError;
+use crate::backup::error::if_intact;
+use crate::backup::listing::{Base, Listing, Part};
+use crate::backup::series::StoredSeries;
+use crate::erasure_pass::erased_upto;
 
 impl Cleaning<'_> {
     /// Returns the first command that some erasures have to look at; `None` if no file has a trace of their keys.

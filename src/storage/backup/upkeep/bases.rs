@@ -9,11 +9,11 @@ use etcd_log::{Index, LogTime, Retain};
 use tokio::time::Instant;
 
 use super::{Current, PAUSE_FACTOR, TICKS_AFTER_REFUSAL, Upkeep};
-use crate::storage::backup::BackupError;
-use crate::storage::backup::listing::{Base, Run};
-use crate::storage::backup::source::{bytes_of, name_of};
-use crate::storage::checkpoint::{CheckpointFile, read_position};
-use crate::storage::erasure_pass::LogFiles;
+use crate::backup::BackupError;
+use crate::backup::listing::{Base, Run};
+use crate::backup::source::{bytes_of, name_of};
+use crate::checkpoint::{CheckpointFile, read_position};
+use crate::erasure_pass::LogFiles;
 
 /// How many times as large as an older base the log before it is.
 const LOG_PER_OLD_BASE: u64 = 4;

@@ -15,12 +15,12 @@ use std::time::Duration;
 use etcd_log::LogTime;
 use tokio::time::Instant;
 
-use crate::storage::backup::BackupError;
-use crate::storage::backup::layout::is_base;
-use crate::storage::backup::listing::{Base, Listing, Run};
-use crate::storage::backup::record::Finding;
-use crate::storage::backup::series::StoredSeries;
-use crate::storage::backup::store::StoredFile;
+use crate::backup::BackupError;
+use crate::backup::layout::is_base;
+use crate::backup::listing::{Base, Listing, Run};
+use crate::backup::record::Finding;
+use crate::backup::series::StoredSeries;
+use crate::backup::store::StoredFile;
 
 /// The number of intervals within which older files are read.
 const INTERVALS_FOR_HISTORY: u32 = 7;

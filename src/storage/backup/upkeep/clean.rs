@@ -4,18 +4,18 @@
 //! base is then deleted too. An unreadable file that may have a value stops the cleaning, and stays as it is.
 //! While the destination hangs, `drafts/` may keep a value until the backup is clean.
 
+use etcd_base::util::error_chain::ErrorChain;
 use etcd_log::{Index, KeyPath};
 use etcd_projections::Erasures;
 use tokio::time::Instant;
 
 use super::{PAUSE_FACTOR, Upkeep};
-use crate::base::util::error_chain::ErrorChain;
-use crate::storage::backup::BackupError;
-use crate::storage::backup::erase::{Cleaning, Relation};
-use crate::storage::backup::layout::Series;
-use crate::storage::backup::series::StoredSeries;
-use crate::storage::backup::task::Place;
-use crate::storage::erasure_pass::{EraseError, Pace, Progress};
+use crate::backup::BackupError;
+use crate::backup::erase::{Cleaning, Relation};
+use crate::backup::layout::Series;
+use crate::backup::series::StoredSeries;
+use crate::backup::task::Place;
+use crate::erasure_pass::{EraseError, Pace, Progress};
 
 impl Upkeep {
     /// Cleans what needs it, and publishes how far that has got.

@@ -11,12 +11,12 @@ use tokio::time::Instant;
 
 use super::retain::{remove_oldest_history, remove_series};
 use super::{Current, TICKS_AFTER_REFUSAL, Upkeep};
-use crate::storage::backup::BackupError;
-use crate::storage::backup::listing::Listing;
-use crate::storage::backup::series::StoredSeries;
-use crate::storage::backup::shared::WriterAction;
-use crate::storage::backup::source::bytes_of;
-use crate::storage::backup::task::Place;
+use crate::backup::BackupError;
+use crate::backup::listing::Listing;
+use crate::backup::series::StoredSeries;
+use crate::backup::shared::WriterAction;
+use crate::backup::source::bytes_of;
+use crate::backup::task::Place;
 
 impl Upkeep {
     /// Takes a step, and lets the writer try again.

@@ -20,6 +20,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_base::retention_types::AgeClock;
+use etcd_base::util::blocking::blocking;
+use etcd_base::util::error_chain::ErrorChain;
 use etcd_log::{Index, KeyPath, LogTime, NodeId, Retain, Value};
 use etcd_projections::Erasures;
 use tokio::time::Instant;
@@ -31,10 +34,7 @@ use super::listing::Listing;
 use super::series::StoredSeries;
 use super::shared::{Ownership, WriterAction};
 use super::task::{BackupTask, Continuous, Place};
-use crate::base::retention_types::AgeClock;
-use crate::base::util::blocking::blocking;
-use crate::base::util::error_chain::ErrorChain;
-use crate::storage::erasure_pass::{LogFiles, Pace};
+use crate::erasure_pass::{LogFiles, Pace};
 
 use check::Checker;
 
@@ -54,7 +54,7 @@ const PAUSE_FACTOR: u32 = 10;
 const NEW_BYTES: u64 = 16 << 20;
 
 /// The current state of the machine's cluster.
-pub(crate) trait Cluster: Send + Sync {
+pub trait Cluster: Send + Sync {
     fn members(&self) -> BTreeSet<NodeId>;
     fn erasures(&self) -> Arc<Erasures>;
     fn value(&self, key: &KeyPath) -> Option<Value>;
@@ -94,7 +94,7 @@ struct Current {
 
 impl BackupTask {
     /// Looks after the continuous backup until `must_stop` holds. Ages count on from a time that is `reached`.
-    pub(crate) async fn maintain(
+    pub async fn maintain(
         self,
         reached: LogTime,
         cluster: Box<dyn Cluster>,

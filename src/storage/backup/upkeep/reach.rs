@@ -10,8 +10,8 @@
 use etcd_log::Index;
 
 use super::{Current, Upkeep};
-use crate::storage::backup::BackupError;
-use crate::storage::backup::task::Place;
+use crate::backup::BackupError;
+use crate::backup::task::Place;
 
 impl Upkeep {
     /// Compares the reach of the machine's series with the recorded one, and publishes a loss.

@@ -9,12 +9,12 @@ use std::cmp::Reverse;
 use etcd_log::{Index, RaftIndex};
 
 use super::{Current, Upkeep};
-use crate::storage::backup::BackupError;
-use crate::storage::backup::listing::Part;
-use crate::storage::backup::record::Finding;
-use crate::storage::backup::series::Existing;
-use crate::storage::backup::shared::WriterAction;
-use crate::storage::erasure_pass::{LogFiles, Progress};
+use crate::backup::BackupError;
+use crate::backup::listing::Part;
+use crate::backup::record::Finding;
+use crate::backup::series::Existing;
+use crate::backup::shared::WriterAction;
+use crate::erasure_pass::{LogFiles, Progress};
 
 /// Commands that are written again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,8 +3,8 @@
 use etcd_log::Index;
 
 use super::{Current, Upkeep};
-use crate::storage::backup::BackupError;
-use crate::storage::backup::shared::Checked;
+use crate::backup::BackupError;
+use crate::backup::shared::Checked;
 
 impl Upkeep {
     /// Publishes what is known of the series.

@@ -15,11 +15,11 @@ use etcd_log::{Index, LogTime, Retain};
 
 use super::reach::release_history;
 use super::{Current, Upkeep};
-use crate::storage::backup::BackupError;
-use crate::storage::backup::listing::{Base, Listing, Run};
-use crate::storage::backup::record::Finding;
-use crate::storage::backup::series::StoredSeries;
-use crate::storage::backup::task::Place;
+use crate::backup::BackupError;
+use crate::backup::listing::{Base, Listing, Run};
+use crate::backup::record::Finding;
+use crate::backup::series::StoredSeries;
+use crate::backup::task::Place;
 
 impl Upkeep {
     /// Completes the deletions that were interrupted or refused.

@@ -4,14 +4,14 @@ use etcd_log::{Index, RaftIndex, Retain};
 
 use super::tail::Tail;
 use super::{Boundary, Writer};
-use crate::storage::backup::BackupError;
-use crate::storage::backup::layout::Series;
-use crate::storage::backup::series::StoredSeries;
-use crate::storage::backup::shared::{Ownership, WriterAction};
-use crate::storage::backup::source::{BackupSource, bytes_of};
-use crate::storage::backup::task::BackupTask;
-use crate::storage::checkpoint::CheckpointFile;
-use crate::storage::erasure_pass::LogFiles;
+use crate::backup::BackupError;
+use crate::backup::layout::Series;
+use crate::backup::series::StoredSeries;
+use crate::backup::shared::{Ownership, WriterAction};
+use crate::backup::source::{BackupSource, bytes_of};
+use crate::backup::task::BackupTask;
+use crate::checkpoint::CheckpointFile;
+use crate::erasure_pass::LogFiles;
 
 /// What the directories and the small files of a series may take.
 const MARKER_BYTES: u64 = 64 << 10;

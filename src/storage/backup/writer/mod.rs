@@ -8,6 +8,7 @@ mod resume;
 mod rounds;
 mod tail;
 
+use etcd_base::util::error_chain::ErrorChain;
 use etcd_log::{Index, LogError, RaftIndex, Retain};
 
 use super::BackupError;
@@ -17,8 +18,7 @@ use super::shared::{Checked, Ownership, WriterAction};
 use super::source::bytes_of;
 use super::store::BackupUrl;
 use super::task::{BackupStatus, BackupTask, Place};
-use crate::base::util::error_chain::ErrorChain;
-use crate::storage::erasure_pass::LogFiles;
+use crate::erasure_pass::LogFiles;
 
 use begin::room_for;
 use resume::{Ending, Found};

@@ -1,6 +1,6 @@
 //! Continuing a series, if the log of the machine continues its history.
 //!
-//! The two are compared by the [mark](crate::storage::backup::Mark) of the last command in the series, which needs no
+//! The two are compared by the [mark](crate::backup::Mark) of the last command in the series, which needs no
 //! private key. In doubt, the series has ended: a new one only costs space.
 
 use std::time::{Duration, SystemTime};
@@ -10,15 +10,15 @@ use etcd_log::RaftIndex;
 use super::begin::before_base;
 use super::tail::Tail;
 use super::{Boundary, Writer};
-use crate::storage::backup::BackupError;
-use crate::storage::backup::layout::Series;
-use crate::storage::backup::listing::{Base, Listing, Part};
-use crate::storage::backup::record::{Finding, Mark};
-use crate::storage::backup::series::StoredSeries;
-use crate::storage::backup::shared::Ownership;
-use crate::storage::backup::source::{BackupSource, name_of};
-use crate::storage::backup::task::BackupTask;
-use crate::storage::checkpoint::{CheckpointFile, read_last_entry, read_position};
+use crate::backup::BackupError;
+use crate::backup::layout::Series;
+use crate::backup::listing::{Base, Listing, Part};
+use crate::backup::record::{Finding, Mark};
+use crate::backup::series::StoredSeries;
+use crate::backup::shared::Ownership;
+use crate::backup::source::{BackupSource, name_of};
+use crate::backup::task::BackupTask;
+use crate::checkpoint::{CheckpointFile, read_last_entry, read_position};
 
 /// By how much a destination may round the time of a file down.
 const TIME_RESOLUTION: Duration = Duration::from_secs(2);

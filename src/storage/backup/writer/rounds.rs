@@ -4,19 +4,19 @@ use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_base::metrics::Metrics;
+use etcd_base::util::blocking::blocking;
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_base::util::lock::lock;
+use etcd_base::util::rate_limit::RateLimit;
 use etcd_log::LogError;
 use tokio::time::Instant;
 
 use super::Writer;
-use crate::base::metrics::Metrics;
-use crate::base::util::blocking::blocking;
-use crate::base::util::error_chain::ErrorChain;
-use crate::base::util::lock::lock;
-use crate::base::util::rate_limit::RateLimit;
-use crate::storage::backup::BackupError;
-use crate::storage::backup::shared::WriterAction;
-use crate::storage::backup::store::BackupUrl;
-use crate::storage::backup::task::{BackupStatus, BackupTask, Continuous};
+use crate::backup::BackupError;
+use crate::backup::shared::WriterAction;
+use crate::backup::store::BackupUrl;
+use crate::backup::task::{BackupStatus, BackupTask, Continuous};
 
 /// The interval between warnings that a backup is behind.
 const WARNING_INTERVAL: Duration = Duration::from_hours(1);

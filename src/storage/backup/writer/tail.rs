@@ -12,12 +12,12 @@
 use etcd_log::RaftIndex;
 
 use super::Boundary;
-use crate::storage::backup::BackupError;
-use crate::storage::backup::listing::Part;
-use crate::storage::backup::part::PartSizes;
-use crate::storage::backup::series::StoredSeries;
-use crate::storage::backup::source::NewPart;
-use crate::storage::backup::task::BackupTask;
+use crate::backup::BackupError;
+use crate::backup::listing::Part;
+use crate::backup::part::PartSizes;
+use crate::backup::series::StoredSeries;
+use crate::backup::source::NewPart;
+use crate::backup::task::BackupTask;
 
 /// The number at which pieces are joined. A restore makes a request for each.
 const MAX_PIECES: usize = 256;

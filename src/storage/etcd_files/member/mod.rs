@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 use etcd_log::IoError;
 
 use super::snapshot::SnapshotReader;
-use crate::storage::directory::etcd_guard::MEMBER;
+use crate::directory::etcd_guard::MEMBER;
 
 pub use restored::RestoredMember;
 
@@ -26,7 +26,6 @@ const DATABASE: &str = "snap/db";
 
 /// Why the database of a member cannot be taken over.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum UnusableMember {
     /// A process has locked the database.
     #[error("its etcd 3 is still running")]
@@ -47,21 +46,21 @@ pub enum UnusableMember {
 
 /// The directory of a stopped member. While this value exists, etcd cannot start on it.
 #[derive(Debug)]
-pub(crate) struct EtcdMember {
+pub struct EtcdMember {
     dir: PathBuf,
     database: File,
 }
 
 impl EtcdMember {
     /// Returns whether a data directory has a database of etcd.
-    pub(crate) fn is_in(data_dir: &Path) -> bool {
+    pub fn is_in(data_dir: &Path) -> bool {
         let member = data_dir.join(MEMBER);
         // If that is unknown, opening it reports the cause.
         member.is_dir() && member.join(DATABASE).try_exists().unwrap_or(true)
     }
 
     /// Opens the member in a data directory.
-    pub(crate) fn open(data_dir: &Path) -> Result<Self, UnusableMember> {
+    pub fn open(data_dir: &Path) -> Result<Self, UnusableMember> {
         let dir = data_dir.join(MEMBER);
         let path = dir.join(DATABASE);
         let database = File::open(&path).map_err(IoError::at("read", &path))?;
@@ -73,17 +72,17 @@ impl EtcdMember {
     }
 
     /// Returns the path of the database.
-    pub(crate) fn database(&self) -> PathBuf {
+    pub fn database(&self) -> PathBuf {
         self.dir.join(DATABASE)
     }
 
     /// Checks that `etcdutl snapshot restore` has made the member, and that it has served nothing.
-    pub(crate) fn as_restored(&self) -> Result<RestoredMember, UnusableMember> {
+    pub fn as_restored(&self) -> Result<RestoredMember, UnusableMember> {
         restored::read(&wal::files(&self.dir)?, self.database())
     }
 
     /// Checks that the database has all writes of the WAL.
-    pub(crate) fn check_complete(&self) -> Result<(), UnusableMember> {
+    pub fn check_complete(&self) -> Result<(), UnusableMember> {
         let read = SnapshotReader::open(BufReader::new(&self.database))
             .and_then(|mut database| Ok((database.applied()?, database.leases()?)));
         let (applied, leases) = read.map_err(IoError::at("read", &self.database()))?;

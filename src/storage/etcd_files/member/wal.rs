@@ -12,11 +12,11 @@ use std::fs::File;
 use std::io::{self, BufReader, Read as _};
 use std::path::{Path, PathBuf};
 
+use etcd_base::util::files::paths_in;
 use etcd_log::IoError;
 use prost::Message;
 
 use super::UnusableMember;
-use crate::base::util::files::paths_in;
 
 /// A file of the WAL.
 #[derive(Debug)]

@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use std::io::{self, Read, Seek};
 use std::str::FromStr;
 
+use etcd_base::v3_messages::{RangePermission, UserAddOptions};
 use etcd_log::{
     Command, Grant, InvalidName, KeyRange, Right, RoleChange, RoleName, SecretHash, UserChange,
     UserName,
@@ -20,8 +21,7 @@ use prost::Message as _;
 
 use super::page_writer::PageWriter;
 use super::reader::{SnapshotReader, decode};
-use crate::base::v3_messages::{RangePermission, UserAddOptions};
-use crate::storage::etcd_files::names::{AccountKind, check_name};
+use crate::etcd_files::names::{AccountKind, check_name};
 
 const SETTINGS: &str = "auth";
 const USERS: &str = "authUsers";
@@ -173,7 +173,7 @@ impl SnapshotAccounts {
 }
 
 /// Returns the users whose passwords would not work in etcd.
-pub(crate) fn passwords_without_bcrypt(access: &Access) -> impl Iterator<Item = &UserName> {
+pub fn passwords_without_bcrypt(access: &Access) -> impl Iterator<Item = &UserName> {
     let lacks_it = |hash: &SecretHash| !hash.is_locked() && hash.bcrypt().is_none();
     let users =
         access.users().filter(move |(_, user)| user.password.as_ref().is_some_and(lacks_it));

@@ -1,16 +1,16 @@
 //! A key of etcd, with the unsigned numbers of this store.
 
-use crate::base::v3_messages::KeyValue;
+use etcd_base::v3_messages::KeyValue;
 
 /// A version of a key. etcd stores and sends it as a [`KeyValue`].
 #[derive(Debug, Default)]
-pub(crate) struct KeyRecord {
-    pub(crate) key: Vec<u8>,
-    pub(crate) created: u64,
-    pub(crate) modified: u64,
-    pub(crate) version: u64,
-    pub(crate) value: Vec<u8>,
-    pub(crate) lease: u64,
+pub struct KeyRecord {
+    pub key: Vec<u8>,
+    pub created: u64,
+    pub modified: u64,
+    pub version: u64,
+    pub value: Vec<u8>,
+    pub lease: u64,
 }
 
 impl From<KeyValue> for KeyRecord {

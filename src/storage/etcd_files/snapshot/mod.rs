@@ -26,12 +26,12 @@ mod settings;
 mod tests;
 mod writer;
 
-pub(crate) use accounts::passwords_without_bcrypt;
-pub(crate) use key_record::KeyRecord;
-pub(crate) use page::is_database as is_snapshot;
-pub(crate) use reader::{SnapshotKey, SnapshotReader, read_snapshot};
-pub(crate) use settings::{RestoredSettings, SnapshotSettings};
-pub(crate) use writer::SnapshotWriter;
+pub use accounts::passwords_without_bcrypt;
+pub use key_record::KeyRecord;
+pub use page::is_database as is_snapshot;
+pub use reader::{SnapshotKey, SnapshotReader, read_snapshot};
+pub use settings::{RestoredSettings, SnapshotSettings};
+pub use writer::SnapshotWriter;
 
 const KEYS: &str = "key";
 const LEASES: &str = "lease";

@@ -28,7 +28,7 @@ pub(super) const FREE_LIST: u16 = 16;
 pub(super) const MAGIC: [u8; 8] = [0xed, 0xda, 0x0c, 0xed, 2, 0, 0, 0];
 
 /// Returns whether a file begins like a database.
-pub(crate) fn is_database(start: &[u8]) -> bool {
+pub fn is_database(start: &[u8]) -> bool {
     start.get(HEADER..).is_some_and(|meta| meta.starts_with(&MAGIC))
 }
 

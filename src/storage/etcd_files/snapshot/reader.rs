@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, HashMap};
 use std::io::{self, Read, Seek, SeekFrom};
 use std::sync::Once;
 
+use etcd_base::v3_messages::KeyValue;
 use prost::Message;
 use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::page_reader::{PageReader, damaged};
 use super::{COMPACTIONS, KEYS, KeyRecord, LEASES, LeaseRecord, META};
-use crate::base::v3_messages::KeyValue;
 
 /// The length of a revision as a key. That of a deletion is longer.
 const REVISION_BYTES: usize = 17;
@@ -20,33 +20,33 @@ const SECTOR: u64 = 512;
 
 /// A key of a snapshot.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct SnapshotKey {
-    pub(crate) key: Vec<u8>,
-    pub(crate) value: Vec<u8>,
+pub struct SnapshotKey {
+    pub key: Vec<u8>,
+    pub value: Vec<u8>,
     /// The revision that has set it.
-    pub(crate) revision: u64,
+    pub revision: u64,
     /// The lifetime of its lease, in seconds.
-    pub(crate) ttl: Option<u64>,
+    pub ttl: Option<u64>,
 }
 
 /// An open snapshot, whose hash is verified if it has one.
-pub(crate) struct SnapshotReader<R> {
+pub struct SnapshotReader<R> {
     pub(super) database: PageReader<R>,
-    pub(crate) has_hash: bool,
+    pub has_hash: bool,
 }
 
 /// Receives a revision with a version of a key, and whether that is its deletion.
 type EachVersion<'e> = &'e mut dyn FnMut(u64, KeyRecord, bool) -> io::Result<()>;
 
 impl<R: Read + Seek> SnapshotReader<R> {
-    pub(crate) fn open(mut file: R) -> io::Result<Self> {
+    pub fn open(mut file: R) -> io::Result<Self> {
         let bytes = verify(&mut file)?;
         let has_hash = bytes < file.seek(SeekFrom::End(0))?;
         Ok(Self { database: PageReader::open(file, bytes)?, has_hash })
     }
 
     /// Warns if the file is the database of an etcd, which gets a write only some time after the WAL.
-    pub(crate) fn warn_if_database(&self) {
+    pub fn warn_if_database(&self) {
         if !self.has_hash {
             tracing::warn!(
                 "the file has no hash, like member/snap/db: if it is from an etcd 3 that was killed or still runs, it lacks the last acknowledged writes, which are only in the WAL; in that case, start that member and use etcdctl snapshot save, or stop it with SIGTERM before you copy the file"
@@ -55,7 +55,7 @@ impl<R: Read + Seek> SnapshotReader<R> {
     }
 
     /// Returns the lifetime of each lease, in seconds.
-    pub(crate) fn leases(&mut self) -> io::Result<BTreeMap<u64, u64>> {
+    pub fn leases(&mut self) -> io::Result<BTreeMap<u64, u64>> {
         let mut lifetimes = BTreeMap::new();
         self.database.bucket(LEASES, &mut |_, value| {
             let LeaseRecord { id, ttl } = decode(value)?;
@@ -66,7 +66,7 @@ impl<R: Read + Seek> SnapshotReader<R> {
     }
 
     /// Returns the first revision that is readable; 0 without a compaction. One that has begun counts.
-    pub(crate) fn compacted(&mut self) -> io::Result<u64> {
+    pub fn compacted(&mut self) -> io::Result<u64> {
         let mut compacted = 0;
         self.database.bucket(META, &mut |name, value| {
             if COMPACTIONS.iter().any(|it| it.as_bytes() == name) {
@@ -78,7 +78,7 @@ impl<R: Read + Seek> SnapshotReader<R> {
     }
 
     /// Returns the last entry of etcd's WAL that the database is known to contain.
-    pub(crate) fn applied(&mut self) -> io::Result<u64> {
+    pub fn applied(&mut self) -> io::Result<u64> {
         let mut applied = 0;
         self.database.bucket(META, &mut |name, value| {
             if name == b"consistent_index" {
@@ -91,7 +91,7 @@ impl<R: Read + Seek> SnapshotReader<R> {
     }
 
     /// Passes all versions of all keys to a function, in the order of their revisions.
-    pub(crate) fn versions(&mut self, each: EachVersion<'_>) -> io::Result<()> {
+    pub fn versions(&mut self, each: EachVersion<'_>) -> io::Result<()> {
         self.database.bucket(KEYS, &mut |revision, value| {
             each(revision_of(revision)?, decode_key(value)?, revision.len() > REVISION_BYTES)
         })
@@ -99,7 +99,7 @@ impl<R: Read + Seek> SnapshotReader<R> {
 }
 
 /// Passes each key that exists at the end of a snapshot to a function.
-pub(crate) fn read_snapshot(
+pub fn read_snapshot(
     file: impl Read + Seek,
     each: &mut dyn FnMut(SnapshotKey) -> io::Result<()>,
 ) -> io::Result<()> {

@@ -79,7 +79,7 @@ impl Setting {
 }
 
 /// What is written into a snapshot beside keys and leases.
-pub(crate) struct SnapshotSettings {
+pub struct SnapshotSettings {
     accounts: SnapshotAccounts,
     /// Without them, a restore here reads the accounts.
     own: Option<OwnSettings>,
@@ -87,18 +87,18 @@ pub(crate) struct SnapshotSettings {
 
 impl SnapshotSettings {
     /// Returns the accounts and the other settings of a state.
-    pub(crate) fn of(tree: &KeyTree, access: &Access, quotas: &Quotas) -> Self {
+    pub fn of(tree: &KeyTree, access: &Access, quotas: &Quotas) -> Self {
         let own = Some(OwnSettings::of(tree, access, quotas));
         Self { accounts: SnapshotAccounts::of(access), own }
     }
 
     /// Returns no accounts and no settings.
-    pub(crate) fn none() -> Self {
+    pub fn none() -> Self {
         Self { accounts: SnapshotAccounts::default(), own: Some(OwnSettings(Vec::new())) }
     }
 
     /// Returns the accounts that etcd reads in another snapshot.
-    pub(crate) fn accounts_in(file: impl Read + Seek) -> io::Result<Self> {
+    pub fn accounts_in(file: impl Read + Seek) -> io::Result<Self> {
         let accounts = SnapshotAccounts::read(&mut SnapshotReader::open(file)?)?;
         // A name that is not possible here must not fail a restore by etcdutl.
         let commands = accounts.commands().ok();
@@ -107,7 +107,7 @@ impl SnapshotSettings {
     }
 
     /// Returns whether etcd will require authentication.
-    pub(crate) fn has_authentication(&self) -> bool {
+    pub fn has_authentication(&self) -> bool {
         self.accounts.is_enabled
     }
 
@@ -172,19 +172,16 @@ fn tokens(access: &Access) -> impl Iterator<Item = Setting> {
 }
 
 /// The settings that a restore takes from a snapshot.
-pub(crate) struct RestoredSettings {
+pub struct RestoredSettings {
     /// The commands that create them, after the keys.
-    pub(crate) commands: Vec<Command>,
+    pub commands: Vec<Command>,
     /// What the snapshot lacks, for the operator.
-    pub(crate) warnings: Vec<String>,
+    pub warnings: Vec<String>,
 }
 
 impl RestoredSettings {
     /// Reads the settings for a restore at this time.
-    pub(crate) fn read(
-        snapshot: &mut SnapshotReader<impl Read + Seek>,
-        now: LogTime,
-    ) -> io::Result<Self> {
+    pub fn read(snapshot: &mut SnapshotReader<impl Read + Seek>, now: LogTime) -> io::Result<Self> {
         let is_of_etcd = is_written_by_etcd(snapshot)?;
         if is_of_etcd || snapshot.database.find_bucket(BUCKET)?.is_none() {
             let accounts = SnapshotAccounts::read(snapshot)?;

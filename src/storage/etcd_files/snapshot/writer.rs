@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::iter::empty;
 
+use etcd_base::v3_messages::KeyValue;
 use etcd_log::{KeyRange, LeaseId, LogTime, Revision};
 use etcd_projections::{KeyRef, KeyRevisions, KeyTree};
 use prost::Message as _;
@@ -14,13 +15,12 @@ use ring::digest::{Context, SHA256};
 use super::page_writer::{Layout, PAGE, PageWriter, Pair};
 use super::settings::SnapshotSettings;
 use super::{COMPACTIONS, KEYS, LEASES, LeaseRecord, META};
-use crate::base::v3_messages::KeyValue;
 
 /// The other buckets that etcd expects.
 const EMPTY_BUCKETS: [&str; 4] = ["alarm", "cluster", "members", "members_removed"];
 
 /// The snapshot of a tree. Values are only copied while they are written.
-pub(crate) struct SnapshotWriter<'t> {
+pub struct SnapshotWriter<'t> {
     revision: Revision,
     /// In the order of their last revisions.
     keys: Vec<KeyRef<'t>>,
@@ -32,15 +32,11 @@ pub(crate) struct SnapshotWriter<'t> {
 
 impl<'t> SnapshotWriter<'t> {
     /// The memory that it takes for each key, while they are sorted.
-    pub(crate) const KEY_BYTES: usize = 2 * size_of::<KeyRef<'_>>();
+    pub const KEY_BYTES: usize = 2 * size_of::<KeyRef<'_>>();
 
     /// Plans a snapshot. A key with a TTL of the v1 API gets a lease for what remains of it at `now`.
     /// A key whose value is erased is left out.
-    pub(crate) fn new(
-        tree: &'t KeyTree,
-        settings: SnapshotSettings,
-        now: LogTime,
-    ) -> io::Result<Self> {
+    pub fn new(tree: &'t KeyTree, settings: SnapshotSettings, now: LogTime) -> io::Result<Self> {
         let lifetime = |id| Some((id, tree.leases().get(id)?.ttl.get()));
         let mut leases: BTreeMap<_, _> = tree.leases().ids().filter_map(lifetime).collect();
         let mut keys = Vec::with_capacity(tree.count(&KeyRange::all()));
@@ -60,17 +56,17 @@ impl<'t> SnapshotWriter<'t> {
     }
 
     /// Returns the number of keys in the file.
-    pub(crate) fn key_count(&self) -> usize {
+    pub fn key_count(&self) -> usize {
         self.keys.len()
     }
 
     /// Returns the length of the file without its hash.
-    pub(crate) fn database_bytes(&self) -> u64 {
+    pub fn database_bytes(&self) -> u64 {
         self.layout.pages * PAGE as u64
     }
 
     /// Writes the file. The hash is flushed separately, as etcd does.
-    pub(crate) fn write(&self, out: &mut dyn Write) -> io::Result<()> {
+    pub fn write(&self, out: &mut dyn Write) -> io::Result<()> {
         let mut hashing = Sha256Writer { out, hash: Context::new(&SHA256) };
         self.write_database(&mut hashing)?;
         hashing.flush()?;

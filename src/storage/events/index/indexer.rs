@@ -9,10 +9,10 @@ use super::builder::RunBuilder;
 use super::cursor::MergedCursor;
 use super::keys::{Bounds, FILE, text};
 use super::run::{self, DamagedRun, Run};
-use crate::storage::directory::disk_space::DiskSpace;
-use crate::storage::events::block_cache::Caching;
-use crate::storage::events::files::Files;
-use crate::storage::events::store::EventStore;
+use crate::directory::disk_space::DiskSpace;
+use crate::events::block_cache::Caching;
+use crate::events::files::Files;
+use crate::events::store::EventStore;
 
 /// A run is made of this many blocks or events, whichever is reached first. Each read of an old
 /// revision may have to scan that many.
@@ -31,7 +31,7 @@ enum MergeError {
 impl EventStore {
     /// Makes or merges one run. Returns `false` if there is nothing to do, or no space for it. Gives
     /// up soon once `must_stop` holds.
-    pub(in crate::storage::events) fn index_next(
+    pub(in crate::events) fn index_next(
         &self,
         disk: &DiskSpace,
         must_stop: &dyn Fn() -> bool,
@@ -40,7 +40,7 @@ impl EventStore {
     }
 
     /// As [`Self::index_next`], with another number of blocks in a new run.
-    pub(in crate::storage::events) fn index_by(
+    pub(in crate::events) fn index_by(
         &self,
         blocks: usize,
         disk: &DiskSpace,
@@ -75,7 +75,7 @@ impl EventStore {
     }
 
     /// Deletes the files of the runs that were dropped.
-    pub(in crate::storage::events) fn remove_dropped_runs(&self) {
+    pub(in crate::events) fn remove_dropped_runs(&self) {
         let paths = self.files().index.take_dropped();
         for path in paths {
             run::remove(&path);
@@ -146,7 +146,7 @@ impl EventStore {
     }
 
     /// Returns the number of runs, and of the nodes that were read from them.
-    #[cfg(test)]
+    #[cfg(any(test, feature = "test-kits"))]
     pub(crate) fn index_usage(&self) -> (usize, usize) {
         let files = self.files();
         let read = |run: &Arc<Run>| run.nodes_read.load(std::sync::atomic::Ordering::Relaxed);

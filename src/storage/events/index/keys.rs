@@ -17,7 +17,7 @@ pub(super) const FILE: u8 = 0;
 
 /// What a record does to the tree of keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::storage::events) enum Impact {
+pub(in crate::events) enum Impact {
     /// It changes a file, and creates so many directories above it.
     File(Effect, u32),
     DeletedDirectory,
@@ -27,7 +27,7 @@ pub(in crate::storage::events) enum Impact {
 }
 
 impl Impact {
-    pub(in crate::storage::events) fn of(change: &KeyChange) -> Self {
+    pub(in crate::events) fn of(change: &KeyChange) -> Self {
         match change.event().change {
             TreeChange::Set { prev: None, .. } => Self::File(Effect::Created, change.undo().made),
             TreeChange::Set { .. } => Self::File(Effect::Updated, 0),

@@ -7,6 +7,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use etcd_base::memory::{Hold, Shortage};
 use etcd_log::{EventNumber, KeyPath, KeyRange};
 use etcd_projections::{client_ranges, is_reserved};
 
@@ -14,10 +15,9 @@ use super::cursor::{MergedCursor, RunPart};
 use super::keys::{Bounds, FILE, Impact, depth, join, text};
 use super::run::DamagedRun;
 use super::{Effect, EventSpan};
-use crate::base::memory::{Hold, Shortage};
-use crate::storage::events::block_cache::Caching;
-use crate::storage::events::parts::StoredPart;
-use crate::storage::events::store::EventStore;
+use crate::events::block_cache::Caching;
+use crate::events::parts::StoredPart;
+use crate::events::store::EventStore;
 
 /// The approximate memory for a changed key that no run covers, besides its bytes.
 const KEY_BYTES: usize = 112;

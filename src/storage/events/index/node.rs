@@ -14,8 +14,8 @@ use etcd_log::EventNumber;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{Effect, EventSpan};
-use crate::storage::events::decoding::{Malformed, take_number};
-use crate::storage::events::encoding::number;
+use crate::events::decoding::{Malformed, take_number};
+use crate::events::encoding::number;
 
 /// The size from which a node is full.
 const NODE_BYTES: usize = 4096;

@@ -13,7 +13,7 @@
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
-#[cfg(test)]
+#[cfg(any(test, feature = "test-kits"))]
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use etcd_log::{ClusterId, EventNumber};
@@ -22,7 +22,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::EventSpan;
 use super::keys::Bounds;
 use super::node::{Item, NodePlace, NodeReader};
-use crate::storage::events::block::u64_at;
+use crate::events::block::u64_at;
 
 /// The extension of the files.
 pub(super) const EXTENSION: &str = "index";
@@ -40,7 +40,7 @@ pub(super) struct Run {
     pub(super) span: EventSpan,
     pub(super) entries: u64,
     root: NodePlace,
-    #[cfg(test)]
+    #[cfg(any(test, feature = "test-kits"))]
     pub(super) nodes_read: AtomicUsize,
 }
 
@@ -84,7 +84,7 @@ impl Run {
             span,
             entries,
             root,
-            #[cfg(test)]
+            #[cfg(any(test, feature = "test-kits"))]
             nodes_read: AtomicUsize::new(0),
         })
     }
@@ -105,7 +105,7 @@ impl Run {
 
     /// Reads and verifies a node.
     pub(super) fn node(&self, place: NodePlace) -> Result<NodeReader, DamagedRun> {
-        #[cfg(test)]
+        #[cfg(any(test, feature = "test-kits"))]
         self.nodes_read.fetch_add(1, Ordering::Relaxed);
         let length = usize::try_from(place.length.min(self.bytes())).map_err(|_| self.damaged())?;
         let mut bytes = vec![0; length];

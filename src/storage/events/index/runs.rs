@@ -23,7 +23,7 @@ const MAX_ENTRIES: u64 = 64 << 20;
 
 /// The runs, oldest first.
 #[derive(Debug, Default)]
-pub(in crate::storage::events) struct Runs {
+pub(in crate::events) struct Runs {
     by_age: Vec<Arc<Run>>,
     /// The number of times that runs or events were discarded. A run that was started in an earlier
     /// epoch may be wrong.
@@ -36,7 +36,7 @@ impl Runs {
     /// Opens the runs among some files. `stored` are the spans of the event files, oldest first, and
     /// adjacent ones joined. Runs are removed unless they are intact, and all their events are stored
     /// or were deleted by retention.
-    pub(in crate::storage::events) fn open(
+    pub(in crate::events) fn open(
         paths: &[PathBuf],
         cluster: ClusterId,
         stored: &[EventSpan],
@@ -75,7 +75,7 @@ impl Runs {
     }
 
     /// Returns the approximate size of all files.
-    pub(in crate::storage::events) fn bytes(&self) -> u64 {
+    pub(in crate::events) fn bytes(&self) -> u64 {
         self.by_age.iter().map(|run| run.bytes()).sum()
     }
 
@@ -90,7 +90,7 @@ impl Runs {
     }
 
     /// Drops the runs that cover any of some events.
-    pub(in crate::storage::events) fn discard(&mut self, span: EventSpan) {
+    pub(in crate::events) fn discard(&mut self, span: EventSpan) {
         self.epoch += 1;
         self.drop_where(|run| run.span.overlaps(span));
     }
@@ -103,7 +103,7 @@ impl Runs {
     }
 
     /// Drops the runs that end with an event or before it.
-    pub(in crate::storage::events) fn remove_upto(&mut self, event: EventNumber) {
+    pub(in crate::events) fn remove_upto(&mut self, event: EventNumber) {
         self.drop_where(|run| run.span.upto <= event);
     }
 

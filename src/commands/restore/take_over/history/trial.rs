@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::io::{self, Read, Seek};
 
+use etcd_base::util::clock::Clock;
 use etcd_log::{ClusterId, Command, LeaseId, LogFormat, Revision};
 use etcd_projections::{Access, State};
+use etcd_storage::etcd_files::snapshot::{KeyRecord, RestoredSettings, SnapshotReader};
 
 use super::{Log, PendingCommand, Revisions, Sink, UNENDING, check_key_length};
-use crate::base::util::clock::Clock;
-use crate::storage::etcd_files::snapshot::{KeyRecord, RestoredSettings, SnapshotReader};
 
 /// Stands for all leases.
 const LEASE: LeaseId = LeaseId(1);

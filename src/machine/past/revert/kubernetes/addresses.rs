@@ -2,12 +2,12 @@
 
 use std::collections::HashMap;
 
+use etcd_base::decode::{Claim, claims_of, is_in_bitmap, service_of_address};
 use etcd_log::{KeyPath, Value};
 
 use super::registry::{ObjectName, Registry};
-use crate::base::decode::{Claim, claims_of, is_in_bitmap, service_of_address};
-use crate::machine::past::diff::NetChange;
-use crate::machine::past::revert::model::hazard::{Hazard, Warning};
+use crate::past::diff::NetChange;
+use crate::past::revert::model::hazard::{Hazard, Warning};
 
 const SERVICES: &str = "services/specs";
 

@@ -1,16 +1,16 @@
 //! A deletion takes several writes: the first sets `deletionTimestamp`, and the last removes the key. An object that
 //! comes back with a value in between is deleted again.
 
+use etcd_base::decode::Metadata;
 use etcd_log::KeyPath;
+use etcd_storage::events::Interest;
 
-use crate::base::decode::Metadata;
-use crate::machine::past::error::PastError;
-use crate::machine::past::revert::model::inputs::PlanInputs;
-use crate::machine::past::revert::model::key::Earlier;
-use crate::storage::events::Interest;
+use crate::past::error::PastError;
+use crate::past::revert::model::inputs::PlanInputs;
+use crate::past::revert::model::key::Earlier;
 
 /// Moves the earlier state of an object back to before its deletion began, if the history has that.
-pub(in crate::machine::past::revert) fn rewind_deletion(
+pub(in crate::past::revert) fn rewind_deletion(
     inputs: PlanInputs<'_>,
     key: &KeyPath,
     earlier: &mut Earlier,

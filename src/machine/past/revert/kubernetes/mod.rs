@@ -14,10 +14,11 @@ mod deletion;
 mod owners;
 mod registry;
 
+use etcd_base::decode::{Metadata, encryption, is_terminating};
+
 use super::model::hazard::{Hazard, OutsideStep, Warning};
 use super::model::key::KeyTarget;
-use crate::base::decode::{Metadata, encryption, is_terminating};
-use crate::machine::past::diff::NetChange;
+use crate::past::diff::NetChange;
 
 pub(super) use deletion::rewind_deletion;
 pub(super) use owners::owners_first;

@@ -91,12 +91,12 @@ impl Hazard {
         }
     }
 
-    pub(in crate::machine::past) fn because(self, reason: impl Into<String>) -> Warning {
+    pub(in crate::past) fn because(self, reason: impl Into<String>) -> Warning {
         Warning { hazard: self, reason: reason.into() }
     }
 
     /// Returns the step that prevents its harm, if there is one.
-    pub(in crate::machine::past) fn step(self) -> Option<OutsideStep> {
+    pub(in crate::past) fn step(self) -> Option<OutsideStep> {
         match self {
             Self::Encryption => Some(OutsideStep::ConfigureEncryption),
             Self::Unallocated => Some(OutsideStep::RepairAllocations),

@@ -5,17 +5,17 @@ use etcd_projections::Position;
 
 use super::present::Present;
 use super::query::RevertQuery;
-use crate::machine::past::reader::Reader;
+use crate::past::reader::Reader;
 
 #[derive(Clone, Copy)]
-pub(in crate::machine::past) struct PlanInputs<'a> {
-    pub(in crate::machine::past) reader: &'a Reader,
-    pub(in crate::machine::past) query: &'a RevertQuery,
-    pub(in crate::machine::past) present: Present<'a>,
+pub(in crate::past) struct PlanInputs<'a> {
+    pub(in crate::past) reader: &'a Reader,
+    pub(in crate::past) query: &'a RevertQuery,
+    pub(in crate::past) present: Present<'a>,
     /// The newest position.
-    pub(in crate::machine::past) base: Position,
+    pub(in crate::past) base: Position,
     /// The time to which relative points in time refer.
-    pub(in crate::machine::past) now: LogTime,
+    pub(in crate::past) now: LogTime,
     /// The oldest command that is kept.
-    pub(in crate::machine::past) oldest: Index,
+    pub(in crate::past) oldest: Index,
 }

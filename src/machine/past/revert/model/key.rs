@@ -1,13 +1,13 @@
 //! What a revert does to one key: the only place where an earlier value becomes a change.
 
+use etcd_base::util::lock_holder::names_holder;
 use etcd_log::{Index, KeyPath, LeaseId, LogTime, RestoreChange, Revision, Ttl, UserName, Value};
 use etcd_projections::{KeyRef, KeyState, Position};
 
 use super::hazard::{Hazard, Warning};
 use super::inputs::PlanInputs;
 use super::query::TtlPolicy;
-use crate::base::util::lock_holder::names_holder;
-use crate::machine::past::diff::NetChange;
+use crate::past::diff::NetChange;
 
 /// A key that a revert leaves alone, although it has a change to undo.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,46 +48,46 @@ pub enum ConflictReason {
 }
 
 /// A key before the changes that are undone.
-pub(in crate::machine::past) struct Earlier {
+pub(in crate::past) struct Earlier {
     /// Its state; `None` if it had no value.
-    pub(in crate::machine::past) state: Option<KeyState>,
+    pub(in crate::past) state: Option<KeyState>,
     /// The position of that state, or of the change that has replaced it.
-    pub(in crate::machine::past) position: Position,
+    pub(in crate::past) position: Position,
     /// The deadline that its lease had then, if leases come back and this one has ended.
-    pub(in crate::machine::past) lease_deadline: Option<LogTime>,
+    pub(in crate::past) lease_deadline: Option<LogTime>,
     /// What has happened to the key since, and is not undone.
-    pub(in crate::machine::past) conflict: Option<ConflictReason>,
+    pub(in crate::past) conflict: Option<ConflictReason>,
     /// Whether the source of a mirror may have written it since a restore.
-    pub(in crate::machine::past) is_rewritten: bool,
+    pub(in crate::past) is_rewritten: bool,
 }
 
 impl Earlier {
-    pub(in crate::machine::past) fn new(state: Option<KeyState>, position: Position) -> Self {
+    pub(in crate::past) fn new(state: Option<KeyState>, position: Position) -> Self {
         Self { state, position, lease_deadline: None, conflict: None, is_rewritten: false }
     }
 }
 
 /// The change of a key that differs from the past.
-pub(in crate::machine::past) struct KeyTarget {
+pub(in crate::past) struct KeyTarget {
     /// The current value, and the reverted one.
-    pub(in crate::machine::past) net: NetChange,
+    pub(in crate::past) net: NetChange,
     /// The revisions that have set these two; 0 for an absent key.
-    pub(in crate::machine::past) from_revision: Revision,
-    pub(in crate::machine::past) to_revision: Revision,
+    pub(in crate::past) from_revision: Revision,
+    pub(in crate::past) to_revision: Revision,
     ttl: Option<Ttl>,
-    pub(in crate::machine::past) lease: Option<LeaseId>,
+    pub(in crate::past) lease: Option<LeaseId>,
     /// Whether the key had a lease, and will never expire.
-    pub(in crate::machine::past) is_permanent: bool,
+    pub(in crate::past) is_permanent: bool,
     /// Whether it has or had a lease or a deadline.
-    pub(in crate::machine::past) is_temporary: bool,
-    pub(in crate::machine::past) is_rewritten: bool,
+    pub(in crate::past) is_temporary: bool,
+    pub(in crate::past) is_rewritten: bool,
     /// The length of the chain of owners that have to be written before it.
-    pub(in crate::machine::past) depth: u8,
+    pub(in crate::past) depth: u8,
 }
 
 impl KeyTarget {
     /// Returns the change that gives a key its earlier state; `None` if it needs none.
-    pub(in crate::machine::past) fn of(
+    pub(in crate::past) fn of(
         key: &KeyPath,
         earlier: Earlier,
         inputs: PlanInputs<'_>,
@@ -166,11 +166,11 @@ impl KeyTarget {
     }
 
     /// Returns the value that the key gets; `None` if it is deleted.
-    pub(in crate::machine::past) fn value(&self) -> Option<&Value> {
+    pub(in crate::past) fn value(&self) -> Option<&Value> {
         self.net.to.as_ref()
     }
 
-    pub(in crate::machine::past) fn change(&self) -> RestoreChange {
+    pub(in crate::past) fn change(&self) -> RestoreChange {
         let key = self.net.key.clone();
         let ttl = self.ttl;
         match (self.value().cloned(), self.lease) {

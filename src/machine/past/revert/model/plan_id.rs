@@ -15,12 +15,12 @@ use serde::{Deserialize, Serialize};
 #[serde(into = "String", try_from = "String")]
 pub struct PlanId {
     /// The last event that the plan has seen.
-    pub(in crate::machine::past) event: EventNumber,
+    pub(in crate::past) event: EventNumber,
     /// The revision of the keys that it has seen. A diverged mirror has no events for those of its source.
-    pub(in crate::machine::past) revision: Revision,
+    pub(in crate::past) revision: Revision,
     /// The time to which its relative points in time refer.
-    pub(in crate::machine::past) time: LogTime,
-    pub(in crate::machine::past) hash: u64,
+    pub(in crate::past) time: LogTime,
+    pub(in crate::past) hash: u64,
 }
 
 /// The text is not the id of a plan.

@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
+use etcd_base::memory::Hold;
 use etcd_log::{ClusterId, KeyPath, KeyRange, Revision};
 use etcd_projections::{KeyRef, KeyState, KeyTree};
 use itertools::Itertools as _;
 use serde::{Deserialize, Serialize};
-
-use crate::base::memory::Hold;
 
 /// The etcd at the URLs of a mirror.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,39 +22,39 @@ pub struct FoundSource {
 
 /// How the source of a mirror differs from its keys.
 #[derive(Debug)]
-pub(crate) struct SourceKeys {
-    pub(crate) source: FoundSource,
+pub struct SourceKeys {
+    pub source: FoundSource,
     /// The keys that differ, as the source has them; `None` if it lacks one.
-    pub(crate) differing: BTreeMap<Vec<u8>, Option<KeyState>>,
-    pub(crate) memory: Hold,
+    pub differing: BTreeMap<Vec<u8>, Option<KeyState>>,
+    pub memory: Hold,
 }
 
 /// The keys as they are now.
 #[derive(Clone, Copy)]
-pub(in crate::machine::past) struct Present<'a> {
-    pub(in crate::machine::past) tree: &'a KeyTree,
-    pub(in crate::machine::past) source: Option<&'a SourceKeys>,
+pub(in crate::past) struct Present<'a> {
+    pub(in crate::past) tree: &'a KeyTree,
+    pub(in crate::past) source: Option<&'a SourceKeys>,
 }
 
 impl<'a> Present<'a> {
-    pub(in crate::machine::past) fn get(self, key: &KeyPath) -> Option<KeyRef<'a>> {
+    pub(in crate::past) fn get(self, key: &KeyPath) -> Option<KeyRef<'a>> {
         match self.source.and_then(|source| source.differing.get(key.as_bytes())) {
             Some(state) => state.as_ref().map(borrowed),
             None => self.tree.key_ref(key),
         }
     }
 
-    pub(in crate::machine::past) fn revision(self) -> Revision {
+    pub(in crate::past) fn revision(self) -> Revision {
         self.source.map_or(self.tree.revision(), |keys| keys.source.revision)
     }
 
     /// Returns whether a key is not as the mirror has recorded it.
-    pub(in crate::machine::past) fn differs(self, key: &KeyPath) -> bool {
+    pub(in crate::past) fn differs(self, key: &KeyPath) -> bool {
         self.source.is_some_and(|source| source.differing.contains_key(key.as_bytes()))
     }
 
     /// Returns the keys of a range, in the order of their bytes.
-    pub(in crate::machine::past) fn keys_in(
+    pub(in crate::past) fn keys_in(
         self,
         range: &KeyRange,
     ) -> impl Iterator<Item = KeyRef<'a>> + use<'a> {

@@ -2,15 +2,15 @@
 
 use std::collections::BTreeSet;
 
+use etcd_base::util::key_pattern::KeyPattern;
 use etcd_log::{Index, KeyPath, RequestHash, Revision, UserName};
 use etcd_projections::is_reserved;
 use serde::{Deserialize, Serialize};
 
 use super::hazard::Hazard;
 use super::plan_id::PlanId;
-use crate::base::util::key_pattern::KeyPattern;
-use crate::machine::past::error::PastError;
-use crate::machine::past::moment::PointInTime;
+use crate::past::error::PastError;
+use crate::past::moment::PointInTime;
 
 /// What to revert.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -119,11 +119,11 @@ impl RevertQuery {
         self
     }
 
-    pub(crate) fn basis(&self) -> Basis {
+    pub fn basis(&self) -> Basis {
         self.undo.as_ref().map_or(Basis::Fresh, |undo| undo.basis)
     }
 
-    pub(in crate::machine::past) fn earlier_plan(&self) -> Option<PlanId> {
+    pub(in crate::past) fn earlier_plan(&self) -> Option<PlanId> {
         match self.basis() {
             Basis::Fresh => None,
             Basis::Within(id) | Basis::Exactly(id) => Some(id),
@@ -132,18 +132,18 @@ impl RevertQuery {
 
     /// Returns whether an object of Kubernetes comes back as it was before its deletion began. Among lost writes,
     /// that beginning is one to return.
-    pub(in crate::machine::past) fn undoes_deletions(&self) -> bool {
+    pub(in crate::past) fn undoes_deletions(&self) -> bool {
         self.undo.is_some() && !self.undone.is_lost()
     }
 
     /// Returns whether keys with a hazard are changed.
-    pub(in crate::machine::past) fn includes(&self, hazard: Hazard) -> bool {
+    pub(in crate::past) fn includes(&self, hazard: Hazard) -> bool {
         self.undo.as_ref().is_none_or(|undo| undo.included.contains(&hazard))
     }
 
     /// Returns the key, if this reverts one whole subtree without leases. All other reverts are
     /// *selective*, and need log format 9.
-    pub(crate) fn whole_subtree(&self) -> Option<&KeyPath> {
+    pub fn whole_subtree(&self) -> Option<&KeyPath> {
         let is_plain = !self.only_deleted && !self.leases && self.undo.is_none();
         match (&*self.keys.subtrees, &*self.keys.patterns, &self.undone) {
             ([key], [], Undone::After(_)) if is_plain => Some(key),
@@ -153,7 +153,7 @@ impl RevertQuery {
 
     /// Hashes the parameters of the request, not their result. The hash is part of the log's
     /// format.
-    pub(in crate::machine::past) fn hash(&self) -> RequestHash {
+    pub(in crate::past) fn hash(&self) -> RequestHash {
         if let Some(plan) = self.earlier_plan() {
             return RequestHash::of(["undo", &plan.to_string()]);
         }
@@ -191,7 +191,7 @@ impl RevertQuery {
 
 impl Basis {
     /// Fails if a plan is not the one that the user has seen.
-    pub(crate) fn check(self, plan: PlanId) -> Result<(), PastError> {
+    pub fn check(self, plan: PlanId) -> Result<(), PastError> {
         match self {
             Self::Exactly(seen) if seen != plan => Err(PastError::Outdated),
             Self::Exactly(_) | Self::Within(_) | Self::Fresh => Ok(()),
@@ -200,12 +200,12 @@ impl Basis {
 }
 
 impl Undone {
-    pub(crate) fn is_lost(&self) -> bool {
+    pub fn is_lost(&self) -> bool {
         matches!(self, Self::Lost(_))
     }
 
     /// Returns the point in time at which it begins, and that at which it ends, if there is one.
-    pub(crate) fn points(&self) -> [Option<PointInTime>; 2] {
+    pub fn points(&self) -> [Option<PointInTime>; 2] {
         match self {
             Self::After(at) => [Some(*at), None],
             Self::Commands { from, to, .. } => [Some(*from), *to],
@@ -219,7 +219,7 @@ impl KeySelection {
     pub const MAX: usize = 1000;
 
     /// Returns whether a key is selected.
-    pub(in crate::machine::past) fn contains(&self, key: &KeyPath) -> bool {
+    pub(in crate::past) fn contains(&self, key: &KeyPath) -> bool {
         !is_reserved(key)
             && !self.skips(key)
             && (self.subtrees.iter().any(|subtree| subtree.covers(key))
@@ -236,7 +236,7 @@ impl KeySelection {
     }
 
     /// Returns the keys at or below which all selected ones are. None is below another.
-    pub(crate) fn roots(&self) -> Vec<KeyPath> {
+    pub fn roots(&self) -> Vec<KeyPath> {
         let mut roots: Vec<KeyPath> = Vec::new();
         for key in self.subtrees.iter().chain(self.patterns.iter().map(KeyPattern::root)) {
             if !roots.iter().any(|root| root.covers(key)) {
@@ -248,7 +248,7 @@ impl KeySelection {
     }
 
     /// Returns the deepest key at or below which all selected ones are.
-    pub(crate) fn scope(&self) -> KeyPath {
+    pub fn scope(&self) -> KeyPath {
         let roots = self.roots();
         let mut above = std::iter::successors(roots.first().cloned(), KeyPath::parent);
         above.find(|it| roots.iter().all(|root| it.covers(root))).unwrap_or_else(KeyPath::top)

@@ -1,13 +1,13 @@
 //! The problems of requests about the past.
 
 use etcd_log::Index;
+use etcd_machine::operations::{PastError, PointInTime, Unavailable, WriteError};
 use etcd_projections::Gap;
 use hyper::header::HeaderName;
 
 use super::{Problem, code_of, text_of};
-use crate::machine::operations::{PastError, PointInTime, Unavailable, WriteError};
-use crate::server::api::transport::error_code::ErrorCode;
-use crate::server::api::v1::gap_text::read_in_gap;
+use crate::api::transport::error_code::ErrorCode;
+use crate::api::v1::gap_text::read_in_gap;
 
 /// The cause of the gap that hides a point in time.
 const X_ETCD_GAP: HeaderName = HeaderName::from_static("x-etcd-gap");
@@ -20,7 +20,7 @@ const NO_RESTORE: &str = "Lost: The History Shows No Restore There; Name The Rev
 
 impl Problem {
     /// A request for the past failed; `subject` names its field or request.
-    pub fn past(subject: &str, error: PastError) -> Self {
+    pub(crate) fn past(subject: &str, error: PastError) -> Self {
         match error {
             PastError::NotReached { moment, newest, now } => {
                 let end = match moment {

@@ -2,26 +2,26 @@
 
 use std::borrow::Cow;
 
+use etcd_base::util::scope::Scope;
 use etcd_log::KeyPath;
 use percent_encoding::percent_decode_str;
 
 use super::Fields;
-use crate::base::util::scope::Scope;
-use crate::server::api::v1::problem::Problem;
+use crate::api::v1::problem::Problem;
 
 /// The beginning of a `start=` whose rest is not normalized.
 const AS_WRITTEN: &str = "./";
 
 impl Fields {
     /// Returns a field that names a key.
-    pub(in crate::server::api) fn key(&self, name: &str) -> Result<Option<KeyPath>, Problem> {
+    pub(in crate::api) fn key(&self, name: &str) -> Result<Option<KeyPath>, Problem> {
         self.get(name).map(key_in).transpose()
     }
 
     /// Returns the key of a request: that of its path, or `exact`, which is not cleaned. Clients of etcd v3
     /// write keys that no path names. The empty text stands for the directory that contains all keys.
     #[inline]
-    pub(in crate::server::api) fn exact_or(&self, path: KeyPath) -> Result<KeyPath, Problem> {
+    pub(in crate::api) fn exact_or(&self, path: KeyPath) -> Result<KeyPath, Problem> {
         match self.get("exact") {
             None => Ok(path),
             Some(_) if !path.is_root() => {
@@ -34,14 +34,14 @@ impl Fields {
     /// Returns whether `prefix` selects the keys of a read. Version 0.6 ignores the field, so a request that
     /// selects its keys in another way keeps its meaning.
     #[inline]
-    pub(in crate::server::api) fn reads_prefix(&self, path: &KeyPath) -> bool {
+    pub(in crate::api) fn reads_prefix(&self, path: &KeyPath) -> bool {
         let has_prefix = self.get("prefix").is_some_and(|bytes| !bytes.is_empty());
         has_prefix && path.is_root() && !self.has("exact") && !self.has("children")
     }
 
     /// Returns the keys of a read: those that begin with the bytes in `prefix`, or else the subtree of its key.
     #[inline]
-    pub(in crate::server::api) fn scope(&self, path: KeyPath) -> Result<Scope, Problem> {
+    pub(in crate::api) fn scope(&self, path: KeyPath) -> Result<Scope, Problem> {
         if self.reads_prefix(&path)
             && let Some(prefix) = self.exact_prefix()?
         {
@@ -52,7 +52,7 @@ impl Fields {
 
     /// Returns the key of a request that affects a whole subtree. An empty `exact` may be an unset
     /// variable, so all keys need `all=true`. `action` names the request in errors.
-    pub(in crate::server::api) fn subtree_or_all(
+    pub(in crate::api) fn subtree_or_all(
         &self,
         path: KeyPath,
         action: &str,
@@ -70,7 +70,7 @@ impl Fields {
     }
 
     /// Returns the bytes in `prefix` as they are. An empty one may be an unset variable.
-    pub(in crate::server::api) fn exact_prefix(&self) -> Result<Option<KeyPath>, Problem> {
+    pub(in crate::api) fn exact_prefix(&self) -> Result<Option<KeyPath>, Problem> {
         match self.get("prefix") {
             Some([]) => Err(Problem::invalid("Prefix Must Not Be Empty")),
             prefix => prefix.map(exact_key).transpose(),
@@ -78,7 +78,7 @@ impl Fields {
     }
 
     /// Returns the directory in `prefix` or `exact`; by default the root.
-    pub(in crate::server::api) fn prefix(&self) -> Result<KeyPath, Problem> {
+    pub(in crate::api) fn prefix(&self) -> Result<KeyPath, Problem> {
         match self.key("prefix")? {
             Some(_) if self.has("exact") => {
                 Err(Problem::invalid("Exact And Prefix Cannot Be Combined"))
@@ -90,7 +90,7 @@ impl Fields {
 
     /// Returns the key from which a listing starts, relative to the directory: a name, or for an
     /// `is_deep` listing, a path.
-    pub(in crate::server::api) fn start(&self, is_deep: bool) -> Result<String, Problem> {
+    pub(in crate::api) fn start(&self, is_deep: bool) -> Result<String, Problem> {
         let Some(bytes) = self.get("start").filter(|bytes| !bytes.is_empty()) else {
             return Ok(String::new());
         };
@@ -116,7 +116,7 @@ impl Fields {
 
 /// Returns the `start=` that [`Fields::start`] reads as this path, in a request with or without
 /// `exact`.
-pub(in crate::server::api) fn start_field(path: &str, has_exact: bool) -> String {
+pub(in crate::api) fn start_field(path: &str, has_exact: bool) -> String {
     let is_normalized = path.split('/').all(|part| !matches!(part, "" | "." | ".."));
     if has_exact || (is_normalized && KeyPath::clean(path).is_ok()) {
         path.to_owned()
@@ -153,6 +153,6 @@ fn clean_key(text: &str) -> Result<KeyPath, Problem> {
 }
 
 /// Parses a key in a path.
-pub(in crate::server::api) fn key(path: &str) -> Result<KeyPath, Problem> {
+pub(in crate::api) fn key(path: &str) -> Result<KeyPath, Problem> {
     if path.contains('%') { key_in(&Cow::from(percent_decode_str(path))) } else { clean_key(path) }
 }

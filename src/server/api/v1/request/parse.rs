@@ -2,13 +2,13 @@
 
 use std::ops::Range;
 
+use etcd_machine::operations::KeySelection;
 use hyper::Request;
 
 use super::selection::{PATTERNS, SELECTING};
 use super::unused::MAX_REPORTED;
 use super::{Fields, NAMES};
-use crate::machine::operations::KeySelection;
-use crate::server::api::v1::form::{decode, decode_in_place};
+use crate::api::v1::form::{decode, decode_in_place};
 
 /// How much of an unknown name is stored: more than is ever shown.
 const NOTED_BYTES: usize = 512;

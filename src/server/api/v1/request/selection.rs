@@ -1,13 +1,13 @@
 //! The keys of a revert or a history, whose fields may be repeated.
 
+use etcd_base::util::key_pattern::KeyPattern;
 use etcd_log::KeyPath;
+use etcd_machine::operations::KeySelection;
 
 use super::Fields;
 use super::key::{exact_key, key_in};
-use crate::base::util::key_pattern::KeyPattern;
-use crate::machine::operations::KeySelection;
-use crate::server::api::v1::api_request::ApiRequest;
-use crate::server::api::v1::problem::Problem;
+use crate::api::v1::api_request::ApiRequest;
+use crate::api::v1::problem::Problem;
 
 /// The fields that select keys.
 pub(super) const SELECTING: [&str; 3] = ["key", "exact", "match"];
@@ -17,7 +17,7 @@ pub(super) const PATTERNS: [&str; 2] = ["pattern", "skip"];
 
 impl Fields {
     /// Returns each occurrence of one of [`PATTERNS`].
-    pub(in crate::server::api) fn patterns(&self, name: &str) -> Result<Vec<KeyPattern>, Problem> {
+    pub(in crate::api) fn patterns(&self, name: &str) -> Result<Vec<KeyPattern>, Problem> {
         let given: Vec<_> = self.known.iter().filter(|(found, _)| *found == name).collect();
         if given.len() > KeySelection::MAX {
             return Err(Problem::invalid(format!("More Than {} Patterns", KeySelection::MAX)));
@@ -26,14 +26,12 @@ impl Fields {
     }
 
     /// Parses a request as [`Self::of_request`], and keeps each field that selects keys.
-    pub(in crate::server::api) async fn of_selection(
-        request: &mut ApiRequest,
-    ) -> Result<Self, Problem> {
+    pub(in crate::api) async fn of_selection(request: &mut ApiRequest) -> Result<Self, Problem> {
         Self::of_form(request, true).await
     }
 
     /// Returns the keys that the fields select, or else the subtree of the path.
-    pub(in crate::server::api) fn selection(&self, path: KeyPath) -> Result<KeySelection, Problem> {
+    pub(in crate::api) fn selection(&self, path: KeyPath) -> Result<KeySelection, Problem> {
         let given: Vec<_> =
             self.known.iter().filter(|(name, _)| SELECTING.contains(name)).collect();
         let (mut subtrees, mut patterns) = (Vec::new(), Vec::new());

@@ -1,9 +1,9 @@
 //! Tests of the fields and keys of requests.
 
+use etcd_base::util::fuzz::fuzz;
 use etcd_log::KeyPath;
 
 use super::*;
-use crate::base::util::fuzz::fuzz;
 
 /// Every field is parsed or refused without a panic, and parsed keys are already normalized.
 #[test]

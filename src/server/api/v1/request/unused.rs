@@ -1,11 +1,11 @@
 //! Fields that a request does not use: a write refuses them, and a read reports them.
 
+use etcd_base::util::path_encoding::ENCODED;
 use hyper::header::HeaderValue;
 use percent_encoding::utf8_percent_encode;
 
 use super::Fields;
-use crate::base::util::path_encoding::ENCODED;
-use crate::server::api::v1::problem::Problem;
+use crate::api::v1::problem::Problem;
 
 /// The maximum number of reported names. With their length, it keeps the header below the 4 KiB that
 /// proxies allow for all headers.
@@ -16,7 +16,7 @@ const MAX_NAME_BYTES: usize = 32;
 
 impl Fields {
     /// Refuses a write with a repeated field or any field that is not in `names`.
-    pub(in crate::server::api) fn allow_only(&self, names: &[&str]) -> Result<(), Problem> {
+    pub(in crate::api) fn allow_only(&self, names: &[&str]) -> Result<(), Problem> {
         match self.repeated.first() {
             Some(name) => Err(Problem::invalid(format!(
                 "Repeated Field: {name}; Write & In A Value As %26 (curl --data-urlencode)"
@@ -26,7 +26,7 @@ impl Fields {
     }
 
     /// Refuses a request with any field that is not in `names`.
-    pub(in crate::server::api) fn allow_names(&self, names: &[&str]) -> Result<(), Problem> {
+    pub(in crate::api) fn allow_names(&self, names: &[&str]) -> Result<(), Problem> {
         let other = self.known.iter().map(|(name, _)| *name).find(|name| !names.contains(name));
         match self.unknown.first().map(String::as_str).or(other) {
             Some(name) => Err(Problem::unknown("Unknown Field", name)),
@@ -36,7 +36,7 @@ impl Fields {
 
     /// Lists the fields that are unknown, repeated or without effect; `None` if there are none.
     /// Names are percent-encoded, so none looks like a remark in parentheses.
-    pub(in crate::server::api) fn ignored(
+    pub(in crate::api) fn ignored(
         &self,
         has_effect: impl Fn(&str) -> bool,
         ignores_body: bool,

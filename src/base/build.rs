@@ -1,6 +1,6 @@
 //! Sets `cfg(dev_build)` in the build of `cargo run` and of the tests.
 //!
-//! `cfg(debug_assertions)` cannot tell that, since Cargo.toml turns them off for this crate.
+//! `cfg(debug_assertions)` cannot tell that, since Cargo.toml turns them off for the program.
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");

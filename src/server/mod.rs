@@ -1,4 +1,0 @@
-//! The ports and the process of a machine.
-
-pub mod api;
-pub mod process;
