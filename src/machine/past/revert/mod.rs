@@ -78,7 +78,6 @@ use plan::Plan;
 pub use plan::Preview;
 pub use review::Review;
 use room::check_room;
-pub(crate) use source::SourcePlan;
 pub use source::{SourceState, SourceWrite};
 use stages::stage;
 
