@@ -1,11 +1,11 @@
-//! The base: what all other parts build on. Nothing here knows a log file, a cluster or a request.
+//! The base: what all other parts build on. Nothing here opens the log, joins a cluster or serves a request.
 //!
-//! It may use the libraries `etcd-log`, `etcd-projections` and `etcd-follow`. Its folders are nearly independent, so
-//! start at the one that you need. Each may import those below it.
+//! Like every part, it may use the libraries in `log/`, `projections/` and `follow/`. Its folders are nearly
+//! independent, so start at the one that you need. Each may import those below it in the table.
 //!
 //! | folder | contents | guarantee |
 //! |---|---|---|
-//! | `retention_types` | the settings of the history, its points and its status; `etcd_machine::upkeep` acts on them | no I/O |
+//! | `retention_types` | types that say how much history is wanted and kept; `etcd_machine::upkeep` acts on them | no I/O |
 //! | `health` | the conditions of a machine, which `etcd status` and the alerts report | no I/O; nothing else decides what is healthy |
 //! | `tls` | certificates, and who is on the other side of a connection | a revoked certificate ends its connections |
 //! | `metrics` | Prometheus metrics | no key, value or user in a label |

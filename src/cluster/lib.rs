@@ -1,7 +1,7 @@
 //! The cluster: how machines agree on one log, and how a machine writes to it and reads what it has applied.
 //!
 //! It may use `etcd-storage` and `etcd-base`. Start at `reads_and_writes/proposer/mod.rs`, and follow a write into
-//! `consensus`. Each folder may import those below it.
+//! `consensus`. Each folder may import those below it in the table.
 //!
 //! | folder | contents | guarantee |
 //! |---|---|---|

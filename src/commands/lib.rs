@@ -8,7 +8,7 @@
 //! | `command_line` | parsing the whole line, the layout of the help, exit statuses; invalid usage stops here |
 //! | `serve` | the flags, variables and files that configure a machine, also those of etcd |
 //! | `keys` | `get`, `set`, `delete`, `list`, `watch`, `history`, `diff`, `undo`, `lock`, `register` |
-//! | `log` | `etcd log`: show, search, replay, export, import, fork |
+//! | `log` | `etcd log`, such as `show`, `bisect`, `replay`, `verify`, `export`, `import` and `fork` |
 //! | `accounts` | `user`, `role`, `token`, `auth` |
 //! | `certificates`, `joining` | `cert`; `join-token` and `ca` |
 //! | `erase` | `erase` and `retain` |

@@ -1,7 +1,7 @@
 //! The server: the ports of a machine, and the process that runs it.
 //!
 //! It may use `etcd-machine` and all parts below that. Start at `api/v1/mod.rs` for the routes, and at
-//! `process/mod.rs` for a start. Each folder may import those below it.
+//! `process/mod.rs` for a start. Each folder may import those below it in the table.
 //!
 //! | folder | contents | guarantee |
 //! |---|---|---|

@@ -1,7 +1,7 @@
 //! Storage: the files of one machine beside its log, and its backups. The log's own files are in `etcd-log`.
 //!
 //! It may use `etcd-base`. Start at `directory/data_dir.rs`, which draws a data directory. Each folder may import
-//! those below it.
+//! those below it in the table.
 //!
 //! | folder | contents | guarantee |
 //! |---|---|---|
@@ -12,7 +12,7 @@
 //! | `events` | the event store: all kept events, indexed by key | a cache of the log |
 //! | `directory` | a data directory: identity, lock, markers, disk space, compatible releases | one process uses it at a time |
 //!
-//! The last three are one layer.
+//! The last three may import each other.
 #![allow(missing_docs, clippy::missing_panics_doc, reason = "only this program uses the crate")]
 
 pub mod backup;
