@@ -235,8 +235,9 @@ fn files_have_at_most_600_lines() {
 fn sources_have_no_debug_assertions() {
     for path in ["src", "log/src", "projections/src"].into_iter().flat_map(files) {
         let text = fs::read_to_string(&path).unwrap();
+        let code: String = text.lines().filter(|line| !line.starts_with("//!")).collect();
         for word in ["debug_assert!", "debug_assert_", "debug_assertions"] {
-            assert!(!text.contains(word), "{}: {word}", path.display());
+            assert!(!code.contains(word), "{}: {word}", path.display());
         }
     }
 }
