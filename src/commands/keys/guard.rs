@@ -36,7 +36,7 @@ use std::process::{Child, Command};
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use self::channel::{Channel, Order, Report, Start};
 use self::job::Identity;
@@ -45,7 +45,7 @@ pub use self::program::{is_guard, run_guard};
 use etcd_base::util::os::own_program;
 
 use super::error::KeyError;
-use super::process::spawn;
+use super::process::{Signals, spawn};
 
 /// A command for a guard to run.
 #[derive(Clone, Copy, Debug)]
@@ -118,10 +118,15 @@ impl Guard {
         self.send(Order::PassOn { signal: signal.as_raw() }).await;
     }
 
-    /// Returns whether a signal has asked the job to end. Nothing of it may then outlast the command.
-    ///
-    /// A terminal signals the holder and the command at once, so pass signals on before you take an [`Outcome`].
-    pub(super) fn is_asked_to_end(&self) -> bool {
+    /// Returns, after the command has exited, whether a signal has asked the job to end. Nothing of it may then
+    /// outlast the command.
+    pub(super) async fn is_asked_to_end(&mut self, signals: &mut Signals) -> bool {
+        // A terminal signals the holder and the command at once. But the runtime reports a signal only when it next
+        // waits, which may be after the report of the exit.
+        let soon = Instant::now() + Duration::from_millis(1);
+        while let Ok(signal) = timeout_at(soon, signals.next()).await {
+            self.pass_on(signal).await;
+        }
         self.is_asked_to_end
     }
 

@@ -163,7 +163,7 @@ async fn run(client: &mut Client, held: &Held<'_>, signals: &mut Signals) -> Res
             _ = renewals.changed() => {}
             signal = signals.next() => guard.pass_on(signal).await,
             outcome = guard.wait() => match outcome? {
-                Outcome::Exited(status) if guard.is_asked_to_end() => break Ok(status),
+                Outcome::Exited(status) if guard.is_asked_to_end(signals).await => break Ok(status),
                 Outcome::Exited(status) => return Ok(status),
                 Outcome::Ended => return Err(lost(NOT_RENEWED.to_owned())),
             },

@@ -156,7 +156,7 @@ impl Registration {
                 never = &mut work => match never {},
             }
         };
-        if guard.is_asked_to_end() {
+        if guard.is_asked_to_end(signals).await {
             guard.end(Instant::now() + grace).await?;
         }
         Ok(status)
