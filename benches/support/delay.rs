@@ -43,7 +43,7 @@ pub fn start_three(program: &OsStr, dir: &Path, delay: Duration) -> Vec<Server> 
         let mut command = command(program);
         command.args(["-c", "0", "-s", &port, "--advertise-peer", &start_proxy(address, delay)]);
         if let Some(first) = machines.first() {
-            command.args(["-C", &first.peer_url]);
+            command.args(["-C", first.peer_url.trim_start_matches("http://")]);
         }
         machines.push(start_command(&mut command, &dir.join(name)));
     }

@@ -6,7 +6,8 @@
 //! ```
 //!
 //! Many clients send their next write as soon as they have a response. It just misses the next
-//! batch, and waits for all of it. With slow links or a slow disk, that is long.
+//! batch, and waits for all of it. With a slow disk, that is long (`benches/slow_batches.rs`). On long links,
+//! batches overlap instead.
 //!
 //! So the proposer waits, one slice of time after another. A slice pays if requests arrive more than
 //! twice as fast as they did during the batch. Any other slice is a loss for each request that waits,
