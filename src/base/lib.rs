@@ -13,7 +13,12 @@
 //! | `decode` | values as people read them: fields, lines, Kubernetes objects | bounded on any input |
 //! | `v3_messages` | the messages of etcd v3, as protobuf and as JSON | they match the descriptors of etcd |
 //! | `util` | tasks, clocks, files, and what differs between operating systems | |
-#![allow(missing_docs, clippy::missing_panics_doc, reason = "only this program uses the crate")]
+#![allow(
+    missing_docs,
+    clippy::missing_panics_doc,
+    rustdoc::private_intra_doc_links,
+    reason = "only this program uses the crate"
+)]
 
 pub mod decode;
 pub mod health;

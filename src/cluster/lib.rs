@@ -11,7 +11,12 @@
 //! | `publishing` | handing the applied state to readers, and waking watches; the state itself is in `etcd-projections` | applying never waits for a reader |
 //! | `authentication` | passwords, tokens, failed attempts | no secret is stored in plain text |
 //! | `peers` | messages between machines | bounded, hashed, with a timeout |
-#![allow(missing_docs, clippy::missing_panics_doc, reason = "only this program uses the crate")]
+#![allow(
+    missing_docs,
+    clippy::missing_panics_doc,
+    rustdoc::private_intra_doc_links,
+    reason = "only this program uses the crate"
+)]
 
 pub mod authentication;
 pub mod consensus;

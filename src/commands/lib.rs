@@ -17,7 +17,12 @@
 //! | `etcdctl` | the flags of etcdctl, and answers to those of its commands that this program lacks |
 //! | `flags` | the flags that several commands have, and how values are read |
 //! | `shared` | the client, output and tables, the files of a new cluster |
-#![allow(missing_docs, clippy::missing_panics_doc, reason = "only this program uses the crate")]
+#![allow(
+    missing_docs,
+    clippy::missing_panics_doc,
+    rustdoc::private_intra_doc_links,
+    reason = "only this program uses the crate"
+)]
 
 mod accounts;
 pub mod backup;

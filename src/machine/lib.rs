@@ -11,7 +11,12 @@
 //! | `past` | earlier events and states, from the event store: watches, history, the plan of an undo | no event is skipped or repeated; no file is changed |
 //! | `upkeep` | trimming, fetching and erasing history; refilling the event store | nothing else deletes history |
 //! | `etcd_client` | a client of etcd v3, for the mirror and the commands `check` and `undo --write-to` | keys are read in bounded pieces |
-#![allow(missing_docs, clippy::missing_panics_doc, reason = "only this program uses the crate")]
+#![allow(
+    missing_docs,
+    clippy::missing_panics_doc,
+    rustdoc::private_intra_doc_links,
+    reason = "only this program uses the crate"
+)]
 
 pub mod etcd_client;
 pub mod join;

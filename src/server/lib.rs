@@ -8,7 +8,12 @@
 //! | `process` | one process: start, founding a cluster, signals, stop | accepted requests are finished before it stops |
 //! | `api` | HTTP and gRPC: the v1 API in `v1`, that of etcd v3 in `v3`, connections and limits in `transport` | invalid requests never reach the log |
 //! | `page` | the web page, in JavaScript, which `api/page.rs` serves | it uses only the public API |
-#![allow(missing_docs, clippy::missing_panics_doc, reason = "only this program uses the crate")]
+#![allow(
+    missing_docs,
+    clippy::missing_panics_doc,
+    rustdoc::private_intra_doc_links,
+    reason = "only this program uses the crate"
+)]
 
 pub mod api;
 pub mod process;

@@ -13,7 +13,12 @@
 //! | `directory` | a data directory: identity, lock, markers, disk space, compatible releases | one process uses it at a time |
 //!
 //! The last three may import each other.
-#![allow(missing_docs, clippy::missing_panics_doc, reason = "only this program uses the crate")]
+#![allow(
+    missing_docs,
+    clippy::missing_panics_doc,
+    rustdoc::private_intra_doc_links,
+    reason = "only this program uses the crate"
+)]
 
 pub mod backup;
 pub mod checkpoint;
