@@ -119,6 +119,7 @@ tests:
       - {series: 'etcd_condition{instance="new-cluster", code="new-cluster", severity="any"}', values: '0x9 1x29 0x20'}
       - {series: 'etcd_condition{instance="writes-stuck", code="writes-stuck", severity="any"}', values: '0x9 1x29 0x20'}
       - {series: 'etcd_condition{instance="machine-stuck", code="machine-stuck", severity="any"}', values: '0x9 1x29 0x20'}
+      - {series: 'etcd_condition{instance="machine-contradicts", code="machine-contradicts", severity="any"}', values: '0x9 1x29 0x20'}
       - {series: 'etcd_condition{instance="machine-set-back", code="machine-set-back", severity="any"}', values: '0x9 1x29 0x20'}
       - {series: 'etcd_condition{instance="machine-unreachable", code="machine-unreachable", severity="any"}', values: '0x9 1x29 0x20'}
       - {series: 'etcd_condition{instance="files-vanished", code="files-vanished", severity="any"}', values: '0x9 1x29 0x20'}
@@ -155,6 +156,7 @@ tests:
           - {labels: 'ALERTS{alertname="EtcdNoLeader", alertstate="firing", instance="no-leader", severity="page"}', value: 1}
           - {labels: 'ALERTS{alertname="EtcdNoLeader", alertstate="firing", instance="new-cluster", severity="page"}', value: 1}
           - {labels: 'ALERTS{alertname="EtcdWritesStuck", alertstate="firing", instance="writes-stuck", severity="page"}', value: 1}
+          - {labels: 'ALERTS{alertname="EtcdMachineContradicts", alertstate="firing", instance="machine-contradicts", severity="page"}', value: 1}
           - {labels: 'ALERTS{alertname="EtcdMachineStuck", alertstate="firing", instance="machine-stuck", severity="ticket"}', value: 1}
           - {labels: 'ALERTS{alertname="EtcdMachineStuck", alertstate="firing", instance="machine-set-back", severity="ticket"}', value: 1}
           - {labels: 'ALERTS{alertname="EtcdMachineUnreachable", alertstate="firing", instance="machine-unreachable", severity="ticket"}', value: 1}

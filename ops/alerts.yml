@@ -59,6 +59,15 @@ groups:
           todo: "Check whether the network between the machines drops large packets."
           runbook: docs/runbooks.md#writes-hang-while-all-machines-are-up
 
+      - alert: EtcdMachineContradicts
+        expr: max without (code, severity) (etcd_condition{code="machine-contradicts"}) == 1
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "a member has writes that its leader {{ $labels.instance }} lacks"
+          todo: "For the machine, run etcd status. Keep its directory: it may have the only copy of those writes."
+          runbook: docs/runbooks.md#a-member-has-another-history
+
       - alert: EtcdMachineStuck
         expr: max without (code, severity) (etcd_condition{code=~"machine-stuck|machine-set-back"}) == 1
         for: 5m

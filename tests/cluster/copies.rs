@@ -25,12 +25,12 @@ pub(super) fn put_back(copy: &Path, dir: &Path) {
     fs::rename(copy, dir).unwrap();
 }
 
-fn value(server: &Server, key: &str) -> String {
+pub(super) fn value(server: &Server, key: &str) -> String {
     server.get(&format!("/v1/keys{key}?raw=true&timeout=30")).body
 }
 
 /// Waits until a machine has ended because it needs an operator, and returns its log.
-fn last_words(cluster: &mut Cluster, at: usize) -> String {
+pub(super) fn last_words(cluster: &mut Cluster, at: usize) -> String {
     let mut server = cluster.servers[at].take().unwrap();
     let status = server.wait();
     let words = server.remaining_log().join("\n");
@@ -109,6 +109,37 @@ fn member_that_starts_out_of_reach_finds_out_once_it_is_reached() {
     set(cluster.server(0), "/other", "x");
     assert!(last_words(&mut cluster, 1).contains("this machine has lost entry "));
     assert!(cluster.dir(1).join("excluded").exists());
+}
+
+/// The copy knows only an address that the leader has left, and no other member can name the new one.
+#[test]
+#[ignore = "slow_cluster"]
+fn member_that_cannot_call_its_leader_back_stays_out_and_no_write_is_lost() {
+    let mut cluster = Cluster::start(3, &[]);
+    let aside = TempDir::new().unwrap();
+    set(cluster.server(1), "/k", "old");
+    cluster.kill(1);
+    copy(&cluster.dir(1), &aside.path().join("copy"));
+    cluster.launch(1, &[]);
+    cluster.wait(1);
+    cluster.change_ports(2);
+    cluster.restart(2);
+    cluster.make_leader(2, 2);
+
+    cluster.kill(0);
+    set(cluster.server(2), "/k", "new");
+    cluster.kill(1);
+    put_back(&aside.path().join("copy"), &cluster.dir(1));
+    cluster.launch(1, &[]);
+    assert!(last_words(&mut cluster, 1).contains("this machine has lost entry "));
+
+    cluster.kill(2);
+    cluster.launch(0, &[]);
+    cluster.launch(1, &[]);
+    assert!(last_words(&mut cluster, 1).contains("must stay out"));
+    cluster.launch(2, &[]);
+    cluster.wait(0);
+    assert_eq!(value(cluster.server(0), "/k"), "new");
 }
 
 /// The leader has no entries left that it could append there, and would send a checkpoint.

@@ -16,6 +16,7 @@ use etcd_log::{
     Batch, ClusterId, Command, Entry, KeyPath, LogFormat, LogId, LogTime, Machine, NodeId, Payload,
     RaftIndex, Term, Vote,
 };
+use serde_json::json;
 
 use crate::support::cluster::Cluster;
 use crate::support::{Server, etcd, eventually};
@@ -122,6 +123,30 @@ fn append_that_contradicts_committed_entries_is_refused() {
     let vote = Vote { term: Term(51), ..vote };
     let mark = LogId { term: Term(0), node: NodeId(0), index: RaftIndex(1_000_000) };
     assert!(forger.ask(&append(vote, None, Some(mark)), &[]).is_ok());
+    assert_healthy(&cluster);
+}
+
+/// Each of these would exclude the member for good if it came with the member's challenge.
+#[test]
+fn false_standing_in_a_heartbeat_is_only_challenged() {
+    let cluster = Cluster::start(3, &[]);
+    let leader = cluster.leader();
+    let (to, from) = ((leader + 1) % 3, node(&cluster, leader));
+    let forger = Forger::new(&cluster, to, from);
+    let vote = Vote { term: Term(50), node: from, committed: true };
+    let entry = LogId { term: Term(50), node: from, index: RaftIndex(2) };
+    for standing in [
+        json!({"acknowledged": {"leader": vote, "entry": entry}}),
+        json!({"refused": {"entry": entry}}),
+        json!({"refused": {"entry": entry}, "challenge": 0}),
+    ] {
+        let text = standing.to_string();
+        let payload = [&u32::try_from(text.len()).unwrap().to_le_bytes(), text.as_bytes()].concat();
+        let request = Request::Pulse { vote, time: LogTime::default() };
+        let asked = forger.peers.ask(forger.to, &request, &payload, TIMEOUT);
+        let response = forger.runtime.block_on(asked);
+        assert!(matches!(response, Ok(Response::Challenge(_))), "{standing}: {response:?}");
+    }
     assert_healthy(&cluster);
 }
 

@@ -25,6 +25,7 @@ mod lasting_faults;
 mod linearizability;
 mod lost_majority;
 mod old_history;
+mod other_history;
 mod past;
 mod production;
 mod protocol;

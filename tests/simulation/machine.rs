@@ -287,7 +287,7 @@ fn stay_out(world: &World, name: &str, exclusion: Exclusion) -> Result<(), Failu
         Exclusion::SetBack(_) if world.running_set_back().as_deref() == Some(name) => {
             world.stopped(name, &exclusion);
         }
-        Exclusion::SetBack(_) => return Err(exclusion.into()),
+        Exclusion::SetBack(_) | Exclusion::Contradiction { .. } => return Err(exclusion.into()),
     }
     Ok(())
 }
@@ -368,7 +368,7 @@ pub(crate) async fn run_copy(
             Exclusion::Duplicate(address) | Exclusion::ReportedDuplicate(address) => {
                 world.note(format_args!("{host} finds {of} at {address}, and stops"));
             }
-            Exclusion::SetBack(_) => world.note(format_args!("{host} is older than {of}, and stops")),
+            Exclusion::SetBack(_) | Exclusion::Contradiction { .. } => world.note(format_args!("{host} is older than {of}, and stops")),
         },
         () = introduced => {}
     }

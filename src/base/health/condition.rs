@@ -127,10 +127,14 @@ codes! {
     MachineStuck = "machine-stuck", Problem,
         noticed "two attempts to send a write",
         see "runbooks.md#writes-hang-while-all-machines-are-up";
-    /// A member lacks entries that it has acknowledged, and has not stopped.
+    /// A member lacks entries that it has acknowledged.
     MachineSetBack = "machine-set-back", Problem,
-        noticed "the next write",
+        noticed "the next heartbeat or write",
         see "runbooks.md#a-member-must-stay-out-of-its-cluster";
+    /// A member has committed writes that the leader does not have.
+    MachineContradicts = "machine-contradicts", Problem,
+        noticed "a second",
+        see "runbooks.md#a-member-has-another-history";
     /// 80 % of the data limit is used, or all of that of a machine without a vote.
     DataLimitNear = "data-limit-near", Problem,
         noticed "at once",

@@ -136,6 +136,8 @@ pub enum MemberFault {
     Undelivered,
     /// It lacks an entry that it has acknowledged.
     SetBack,
+    /// It has committed entries that the leader does not have.
+    OtherHistory,
 }
 
 /// The facts of a mirror. Only its leader knows how it records.

@@ -87,6 +87,11 @@ fn of_member(Member { name, peer_url, fault }: &Member) -> Condition {
             "has lost entries that it had acknowledged: it runs on an older copy of its directory",
             format!("remove it (etcd machine remove NAME -d DIR, on a running machine), and {START_EMPTY}"),
         ),
+        MemberFault::OtherHistory => Code::MachineContradicts.of(
+            name,
+            "has another history than the leader: it may have the only copy of some writes",
+            format!("stop it, keep its directory, and find those writes (etcd log bisect DIR OTHER); then remove it (etcd machine remove NAME -d DIR, on a running machine), and {START_EMPTY}"),
+        ),
     }
 }
 
@@ -96,6 +101,8 @@ pub fn advise_without_majority(condition: &mut Condition) {
         "start it".clone_into(&mut condition.remedy);
     } else if condition.is_any(&[Code::MachineSetBack]) {
         "stop it, and replace it once the others have a majority".clone_into(&mut condition.remedy);
+    } else if condition.is_any(&[Code::MachineContradicts]) {
+        "stop it, and keep its directory".clone_into(&mut condition.remedy);
     }
 }
 

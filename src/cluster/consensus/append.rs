@@ -49,6 +49,13 @@ impl Connection {
         Encoded { vote, previous, last, committed: request.leader_commit.map(to_log_id), entries }
     }
 
+    /// Sends an append without entries, which only asks whether the machine has this one.
+    pub(super) async fn append_nothing(&self, vote: Vote, previous: LogId) -> AppendResponse {
+        let previous = Some(previous);
+        let entries = Arc::default();
+        self.append(Encoded { vote, previous, last: previous, committed: None, entries }, 0).await
+    }
+
     /// Sends an append, and validates the response. `in_flight` is the size of the entries before
     /// it that have no response yet.
     pub(super) async fn append(&self, append: Encoded, in_flight: usize) -> AppendResponse {
@@ -66,6 +73,9 @@ impl Connection {
         let response = network.peers.ask(*target, &message, &entries, timeout).await;
         if !entries.is_empty() {
             self.note_delivery(&response, asked);
+        }
+        if let Err(CallError::Refused { refusal, .. }) = &response {
+            self.note_refusal(vote, refusal);
         }
         let result = match (response.map_err(rpc_error)?, previous) {
             (Response::Appended(Appended::All), _) => {
@@ -88,7 +98,10 @@ impl Connection {
             }
             (response, _) => return Err(unexpected(&response)),
         };
-        network.liveness.note_response(*target, asked);
+        // A member on another history still accepts what both have. It must not keep this leader in office.
+        if network.acknowledged.refused_by(*target, vote).is_none() {
+            network.liveness.note_response(*target, asked);
+        }
         Ok(result)
     }
 

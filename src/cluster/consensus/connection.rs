@@ -24,6 +24,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::acknowledged::Acknowledged;
+use super::contradiction::Landmarks;
 use super::delivery::Deliveries;
 use super::liveness::Liveness;
 use super::message_validation::check_response_vote;
@@ -57,6 +58,7 @@ pub(super) struct Network {
     /// The first entry that is not to be purged.
     pub(super) first_kept: AtomicU64,
     pub(super) acknowledged: Acknowledged,
+    pub(super) landmarks: Landmarks,
     /// The highest commit point that an append has declared to a follower (`read_index`).
     pub(super) last_declared: Mutex<Option<LogId>>,
     pub(super) deliveries: Deliveries,
@@ -87,12 +89,18 @@ impl Network {
             encoded: Mutex::default(),
             first_kept: AtomicU64::default(),
             acknowledged: Acknowledged::default(),
+            landmarks: Landmarks::default(),
             last_declared: Mutex::default(),
             deliveries: Deliveries::default(),
             sent_checkpoints: SentCheckpoints::default(),
             suspect_checkpoint: Notify::new(),
             log_limit: RateLimit::default(),
         }
+    }
+
+    /// Sets the history with which the logs of other machines are compared.
+    pub(super) fn with(self, landmarks: Landmarks) -> Self {
+        Self { landmarks, ..self }
     }
 
     /// Notes the commit point of an append, before that is sent.
@@ -203,6 +211,7 @@ impl NetSnapshot<TypeConfig> for Connection {
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let (network, target, own) = (&self.network, self.target, to_vote(vote));
         network.check_leads(own)?;
+        self.compare_logs(own).await.map_err(|error| Unreachable::new(&error))?;
         network.sent_checkpoints.note(target, data.applied.index);
         let peers = &network.peers;
         let transfer = peers.metrics().raft.sent_checkpoints.begin(&peers.label_of(target));
@@ -211,6 +220,9 @@ impl NetSnapshot<TypeConfig> for Connection {
             closed = cancel => return Err(closed.into()),
         };
         let known = sent.map(from_vote).map_err(|error| {
+            if let SendError::Call(CallError::Refused { refusal, .. }) = &error {
+                self.note_refusal(own, refusal);
+            }
             if matches!(error, SendError::Read(_) | SendError::NotInstalled(_)) {
                 network.suspect_checkpoint.notify_one();
             }

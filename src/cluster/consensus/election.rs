@@ -260,7 +260,7 @@ impl Consensus {
                 false
             }
             Err(CallError::Refused { refusal: PeerRefusal::DuplicateMember(address), .. }) => {
-                self.liveness.exclude(Exclusion::ReportedDuplicate(address));
+                self.exclude(Exclusion::ReportedDuplicate(address));
                 false
             }
             Ok(_) | Err(_) => false,

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 use super::backlog::Backlog;
 use super::connection::Network;
-use super::exclusion::Exclusion;
+use super::exclusion::{Exclusion, Exclusions};
 use super::incoming_checkpoints::IncomingCheckpoints;
 use super::leader_validation::LeaderValidation;
 use super::liveness::Liveness;
@@ -76,8 +76,7 @@ pub struct ConsensusParts {
     /// Whether the other members were asked what this machine has acknowledged (`exclusion`).
     pub(super) is_checked: watch::Sender<bool>,
     pub(super) longest_log: LongestLog,
-    /// The permit for asking a leader why its append does not fit.
-    pub(super) conflict_check: Arc<Semaphore>,
+    pub(super) exclusions: Exclusions,
     /// Shared by all that adds entries to the log of a leader, and exclusive during a handover.
     pub(super) proposing: RwLock<()>,
     pub(super) read_quorum: ReadQuorum,

@@ -5,13 +5,17 @@
 //! Either could elect a leader that lacks acknowledged writes. Catching up is no cure, since a forgotten vote
 //! does not come back.
 //!
+//! If a majority runs on such copies, it is a member with the lost writes that no longer fits (`contradiction`).
+//!
 //! ```text
-//! start, before any vote ──┐
-//! until all have responded ┼─▶ "what have I acknowledged to you?" ─▶ the log lacks it: excluded
-//! an append does not fit ──┘
+//! start, before any vote ──┬─▶ "what have I acknowledged to you?" ─┐
+//! until all have responded ┘                                       ├─▶ the log disagrees: excluded
+//! each heartbeat (`standing`) ─────────────────────────────────────┤
+//! an append of release 0.8.0 does not fit ─▶ call back ────────────┘
 //! ```
 //!
-//! The machine asks, and compares the response with its own log. So no unsolicited message can exclude it.
+//! The machine compares its own log with the response to a request or to a challenge. So no unsolicited message can
+//! exclude it.
 //!
 //! A former leader that was only out of reach may return without a restart. The copy stops then, unless it has caught
 //! up and restarted. Writes that were lost meanwhile do not come back.
@@ -22,12 +26,14 @@
 //! *Limit*: only a running process that has led knows what was acknowledged to it. Without one, `longest_log`
 //! keeps the writes, if a voter that has them is in reach.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use etcd_base::util::lock::lock;
 use etcd_base::util::task;
-use etcd_log::{LogId, LogState, NodeId};
+use etcd_log::{LogId, LogState, NodeId, Vote};
 use futures_util::future::{join, join_all};
+use tokio::sync::{Semaphore, watch};
 
 use super::engine::Consensus;
 use crate::peers::{Acknowledgement, CallError, Request, Response, is_from_expected};
@@ -38,6 +44,9 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 /// The interval at which the voters are asked that have not responded since the start.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
+/// How the text of a contradiction begins.
+const OTHER_HISTORY: &str = "this machine has another history than its cluster";
+
 /// Why a machine must not take part in its cluster again.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Exclusion {
@@ -46,12 +55,74 @@ pub enum Exclusion {
         "this machine has lost entry {0}, which it had acknowledged: it runs on an older copy of its directory, or its disk was set back"
     )]
     SetBack(LogId),
+    /// It has committed an entry that a leader with a majority does not have.
+    #[error(
+        "{OTHER_HISTORY}: its committed entry {own} contradicts entry {leaders} of the leader; a majority was started on older copies, so this directory may have the only copy of some writes"
+    )]
+    Contradiction {
+        /// The committed entry.
+        own: LogId,
+        /// The entry of the leader that cannot be in one log with it.
+        leaders: LogId,
+    },
     /// Another process with its id takes precedence.
     #[error("another process of this machine runs at {0}, on a copy of this directory")]
     Duplicate(Arc<str>),
     /// The log or a member says so. That process may have ended, and may even have run on this very directory.
     #[error("another process of this machine runs at {0}, on a copy of this directory")]
     ReportedDuplicate(Arc<str>),
+}
+
+impl Exclusion {
+    /// Returns whether a recorded exclusion is a contradiction, after which the directory must be kept.
+    pub fn is_contradiction(recorded: &str) -> bool {
+        recorded.starts_with(OTHER_HISTORY)
+    }
+}
+
+/// Whether this machine is excluded, and what it needs to find that out.
+#[derive(Debug)]
+pub(super) struct Exclusions {
+    found: watch::Sender<Option<Exclusion>>,
+    /// The log before this process has added anything.
+    at_start: LogState,
+    /// The random number that a heartbeat must repeat to exclude this machine.
+    pub(super) challenge: u64,
+    /// The last leader whose heartbeat had a standing. It needs no call back.
+    standing_from: Mutex<Option<Vote>>,
+    /// The permit for a call back.
+    call_back: Arc<Semaphore>,
+}
+
+impl Exclusions {
+    pub(super) fn new(at_start: LogState) -> Self {
+        let NodeId(challenge) = NodeId::random();
+        Self {
+            found: watch::Sender::default(),
+            at_start,
+            challenge,
+            standing_from: Mutex::default(),
+            call_back: Arc::new(Semaphore::new(1)),
+        }
+    }
+
+    pub(super) fn note_standing_from(&self, leader: Vote) {
+        *lock(&self.standing_from) = Some(leader);
+    }
+
+    /// Returns whether a leader is known to tell this machine its standing.
+    pub(super) fn sends_standing(&self, leader: Vote) -> bool {
+        *lock(&self.standing_from) == Some(leader)
+    }
+}
+
+/// How the log of this machine does not fit a message of a leader.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Misfit {
+    /// It lacks the previous entry. Usually, the leader only searches for the last common one.
+    Lacks,
+    /// It has another entry, and has refused the message.
+    Differs,
 }
 
 impl Consensus {
@@ -71,7 +142,9 @@ impl Consensus {
     /// Returns whether an exclusion is certain enough to outlast this process.
     pub async fn confirms(&self, exclusion: &Exclusion) -> bool {
         match exclusion {
-            Exclusion::SetBack(_) | Exclusion::Duplicate(_) => true,
+            Exclusion::SetBack(_) | Exclusion::Contradiction { .. } | Exclusion::Duplicate(_) => {
+                true
+            }
             Exclusion::ReportedDuplicate(address) => self.peers.has_duplicate_at(address).await,
         }
     }
@@ -80,9 +153,8 @@ impl Consensus {
     /// The machine takes part after the first round, since a voter may be down for good. An old log also lacks the
     /// voters that have joined since. Ends with the engine.
     pub(super) async fn check_at_start(self) {
-        let at_start = (self.log_state)();
         let mut timer = self.idle_timer();
-        let first_round = self.ask_acknowledged(self.other_voters(), &at_start);
+        let first_round = self.ask_acknowledged(self.other_voters());
         let (mut responded, ()) = join(first_round, self.find_longest_log(RESPONSE_TIMEOUT)).await;
         self.is_checked.send_replace(true);
         loop {
@@ -92,21 +164,21 @@ impl Consensus {
             }
             let mut unasked = self.other_voters();
             unasked.retain(|node| !responded.contains(node));
-            responded.extend(self.ask_acknowledged(unasked, &at_start).await);
+            responded.extend(self.ask_acknowledged(unasked).await);
         }
     }
 
     /// Asks members what this machine has acknowledged, and excludes it if it lacks that. Returns those that respond.
-    async fn ask_acknowledged(&self, nodes: Vec<NodeId>, at_start: &LogState) -> Vec<NodeId> {
+    async fn ask_acknowledged(&self, nodes: Vec<NodeId>) -> Vec<NodeId> {
         let asking = nodes.into_iter().map(async |node| {
             let response =
                 self.peers.ask(node, &Request::Acknowledged, &[], RESPONSE_TIMEOUT).await;
-            // What an earlier process has acknowledged was due at the start, and catching up would hide its loss.
             // A leader that this process has heard finds a loss by itself: its appends do not fit.
             if let Ok(Response::Acknowledged(Some(acknowledged))) = response
                 && self.liveness.has_heard_only_after(acknowledged.leader)
+                && let Some(exclusion) = self.find_loss(acknowledged)
             {
-                self.compare(at_start, acknowledged);
+                self.exclude(exclusion);
             }
             is_from_expected(&response).then_some(node)
         });
@@ -126,17 +198,29 @@ impl Consensus {
         }
     }
 
-    /// Finds out in the background why an append of a leader does not fit. Usually, the leader only searches for
-    /// the last common entry.
-    pub(super) fn check_after_conflict(&self, leader: NodeId) {
-        let Ok(permit) = Arc::clone(&self.conflict_check).try_acquire_owned() else { return };
+    /// Asks a leader in the background why its message does not fit, unless its heartbeats will say so.
+    pub(super) fn call_back(&self, leader: Vote, misfit: Misfit) {
+        if self.exclusions.sends_standing(leader) {
+            return;
+        }
+        let Ok(permit) = Arc::clone(&self.exclusions.call_back).try_acquire_owned() else { return };
         let this = self.clone();
         task::spawn(async move {
             let _one_at_a_time = permit;
-            if let Ok(Response::Acknowledged(Some(acknowledged))) = this.ask_leader(leader).await {
-                this.compare(&this.log_now(), acknowledged);
+            match misfit {
+                Misfit::Lacks => this.ask_for_loss(leader.node).await,
+                Misfit::Differs => this.ask_for_contradiction(leader.node).await,
             }
         });
+    }
+
+    /// Excludes this machine if it lacks what it has acknowledged to a leader.
+    async fn ask_for_loss(&self, leader: NodeId) {
+        if let Ok(Response::Acknowledged(Some(acknowledged))) = self.ask_leader(leader).await
+            && let Some(exclusion) = self.find_loss(acknowledged)
+        {
+            self.exclude(exclusion);
+        }
     }
 
     /// Asks a leader what this machine has acknowledged. An old log may lack its current address, which the
@@ -158,17 +242,15 @@ impl Consensus {
         direct
     }
 
-    /// Returns the state of the log. A checkpoint is acknowledged just before that shows it, so it is counted here.
-    fn log_now(&self) -> LogState {
-        let log = (self.log_state)();
-        LogState { last: log.last.max(self.published.applied()), ..log }
-    }
-
-    /// Excludes this machine if its log contradicts an acknowledgement.
-    fn compare(&self, log: &LogState, acknowledged: Acknowledgement) {
-        if has_forgotten(log, acknowledged) {
-            self.liveness.exclude(Exclusion::SetBack(acknowledged.entry));
-        }
+    /// Returns the exclusion that follows if the log lacks what this machine has acknowledged.
+    pub(super) fn find_loss(&self, acknowledged: Acknowledgement) -> Option<Exclusion> {
+        // What an earlier process has acknowledged was due at the start, and catching up would hide its loss.
+        let log = if self.liveness.has_heard_only_after(acknowledged.leader) {
+            self.exclusions.at_start
+        } else {
+            (self.log_state)()
+        };
+        has_forgotten(&log, acknowledged).then_some(Exclusion::SetBack(acknowledged.entry))
     }
 
     /// Returns what a machine has last acknowledged to this process.
@@ -182,14 +264,28 @@ impl Consensus {
         self.network.acknowledged.is_set_back(node)
     }
 
+    /// Returns whether this leader has found that a member has committed another history. One of an earlier release
+    /// does not stop for that.
+    pub fn has_other_history(&self, node: NodeId) -> bool {
+        let refused = |leader| self.network.acknowledged.refused_by(node, leader);
+        self.leads_by().and_then(refused).is_some()
+    }
+
+    /// Notes that this machine must not take part in its cluster again.
+    pub(crate) fn exclude(&self, exclusion: Exclusion) {
+        self.exclusions.found.send_replace(Some(exclusion));
+    }
+
     /// Returns why this machine is excluded, if it is.
     pub fn exclusion(&self) -> Option<Exclusion> {
-        self.liveness.exclusion()
+        self.exclusions.found.borrow().clone()
     }
 
     /// Waits until this machine is excluded. It then responds to no Raft message, and has to stop.
     pub async fn until_excluded(&self) -> Exclusion {
-        self.liveness.until_excluded().await
+        let mut excluded = self.exclusions.found.subscribe();
+        let found = excluded.wait_for(Option::is_some).await;
+        found.ok().and_then(|found| found.clone()).expect("`self` holds the sender")
     }
 }
 

@@ -32,7 +32,6 @@ use tokio::time::Instant;
 
 use super::engine::{Consensus, ConsensusParts};
 use super::unsynced::DELAY_PERIOD;
-use crate::peers::{Request, Response};
 
 /// The number of consecutive heartbeats without a majority after which a leader steps down.
 const MAX_MISSED: u32 = 3;
@@ -173,9 +172,7 @@ impl Consensus {
         timeout: Duration,
     ) -> Option<Vote> {
         let sent = Instant::now();
-        let request = Request::Pulse { vote, time: self.network.clock.now() };
-        let response = self.peers.ask(node, &request, &[], timeout).await;
-        let Ok(Response::Pulse { vote: known }) = response else { return None };
+        let known = self.exchange_heartbeat(node, vote, timeout).await?;
         // A machine that follows another leader tells openraft so in its response to the next
         // entries.
         if (known.term, known.node) > (vote.term, vote.node) {

@@ -15,7 +15,6 @@ use openraft::Membership;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::exclusion::Exclusion;
 use super::quorum;
 use crate::peers::LeaderHint;
 
@@ -24,7 +23,6 @@ use crate::peers::LeaderHint;
 pub(crate) struct Liveness {
     heard: Arc<Mutex<Contacts>>,
     removed: Arc<watch::Sender<bool>>,
-    excluded: Arc<watch::Sender<Option<Exclusion>>>,
 }
 
 #[derive(Debug, Default)]
@@ -268,23 +266,6 @@ impl Liveness {
     /// Notes that this machine is no longer a member of the cluster.
     pub(crate) fn removed(&self) {
         self.removed.send_replace(true);
-    }
-
-    /// Notes that this machine must not take part in its cluster again.
-    pub(crate) fn exclude(&self, exclusion: Exclusion) {
-        self.excluded.send_replace(Some(exclusion));
-    }
-
-    /// Returns what was noted.
-    pub(super) fn exclusion(&self) -> Option<Exclusion> {
-        self.excluded.borrow().clone()
-    }
-
-    /// Waits until it is noted.
-    pub(super) async fn until_excluded(&self) -> Exclusion {
-        let mut excluded = self.excluded.subscribe();
-        let found = excluded.wait_for(Option::is_some).await;
-        found.ok().and_then(|found| found.clone()).expect("`self` holds the sender")
     }
 
     /// Waits until this machine is no longer a member of the cluster.

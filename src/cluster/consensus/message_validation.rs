@@ -233,6 +233,13 @@ impl MessageValidator {
         Ok(committed.filter(|_| append.previous.is_none_or(is_here)))
     }
 
+    /// Returns whether the log has another entry in the place of this one, which is not known to be committed.
+    pub(super) fn has_other_entry(&self, known: &LocalState, id: LogId) -> bool {
+        Some(id.index) > index(known.committed)
+            && Some(id.index) <= index(known.log.last)
+            && self.id_at(known, id.index).is_some_and(|here| here != id)
+    }
+
     /// Logs a refusal if it shows a fault of the sender, at a limited rate.
     pub(super) fn refused(&self, from: NodeId, refusal: PeerRefusal) -> PeerRefusal {
         let is_fault = matches!(

@@ -65,6 +65,8 @@
 //! * It appends whatever a leader sends. `leader_validation` refuses an implausible time or digest for up to 5 s.
 //! * It does not expect a follower to lose acknowledged entries. `acknowledged` stops counting that follower, which
 //!   then stays out. If the leader has restarted, `longest_log` prefers a voter in reach that has the entries.
+//! * It replaces any log by a later snapshot. `contradiction` compares the logs first.
+//! * It truncates a log as soon as an append does not fit. `rpc` keeps the entries until others replace them.
 //! * It treats any error of the log as fatal. `purge` reads damaged sealed entries as none, which openraft tolerates
 //!   against its contract.
 //! * It may report an ordinary stop when applying has failed. `engine` treats every unrequested stop as a failure.
@@ -74,6 +76,7 @@ mod append;
 mod backlog;
 mod checkpoint_repair;
 mod connection;
+mod contradiction;
 mod delivery;
 mod election;
 mod engine;
@@ -100,9 +103,11 @@ mod rpc;
 mod send_checkpoint;
 mod sent_checkpoints;
 pub mod snapshot;
+mod standing;
 mod start;
 pub mod state_machine;
 mod status;
+mod terms;
 mod timing;
 pub mod types;
 mod unreachable_leader;
@@ -115,6 +120,7 @@ pub use exclusion::Exclusion;
 pub(crate) use handover::HandoverError;
 pub use incoming_checkpoints::CheckpointHeader;
 pub use leader_validation::LeaderValidation;
+pub use read_index::ReadIndex;
 pub use start::ConsensusOptions;
 pub use status::Role;
 pub use timing::Timing;

@@ -71,6 +71,9 @@ impl Consensus {
             if let Some(upto) = purgeable.filter(|_| (self.log_state)().missing.is_none()) {
                 self.purge(upto).await;
             }
+            if self.membership().nodes.len() > 1 {
+                self.network.landmarks.terms.save().await;
+            }
         }
     }
 

@@ -25,6 +25,8 @@
 //! The voters come from openraft's metrics, which may lack the last step of a change. Joint consensus makes the majorities
 //! before and after each step overlap. A machine that may have forgotten a vote confirms no leader (`exclusion`).
 //!
+//! An index means nothing in another log. So a follower ties it to the leader that it asks ([`ReadIndex`]).
+//!
 //! A recent confirmation must not replace this exchange. After a handover, a successor is elected without any
 //! timeout, so openraft's leader lease proves nothing. `tests/scripts/read_barrier` has the cases in which a shortcut
 //! would read an old value.
@@ -50,13 +52,46 @@ const LATE: Duration = Duration::from_millis(5);
 /// After this time, all voters are asked again, to find the nearest.
 const PREFERENCE: Duration = Duration::from_secs(1);
 
-/// Whom a leader asks for their votes.
+/// Whom a leader asks for their votes, and whom a follower asks for an index.
 #[derive(Debug, Default)]
 pub(super) struct ReadQuorum {
     /// Those that responded first when all were asked, and when that was.
     nearest: Mutex<Option<(BTreeSet<NodeId>, Instant)>>,
     /// Held during a request, so that a silent machine does not get a new connection for each read.
     turns: Mutex<BTreeMap<NodeId, Arc<tokio::sync::Mutex<()>>>>,
+    /// The leader that was heard last. A heartbeat stores no vote, so the log may name an earlier one.
+    followed: Mutex<Option<Vote>>,
+}
+
+impl ReadQuorum {
+    pub(super) fn note_followed(&self, leader: Vote) {
+        *lock(&self.followed) = Some(leader);
+    }
+}
+
+/// The entry to apply before a read.
+#[derive(Clone, Copy, Debug)]
+pub struct ReadIndex {
+    /// Its index; absent if the log is empty.
+    pub upto: Option<RaftIndex>,
+    /// The leader that has given it, unless that is this machine.
+    pub(crate) leader: Option<Vote>,
+}
+
+impl ReadIndex {
+    /// Returns whether a machine has applied an entry with this index.
+    pub(crate) fn is_reached(self, applied: Option<LogId>) -> bool {
+        applied.map(|id| id.index) >= self.upto
+    }
+
+    /// Returns whether the entries of a machine that has reached it are those of the leader.
+    ///
+    /// By (2), the leader has written the entry itself. No entry that this machine had is of a later leader, or it would not
+    /// have followed this one. So an entry of this leader or a later one came from them, with all entries before it.
+    pub(crate) fn is_of_history(self, applied: Option<LogId>) -> bool {
+        let Some(leader) = self.leader else { return true };
+        applied.is_some_and(|id| (id.term, id.node) >= (leader.term, leader.node))
+    }
 }
 
 /// The machines that have confirmed a leader for some reads.
@@ -82,6 +117,11 @@ impl Consensus {
     /// Returns the vote with which this machine can confirm a leader.
     pub fn vote_for_reads(&self) -> Option<Vote> {
         (*self.is_checked.borrow() && !self.stays_out()).then(|| self.known_vote())
+    }
+
+    /// Returns the leader that this machine has heard last.
+    pub(crate) fn followed(&self) -> Option<Vote> {
+        *lock(&self.read_quorum.followed)
     }
 
     /// Returns the read index for the reads of a follower, if its vote and this machine's suffice.
@@ -120,9 +160,15 @@ impl Consensus {
 
     fn count(&self, tally: &mut Tally, node: NodeId, vote: Vote) {
         let is_for_leader = (vote.term, vote.node) == (tally.leader.term, tally.leader.node);
-        if is_for_leader && !self.network.acknowledged.is_set_back(node) {
+        if is_for_leader && self.can_confirm(node, tally.leader) {
             tally.confirmed_by.insert(node);
         }
+    }
+
+    /// Returns whether the vote of a machine counts: its log has neither lost entries nor another history.
+    fn can_confirm(&self, node: NodeId, leader: Vote) -> bool {
+        let acknowledged = &self.network.acknowledged;
+        !acknowledged.is_set_back(node) && acknowledged.refused_by(node, leader).is_none()
     }
 
     /// Asks the nearest voters, and the others if these are late or too few. Ends with a majority, or the last response.
@@ -130,7 +176,9 @@ impl Consensus {
         let nearest = lock(&self.read_quorum.nearest).clone();
         let nearest = nearest.filter(|(_, since)| since.elapsed() < PREFERENCE);
         let is_near = |node: &NodeId| nearest.as_ref().is_some_and(|(all, _)| all.contains(node));
-        let others = tally.voters.iter().flatten().copied().filter(|node| *node != self.me);
+        // One with another history would respond with a challenge, which begins another round (`standing`).
+        let is_asked = |node: &NodeId| *node != self.me && self.can_confirm(*node, tally.leader);
+        let others = tally.voters.iter().flatten().copied().filter(is_asked);
         let (near, far): (BTreeSet<_>, BTreeSet<_>) = others.partition(is_near);
 
         let leader = tally.leader;
@@ -174,5 +222,24 @@ impl Consensus {
             this.send_heartbeat(node, leader, this.timing.election.0).await
         })
         .await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use etcd_log::Term;
+
+    use super::*;
+
+    #[test]
+    fn entry_of_an_earlier_leader_does_not_stand_for_the_read_index() {
+        let leader = Some(Vote { term: Term(3), node: NodeId(2), committed: true });
+        let index = ReadIndex { upto: Some(RaftIndex(10)), leader };
+        let passes = |term, node, at| {
+            let id = Some(LogId { term: Term(term), node: NodeId(node), index: RaftIndex(at) });
+            index.is_reached(id) && index.is_of_history(id)
+        };
+        assert!(passes(3, 2, 10) && passes(3, 2, 11) && passes(4, 1, 11));
+        assert!(!passes(3, 2, 9) && !passes(2, 2, 10) && !passes(2, 2, 1000) && !passes(3, 1, 10));
     }
 }

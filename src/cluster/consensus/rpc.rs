@@ -14,11 +14,14 @@ use openraft::raft::{AppendEntriesRequest, AppendError, VoteRequest};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::engine::{Consensus, MAX_APPENDS};
+use super::exclusion::Misfit;
 use super::incoming_checkpoints::{CheckpointHeader, ReceiveError};
 use super::message_validation::{Append, LocalState, check_last_entry};
 use super::snapshot::{Snapshot, meta_of};
-use super::types::{SnapshotData, from_entry, from_log_id, from_vote, to_log_id, to_vote};
-use crate::peers::{Appended, Incoming, PeerRefusal, Response, decode_entries};
+use super::types::{
+    SnapshotData, TypeConfig, from_entry, from_log_id, from_vote, to_log_id, to_vote,
+};
+use crate::peers::{Appended, Incoming, PeerRefusal, Response, Standing, decode_entries};
 
 /// How long an append waits for committed entries to be applied first. The leader expects a
 /// response or a progress signal within that time.
@@ -117,12 +120,13 @@ impl Consensus {
         } else {
             Some(Arc::clone(&self.validator.turn).lock_owned().await)
         };
-        let checked = self.validator.append(&self.known(), append);
+        let known = self.known();
+        let checked = self.validator.append(&known, append);
         if matches!(checked, Err(PeerRefusal::Differs { .. })) && self.is_overruled(append.vote) {
             // The last entries of a deposed leader may differ from those that were committed.
             return Ok(Appended::NewerVote(self.known_vote()));
         }
-        let committed = checked.map_err(|refusal| self.validator.refused(append.from, refusal))?;
+        let committed = checked.map_err(|refusal| self.refuse(append.vote, refusal))?;
         let validated =
             self.leader_validation.validate(append.vote, append.committed, append.entries);
         validated.map_err(PeerRefusal::Impossible)?;
@@ -130,12 +134,7 @@ impl Consensus {
         // Otherwise an invalid leader would prevent elections for ever, and a slow disk would cause
         // them.
         self.heard(append.vote);
-        let request = AppendEntriesRequest {
-            vote: from_vote(append.vote),
-            prev_log_id: append.previous.map(from_log_id),
-            leader_commit: committed.map(from_log_id),
-            entries: append.entries.iter().map(from_entry).collect(),
-        };
+        let request = self.request_for(&known, append, committed);
         let raft = self.raft.clone();
         let appending = task::uncancellable(async move {
             let _held = (permit, turn);
@@ -147,11 +146,48 @@ impl Consensus {
                 Appended::All
             }
             Err(AppendError::Conflict { .. }) => {
-                self.check_after_conflict(append.from);
+                self.call_back(append.vote, Misfit::Lacks);
                 Appended::Conflict
             }
             Err(AppendError::HigherVote(vote)) => Appended::NewerVote(to_vote(vote)),
         })
+    }
+
+    /// Converts a valid append for openraft.
+    fn request_for(
+        &self,
+        known: &LocalState,
+        append: &Append<'_>,
+        committed: Option<LogId>,
+    ) -> AppendEntriesRequest<TypeConfig> {
+        let vote = from_vote(append.vote);
+        if let Some((previous, last)) = append.previous.zip(known.log.last)
+            && self.validator.has_other_entry(known, previous)
+        {
+            // openraft would truncate the log there. But the last entries may be acknowledged writes, of which the next
+            // append shows that they follow another history. An entry beyond the end does not fit either.
+            let prev_log_id = Some(from_log_id(LogId { index: last.index.next(), ..previous }));
+            return AppendEntriesRequest {
+                vote,
+                prev_log_id,
+                leader_commit: None,
+                entries: Vec::new(),
+            };
+        }
+        AppendEntriesRequest {
+            vote,
+            prev_log_id: append.previous.map(from_log_id),
+            leader_commit: committed.map(from_log_id),
+            entries: append.entries.iter().map(from_entry).collect(),
+        }
+    }
+
+    /// Logs the refusal of a leader's message. If the logs differ, finds out whether this machine has to stay out.
+    fn refuse(&self, leader: Vote, refusal: PeerRefusal) -> PeerRefusal {
+        if matches!(refusal, PeerRefusal::Differs { .. }) {
+            self.call_back(leader, Misfit::Differs);
+        }
+        self.validator.refused(leader.node, refusal)
     }
 
     pub(super) fn check_vote(
@@ -179,12 +215,13 @@ impl Consensus {
     /// Notes that a leader was heard from, unless a later one is known.
     fn heard(&self, vote: Vote) {
         if !self.is_overruled(vote) {
+            self.read_quorum.note_followed(vote);
             self.liveness.heard_leader(vote);
         }
     }
 
     /// Returns whether this machine knows a later vote than that of a leader.
-    fn is_overruled(&self, vote: Vote) -> bool {
+    pub(super) fn is_overruled(&self, vote: Vote) -> bool {
         let known = self.known_vote();
         (vote.term, vote.node) < (known.term, known.node)
     }
@@ -194,8 +231,16 @@ impl Consensus {
     /// # Errors
     ///
     /// If the leader is not valid.
-    pub fn heartbeat(&self, from: NodeId, vote: Vote) -> Result<Response, PeerRefusal> {
+    pub fn heartbeat(
+        &self,
+        from: NodeId,
+        vote: Vote,
+        standing: Option<Standing>,
+    ) -> Result<Response, PeerRefusal> {
         self.check_vote(from, vote, true)?;
+        if let Some(challenge) = standing.and_then(|standing| self.dispute(vote, standing)) {
+            return Ok(challenge);
+        }
         if self.leader_validation.refuses(vote, (self.log_state)().committed) {
             return Err(PeerRefusal::Impossible("the leader sent a suspicious entry".to_owned()));
         }
@@ -258,11 +303,13 @@ impl Consensus {
         let CheckpointHeader { applied, index, .. } = offer;
         let from = incoming.from;
         self.check_vote(from, vote, true)?;
-        if self.is_overruled(vote) || self.check_offer(from, vote, applied)? {
+        if self.is_overruled(vote) || self.check_offer(vote, applied)? {
             // It may contradict entries that this machine no longer has. So it does not prove that its
             // sender leads.
             return Ok(Response::Installed { vote: self.known_vote() });
         }
+        let compared = self.compare_before_checkpoint(vote).await;
+        compared.map_err(|refusal| self.refuse(vote, refusal))?;
         self.heard(vote);
         let failed = |error: ReceiveError| {
             self.incoming_checkpoints.note_failure(&error, &self.published);
@@ -284,7 +331,7 @@ impl Consensus {
             task::uncancellable(async move {
                 let _held = (pending, this.validator.turn.lock().await);
                 // More may have been committed during the transfer.
-                if this.check_offer(from, vote, applied)? {
+                if this.check_offer(vote, applied)? {
                     return Ok(this.known_vote());
                 }
                 this.install_received(vote, data).await
@@ -304,14 +351,24 @@ impl Consensus {
     }
 
     /// Validates the offer of a checkpoint. Returns whether its entries are already here.
-    fn check_offer(&self, from: NodeId, vote: Vote, applied: LogId) -> Result<bool, PeerRefusal> {
-        let checked = self.known().check_offer(&self.validator, from, vote, applied);
-        let is_here = checked.map_err(|refusal| self.validator.refused(from, refusal))?;
-        // The response acknowledges them.
-        if is_here && !self.unsynced.is_synced(applied.index) {
-            return Err(PeerRefusal::NotReady);
+    fn check_offer(&self, vote: Vote, applied: LogId) -> Result<bool, PeerRefusal> {
+        let checked = self.known().check_offer(&self.validator, vote.node, vote, applied);
+        let is_here = checked.map_err(|refusal| self.refuse(vote, refusal))?;
+        if is_here {
+            self.check_durable(applied)?;
         }
         Ok(is_here)
+    }
+
+    /// Fails unless the log on disk reaches the last entry of a checkpoint, which the response acknowledges.
+    fn check_durable(&self, applied: LogId) -> Result<(), PeerRefusal> {
+        // In this order: a write is noted as unsynced before the log shows it.
+        let is_written = self.last_entry().is_some_and(|last| last >= applied);
+        if is_written && self.unsynced.is_synced(applied.index) {
+            Ok(())
+        } else {
+            Err(PeerRefusal::NotReady)
+        }
     }
 
     async fn install_received(&self, vote: Vote, data: SnapshotData) -> Result<Vote, PeerRefusal> {
@@ -323,13 +380,19 @@ impl Consensus {
         let meta = data.checkpoint.as_deref().map(meta_of).unwrap_or_default();
         let snapshot = Snapshot { meta, snapshot: data };
         let installed = self.raft.install_full_snapshot(from_vote(vote), snapshot).await;
-        let installed = installed.map_err(stopped)?;
+        let known = to_vote(installed.map_err(stopped)?.vote);
+        // A later vote acknowledges nothing. openraft does not promise that the checkpoint is on disk when it responds.
+        if (known.term, known.node) <= (vote.term, vote.node) {
+            self.unsynced.wait_for(applied.index, ()).await;
+            self.check_durable(applied)?;
+            self.network.landmarks.terms.save().await;
+        }
         // A checkpoint that arrived too late was not installed, but its file is as good as any
         // other.
         if (self.log_state)().committed >= Some(applied) {
             self.incoming_checkpoints.promote(applied).await;
         }
-        Ok(to_vote(installed.vote))
+        Ok(known)
     }
 }
 

@@ -16,11 +16,13 @@ use tokio::time::Instant;
 
 use super::backlog::{Backlog, apply_committed};
 use super::connection::{Connections, Network};
+use super::contradiction::Landmarks;
 use super::election::{self, Hints};
 use super::engine::{
     Consensus, ConsensusError, ConsensusParts, MAX_APPENDS, MAX_HEARTBEATS, failed,
 };
 use super::environment::{Environment, NodeIdentity};
+use super::exclusion::Exclusions;
 use super::heartbeat;
 use super::incoming_checkpoints::IncomingCheckpoints;
 use super::leader_validation::LeaderValidation;
@@ -77,7 +79,8 @@ impl Consensus {
             permanent_failure: permanent_failure.clone(),
             required_format: stored.checkpoints.required_format().clone(),
         };
-        let network = Arc::new(Network::new(peers.clone(), clock, timing));
+        let landmarks = Landmarks::new(log.clone(), state_machine.terms.clone());
+        let network = Arc::new(Network::new(peers.clone(), clock, timing).with(landmarks));
         let (config, connections) = (config(&timing), Connections(Arc::clone(&network)));
         let distance = state_machine.writer.distance();
         let applied = apply_committed(&store, &mut state_machine).boxed().await;
@@ -96,6 +99,7 @@ impl Consensus {
             network,
             timing,
             incoming_checkpoints,
+            exclusions: Exclusions::new(log.state()),
             log_state: Box::new(move || log.state()),
             has_lost_files: Box::new(move || watched.vanished_file().is_some()),
             validator,
@@ -104,7 +108,6 @@ impl Consensus {
             heartbeats: Arc::new(Semaphore::new(MAX_HEARTBEATS)),
             is_checked: watch::Sender::new(false),
             longest_log: LongestLog::default(),
-            conflict_check: Arc::new(Semaphore::new(1)),
             proposing: RwLock::default(),
             read_quorum: ReadQuorum::default(),
             disk,

@@ -18,6 +18,7 @@ use openraft::type_config::alias::{EntryOf, LogIdOf, StoredMembershipOf};
 
 use super::permanent_failure::{PermanentFailure, fatal};
 use super::snapshot::{CheckpointBuilder, Checkpoints, Meta, Snapshot};
+use super::terms::Terms;
 use super::types::{
     RaftBatch, SnapshotData, TypeConfig, from_log_id, from_stored, to_log_id, to_membership,
 };
@@ -57,6 +58,7 @@ pub struct StateMachine {
     membership: (Option<LogId>, Membership),
     publisher: Publisher,
     pub(super) unsynced: Unsynced,
+    pub(super) terms: Terms,
     /// Notes an entry that cannot be applied.
     pub(super) permanent_failure: PermanentFailure,
     pub(super) checkpoints: Checkpoints,
@@ -77,6 +79,7 @@ impl StateMachine {
             membership,
             publisher,
             unsynced: Unsynced::default(),
+            terms: Terms::default(),
             permanent_failure: PermanentFailure::default(),
             writer,
             checkpoints,
@@ -86,7 +89,8 @@ impl StateMachine {
     /// Sets the cluster of the machine, and the log formats that it reads.
     #[must_use]
     pub fn of_machine(self, cluster: ClusterId, reads: LogFormat) -> Self {
-        Self { reads, cluster: Some(cluster), ..self }
+        let terms = Terms::open(self.checkpoints.store.dir(), cluster);
+        Self { reads, cluster: Some(cluster), terms, ..self }
     }
 
     /// Starts to write a checkpoint, if one is due.
@@ -115,6 +119,7 @@ impl StateMachine {
         entry: Synced<&EntryOf<TypeConfig>>,
     ) -> Result<Option<State>, ApplyError> {
         let id = to_log_id(entry.log_id);
+        self.terms.note_applied(id);
         if let EntryPayload::Membership(membership) = &entry.payload {
             self.membership = (Some(id), to_membership(membership));
         }
@@ -228,6 +233,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             .map_err(|too_new| fatal(self.permanent_failure.noted(too_new)))?;
         self.membership = membership;
         self.writer.note_covered(&state);
+        self.terms.note_installed(applied);
         self.publisher.install(state, applied);
         let mut data = SnapshotData { checkpoint: None, ..snapshot };
         // The file gets this name once the log continues after it.

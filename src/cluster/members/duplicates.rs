@@ -40,7 +40,7 @@ impl Members {
     /// Gives way to another process of this machine, unless the registration has advanced since.
     pub(super) fn yield_to(&self, other: Exclusion, from: Registration) {
         if self.advance_registration(from, Registration::Superseded) {
-            self.consensus.liveness.exclude(other);
+            self.consensus.exclude(other);
         }
     }
 

@@ -203,8 +203,8 @@ impl Peers {
         let begun = Instant::now();
         let response = self.ask_in_bytes(node, request, &body, timeout).await;
         let metrics = &self.inner.metrics;
-        let is_heartbeat =
-            matches!(request, Request::Append { .. } | Request::Pulse { .. }) && payload.is_empty();
+        let is_heartbeat = matches!(request, Request::Pulse { .. })
+            || (matches!(request, Request::Append { .. }) && payload.is_empty());
         // Metrics are labelled by name, which is unknown until the log contains it.
         if let Some(name) = self.name(node) {
             metrics.sent(&name, body.len());

@@ -30,6 +30,7 @@ mod request;
 mod response;
 mod server;
 mod signals;
+mod standing;
 #[cfg(any(test, feature = "test-kits"))]
 pub mod testing;
 mod transfer;
@@ -54,3 +55,5 @@ pub use request::{HistoryPart, HistoryRequest, MemberAction, Request, Secret};
 pub(crate) use response::{Acknowledgement, LogPosition, Status};
 pub use response::{Appended, LeaderHint, Response};
 pub use server::{Handler, Incoming, serve, serve_at};
+pub(crate) use standing::Landmark;
+pub use standing::Standing;

@@ -28,7 +28,7 @@ pub enum Request {
         time: LogTime,
     },
     /// A heartbeat. It keeps followers from electing another leader while long entries are under
-    /// way.
+    /// way. The standing of the receiver may follow the message.
     Pulse {
         /// The leader and its term.
         vote: Vote,

@@ -23,6 +23,9 @@ pub enum Response {
         /// The responder's current vote.
         vote: Vote,
     },
+    /// The responder's log disagrees with the standing in the heartbeat. The leader confirms that by sending it again with
+    /// this number.
+    Challenge(u64),
     /// Whether the vote was granted.
     Voted {
         /// The responder's current vote.

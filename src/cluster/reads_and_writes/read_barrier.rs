@@ -9,18 +9,26 @@
 //! because a round only proves anything to reads that arrived before it (Raft dissertation, section
 //! 6.4). Reads by the only
 //! member of a cluster need no round.
+//!
+//! A follower on another history must not pass, so the entry has to be the leader's. Ids prove that, unless a machine on an
+//! older copy has led twice in one term. So before its first read for a client under each leader, a follower also compares
+//! their states.
 
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use etcd_base::util::error_chain::ErrorChain;
+use etcd_base::util::lock::lock;
+use etcd_base::util::rate_limit::RateLimit;
 use etcd_base::util::task;
-use etcd_log::{LogId, NodeId, RaftIndex, Term, Vote};
+use etcd_log::{LogId, RaftIndex, Term, Vote};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 use super::error::{Unavailable, unavailable};
-use super::proposer::RETRY;
-use crate::consensus::{Consensus, Role};
-use crate::peers::{Peers, Request, Response, encode_vote};
+use super::proposer::{CHECK_TIMEOUT, RETRY};
+use crate::consensus::{Consensus, ReadIndex, Role};
+use crate::peers::{CallError, PeerRefusal, Peers, Request, Response, encode_vote};
 use crate::publishing::published::{Published, StateReader};
 
 /// The maximum number of waiting reads. Further ones wait for a slot.
@@ -33,7 +41,7 @@ pub const ROUND_TIMEOUT: Duration = Duration::from_secs(1);
 const SLOW_ROUND: Duration = Duration::from_millis(500);
 
 /// The entry that must be applied before a read.
-type Passed = Result<Option<RaftIndex>, Unavailable>;
+type Passed = Result<ReadIndex, Unavailable>;
 
 /// Asks the leader in rounds, each for all requests that wait when it begins. Requests that arrive
 /// meanwhile wait for the next one.
@@ -88,7 +96,11 @@ impl<T: Copy + Send + 'static> Rounds<T> {
 /// The entrance of the barrier.
 #[derive(Clone, Debug)]
 pub struct Barrier {
-    pub rounds: Rounds<Option<RaftIndex>>,
+    pub rounds: Rounds<ReadIndex>,
+    /// Each round compares the state with that of the leader, and returns that leader if they agree.
+    comparisons: Rounds<Vote>,
+    /// The last leader with which the state has agreed.
+    agreed: Arc<Mutex<Option<Vote>>>,
     consensus: Consensus,
     published: StateReader,
 }
@@ -96,23 +108,71 @@ pub struct Barrier {
 impl Barrier {
     /// Starts the barrier's task.
     pub fn start(consensus: Consensus, peers: Peers, published: StateReader) -> Self {
+        let comparison = Comparison {
+            consensus: consensus.clone(),
+            peers: peers.clone(),
+            published: published.clone(),
+            log_limit: Arc::default(),
+        };
+        let comparisons = Rounds::start(consensus.clone(), move || comparison.clone().run());
         let asked = consensus.clone();
-        let round = move || round(asked.clone(), peers.clone());
-        Self { rounds: Rounds::start(consensus.clone(), round), consensus, published }
+        let rounds = Rounds::start(consensus.clone(), move || round(asked.clone(), peers.clone()));
+        Self { rounds, comparisons, agreed: Arc::default(), consensus, published }
     }
 
     /// Waits until the published state contains every write that was answered before this call.
     /// Retries until `timeout` has passed.
     pub async fn pass(&self, timeout: Duration) -> Result<(), Unavailable> {
+        self.reach(timeout, Instant::now() + timeout).await.map(drop)
+    }
+
+    /// As [`Self::pass`], for the read of a client: the state must also be that of the leader.
+    pub async fn pass_to_read(&self, timeout: Duration) -> Result<(), Unavailable> {
+        let deadline = Instant::now() + timeout;
+        let mut index = self.reach(timeout, deadline).await?;
+        while index.leader.is_some() && index.leader != *lock(&self.agreed) {
+            // Boxed, since every read would carry the space for it.
+            index = Box::pin(self.compare(index, deadline)).await?;
+        }
+        Ok(())
+    }
+
+    /// Compares the state with that of the leader of an index. Returns another index if that has failed.
+    async fn compare(&self, index: ReadIndex, deadline: Instant) -> Passed {
+        let compared = tokio::time::timeout_at(deadline, self.comparisons.next()).await;
+        if let Ok(leader) = compared.map_err(|_| unavailable(&self.consensus))? {
+            *lock(&self.agreed) = Some(leader);
+            if index.leader == Some(leader) {
+                return Ok(index);
+            }
+        }
+        self.pause(deadline).await?;
+        self.reach(Duration::ZERO, deadline).await
+    }
+
+    /// Gets a read index, and waits until its entry is applied. `timeout` is the time that is certainly left.
+    async fn reach(&self, timeout: Duration, deadline: Instant) -> Passed {
         // An attempt takes at most two rounds, and each may have to connect. It usually succeeds at
         // once, and setting a timer would be a good part of its cost.
-        let deadline = Instant::now() + timeout;
         if timeout > 4 * self.consensus.timing.for_links(ROUND_TIMEOUT)
-            && let Ok(upto) = self.rounds.next().await
+            && let Ok(index) = self.rounds.next().await
+            && self.applied(index, deadline).await?
         {
-            return self.applied(upto, deadline).await;
+            return Ok(index);
         }
-        self.applied(self.rounds.succeed(deadline).await?, deadline).await
+        loop {
+            let index = self.rounds.succeed(deadline).await?;
+            if self.applied(index, deadline).await? {
+                return Ok(index);
+            }
+            self.pause(deadline).await?;
+        }
+    }
+
+    /// Waits before another attempt. Fails if no time is left for one.
+    async fn pause(&self, deadline: Instant) -> Result<(), Unavailable> {
+        let paused = tokio::time::timeout_at(deadline, tokio::time::sleep(RETRY)).await;
+        paused.map_err(|_| unavailable(&self.consensus))
     }
 
     /// As [`Self::pass`], for a timeout that no client has set: it is longer on long links.
@@ -131,14 +191,55 @@ impl Barrier {
         alone.is_some_and(|alone| has_reached(self.published.applied(), alone))
     }
 
-    /// Waits until this machine has applied an entry.
-    async fn applied(&self, upto: Option<RaftIndex>, deadline: Instant) -> Result<(), Unavailable> {
-        let has_applied = |now: &Published| now.applied.map(|id| id.index) >= upto;
-        if has_applied(&self.published.now()) {
-            return Ok(());
+    /// Waits until this machine has applied an entry with this index. Returns whether it is that of the leader.
+    async fn applied(&self, index: ReadIndex, deadline: Instant) -> Result<bool, Unavailable> {
+        let applied = self.published.now().applied;
+        if index.is_reached(applied) {
+            return Ok(index.is_of_history(applied));
         }
-        let applied = tokio::time::timeout_at(deadline, self.published.wait_for(has_applied)).await;
-        applied.ok().flatten().map(drop).ok_or_else(|| unavailable(&self.consensus))
+        let reached = self.published.wait_for(|now: &Published| index.is_reached(now.applied));
+        let now = tokio::time::timeout_at(deadline, reached).await.ok().flatten();
+        now.map(|now| index.is_of_history(now.applied)).ok_or_else(|| unavailable(&self.consensus))
+    }
+}
+
+/// The comparison of the state of a follower with that of its leader.
+#[derive(Clone)]
+struct Comparison {
+    consensus: Consensus,
+    peers: Peers,
+    published: StateReader,
+    log_limit: Arc<RateLimit>,
+}
+
+impl Comparison {
+    /// Returns the leader, if it has the same state after the last entry that is applied here.
+    async fn run(self) -> Result<Vote, Unavailable> {
+        let leader = self.consensus.followed().ok_or(Unavailable::NoLeader)?;
+        let entry = self.published.applied().ok_or(Unavailable::NoLeader)?.index;
+        let request = Request::StateAfter { entry };
+        let check = match self.peers.ask(leader.node, &request, &[], CHECK_TIMEOUT).await {
+            Ok(Response::StateAfter { check: Some(check) }) => check,
+            // An earlier version cannot tell.
+            Err(CallError::Refused { refusal: PeerRefusal::NotUnderstood(_), .. }) => {
+                return Ok(leader);
+            }
+            Ok(_) | Err(_) => return Err(Unavailable::NoLeader),
+        };
+
+        let now = self.published.now();
+        // Without a record of that entry, any state would agree.
+        now.state.check_after(entry).ok_or(Unavailable::NoLeader)?;
+        if let Err(diverged) = now.state.compare(&check) {
+            if self.log_limit.is_due() {
+                tracing::error!(
+                    "refusing linearizable reads, as the state differs from the leader's: {}",
+                    ErrorChain(&diverged)
+                );
+            }
+            return Err(Unavailable::NoLeader);
+        }
+        Ok(leader)
     }
 }
 
@@ -148,11 +249,10 @@ async fn round(consensus: Consensus, peers: Peers) -> Passed {
         Role::Leader => {
             let timeout = consensus.timing.for_links(ROUND_TIMEOUT);
             let confirmed = tokio::time::timeout(timeout, consensus.read_index()).await;
-            confirmed.ok().flatten().map(Some).ok_or(Unavailable::NoMajority)
+            let upto = confirmed.ok().flatten().ok_or(Unavailable::NoMajority);
+            upto.map(|upto| ReadIndex { upto: Some(upto), leader: None })
         }
-        Role::Follower(leader) => {
-            consensus.suspecting_leader(ask(&peers, leader, consensus.vote_for_reads())).await
-        }
+        Role::Follower(_) => consensus.suspecting_leader(ask(&consensus, &peers)).await,
         Role::LeaderWithoutQuorum => Err(Unavailable::NoMajority),
         Role::NoLeader => Err(Unavailable::NoLeader),
     };
@@ -162,9 +262,11 @@ async fn round(consensus: Consensus, peers: Peers) -> Passed {
 }
 
 /// Asks the leader, whom the vote of this machine may spare a round of its own.
-async fn ask(peers: &Peers, leader: NodeId, vote: Option<Vote>) -> Passed {
-    match peers.ask(leader, &Request::Barrier, &encode_vote(vote), ROUND_TIMEOUT).await {
-        Ok(Response::Barrier { upto }) => Ok(upto),
+async fn ask(consensus: &Consensus, peers: &Peers) -> Passed {
+    let leader = consensus.followed().ok_or(Unavailable::NoLeader)?;
+    let vote = encode_vote(consensus.vote_for_reads());
+    match peers.ask(leader.node, &Request::Barrier, &vote, ROUND_TIMEOUT).await {
+        Ok(Response::Barrier { upto }) => Ok(ReadIndex { upto, leader: Some(leader) }),
         Ok(_) | Err(_) => Err(Unavailable::NoLeader),
     }
 }
@@ -177,6 +279,8 @@ fn has_reached(applied: Option<LogId>, (term, since): (Term, Option<RaftIndex>))
 
 #[cfg(test)]
 mod tests {
+    use etcd_log::NodeId;
+
     use super::*;
 
     #[test]

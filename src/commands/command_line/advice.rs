@@ -16,6 +16,7 @@ use std::io;
 use std::path::Path;
 
 use etcd_base::health::remedy::REPLACE;
+use etcd_cluster::consensus::Exclusion;
 use etcd_cluster::members::taken_name;
 use etcd_log::LogError;
 use etcd_machine::join::JoinRefused;
@@ -35,6 +36,13 @@ const KEEP_INTACT_PART: &str = "if this is all that is left, keep what precedes 
 
 /// The remedy for a member without which the others cannot remove it.
 const RECOVER: &str = "if the others are no majority without it, run etcd recover --force-new-cluster -d DIR on the one with the newest data";
+
+/// Returns the remedy for a machine that has another history than its cluster.
+fn save_writes() -> String {
+    format!(
+        "keep this directory, and find the writes that only it has (etcd log bisect DIR OTHER, with the directory of another member); then {REPLACE}"
+    )
+}
 
 /// Returns the remedy if no single file can be restored.
 fn replace_machine() -> String {
@@ -78,6 +86,10 @@ pub(crate) fn advice(error: &ServeError) -> Option<String> {
                 "if this machine replaces {name}, whose disk was lost, run etcd machine remove {name} -d DIR on a running machine, and then start this one again with the same command line; otherwise, choose another name with -n"
             )
         }),
+        ServeError::Excluded(Exclusion::Contradiction { .. }) => Some(save_writes()),
+        ServeError::WasExcluded { reason, .. } if Exclusion::is_contradiction(reason) => {
+            Some(save_writes())
+        }
         ServeError::Excluded(_) | ServeError::WasExcluded { .. } => Some(format!(
             "if this machine runs on its current directory elsewhere, delete this copy; otherwise, {REPLACE}; {RECOVER}"
         )),

@@ -107,10 +107,13 @@ impl Node {
         }
         let mut faulty = Vec::new();
         for machine in self.inner.published.machines().iter() {
-            let fault = if consensus.is_silent(machine.node) {
-                MemberFault::Unreachable
+            // The first two stop a member, and starting it again would not help.
+            let fault = if consensus.has_other_history(machine.node) {
+                MemberFault::OtherHistory
             } else if consensus.has_lost_entries(machine.node) {
                 MemberFault::SetBack
+            } else if consensus.is_silent(machine.node) {
+                MemberFault::Unreachable
             } else if consensus.is_undelivered(machine.node) {
                 MemberFault::Undelivered
             } else {
@@ -165,10 +168,13 @@ pub(super) fn texts_for_earlier_versions(conditions: &[Condition]) -> (Vec<Strin
         Code::CertificateExpires,
         Code::RetainDoesNotFit,
     ];
+    /// Their facts do not name the machine.
+    const OF_MEMBERS: [Code; 3] =
+        [Code::MachineStuck, Code::MachineSetBack, Code::MachineContradicts];
     let mut faults = Vec::new();
     let mut warnings = Vec::new();
     for condition in conditions.iter().filter(|condition| !condition.is_any(&DERIVED)) {
-        let text = if condition.is_any(&[Code::MachineStuck, Code::MachineSetBack]) {
+        let text = if condition.is_any(&OF_MEMBERS) {
             format!("machine {} {condition}", condition.machine)
         } else {
             condition.to_string()

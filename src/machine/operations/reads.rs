@@ -62,7 +62,7 @@ impl Reads {
             Freshness::Linearizable if self.consensus.lacks_space_to_catch_up() => {
                 return Err(Unavailable::NoSpace);
             }
-            Freshness::Linearizable => self.barrier.pass(timeout).await?,
+            Freshness::Linearizable => self.barrier.pass_to_read(timeout).await?,
             Freshness::Stale => self.startup_gate.wait_until_open(timeout).await?,
             Freshness::AtLeast(index) => return self.state_at_least(index, timeout).await,
         }

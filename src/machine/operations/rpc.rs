@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use etcd_cluster::consensus::{CheckpointHeader, Role};
 use etcd_cluster::peers::{
-    Handler, Incoming, PeerRefusal, ProposalError, Request, Response, decode_vote,
+    Handler, Incoming, PeerRefusal, ProposalError, Request, Response, Standing, decode_vote,
 };
 use etcd_cluster::publishing::published::Published;
 use etcd_cluster::reads_and_writes::precedence::has_space;
@@ -43,7 +43,7 @@ impl Handler for Node {
             }
             Request::Pulse { vote, time } => {
                 self.compare_clocks(vote.node, time);
-                consensus.heartbeat(sender, vote)
+                consensus.heartbeat(sender, vote, Standing::decode(&incoming.payload))
             }
             Request::Vote { vote, last } => consensus.vote(sender, vote, last, None).await,
             Request::SuccessorVote { leader, vote, last } => {
@@ -196,7 +196,9 @@ impl Node {
             return Ok(Response::Barrier { upto: Some(index) });
         }
         let passed = self.inner.reads.barrier.rounds.next().await;
-        passed.map(|upto| Response::Barrier { upto }).map_err(|_| PeerRefusal::NotReady)
+        passed
+            .map(|index| Response::Barrier { upto: index.upto })
+            .map_err(|_| PeerRefusal::NotReady)
     }
 
     /// Returns the check of the state after an entry. Returns `None` if the entry is not applied

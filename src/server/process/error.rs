@@ -137,7 +137,7 @@ pub enum ServeError {
     /// The machine was removed from its cluster while it ran.
     #[error("this machine was removed from its cluster; to join again, {START_EMPTY}")]
     Removed,
-    /// The data directory is an older copy, or a second one.
+    /// The data directory is an older copy or a second one, or has another history.
     #[error("{0}; this process stops")]
     Excluded(Exclusion),
     /// An earlier process has found that.

@@ -13,10 +13,10 @@
 //!   replaces          the clusters before a restore or recovery, whose backups no erasure reaches
 //!   forced            the last start had --force-new-cluster, which therefore has no effect
 //!   member            a file that keeps etcd out; `guarded` records that it was written
-//!   excluded          the directory is an older or a second copy, on which no machine may start
+//!   excluded          the directory is an older or a second copy, or has another history: no machine may start on it
 //!   wal/              the tail of the log: segments, and their high-water mark
 //!   archive/          sealed files with the older part of the log
-//!   checkpoints/      the state at some positions of the log, and the sizes that the directory may keep
+//!   checkpoints/      the state at some positions of the log, the terms of its entries, and the sizes that the directory may keep
 //!   events/           the event store: a cache, which may be deleted while the machine is stopped
 //!   damaged/          what recover --intact-part has cut off
 //!   drafts/           temporary files of a backup, or of adopting the member/ of etcd

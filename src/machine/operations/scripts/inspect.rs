@@ -5,11 +5,13 @@
 //! members                      the members, as the machine lists them
 //! get KEY…   ring   log        applied values; the events in memory; the entries not shown yet
 //! read_vote                    the vote that it would send with a read
+//! excluded                     the machines that are excluded, and those that a leader reports for their history
 //! expired                      how many keys have expired at which logged time
 //! checkpoint                   writes a checkpoint of the applied state, and shows its index
 //! ```
 
 use etcd_cluster::authentication::Principal;
+use etcd_cluster::consensus::Exclusion;
 use etcd_log::{KeyPath, LogId, NodeId};
 use etcd_projections::TreeChange;
 use etcd_storage::checkpoint::Checkpoint;
@@ -74,6 +76,28 @@ pub(super) fn checkpoint(cluster: &Cluster, me: NodeId) -> Fallible<Vec<String>>
     let checkpoint = Checkpoint { applied: now.applied, membership, state: now.state.clone() };
     cluster.host(me).checkpoints().write(&checkpoint)?;
     Ok(vec![format!("at {}", now.state.position().index)])
+}
+
+pub(super) fn excluded(cluster: &Cluster) -> Vec<String> {
+    let mut lines = Vec::new();
+    for me in cluster.names() {
+        let Ok(node) = cluster.node(me) else { continue };
+        let consensus = &node.inner.consensus;
+        match consensus.exclusion() {
+            Some(Exclusion::Contradiction { own, leaders }) => {
+                lines.push(format!("n{} is excluded: its {own} contradicts {leaders}", me.0));
+            }
+            Some(Exclusion::SetBack(lost)) => {
+                lines.push(format!("n{} is excluded: it has lost {lost}", me.0));
+            }
+            Some(other) => lines.push(format!("n{} is excluded: {other}", me.0)),
+            None => {}
+        }
+        for other in cluster.names().into_iter().filter(|it| consensus.has_other_history(*it)) {
+            lines.push(format!("n{} reports another history on n{}", me.0, other.0));
+        }
+    }
+    lines
 }
 
 pub(super) fn read_vote(node: &Node) -> Vec<String> {

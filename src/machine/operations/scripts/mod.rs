@@ -55,6 +55,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 type Fallible<T = ()> = Result<T, Box<dyn Error>>;
 
 test_each_path! { in "tests/scripts/election" as election => run }
+test_each_path! { in "tests/scripts/exclusion" as exclusion => run }
 test_each_path! { in "tests/scripts/handover" as handover => run }
 test_each_path! { in "tests/scripts/members" as members => run }
 test_each_path! { in "tests/scripts/overlap" as overlap => run }
@@ -82,7 +83,16 @@ fn run(script: &Path) {
 #[test]
 fn all_scripts_are_tests() {
     let root = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."));
-    for of in ["election", "handover", "members", "overlap", "proposer", "read_barrier", "watch"] {
+    for of in [
+        "election",
+        "exclusion",
+        "handover",
+        "members",
+        "overlap",
+        "proposer",
+        "read_barrier",
+        "watch",
+    ] {
         let folder = format!("tests/scripts/{of}");
         scripts_are_tests::check(root, &folder, &format!("operations::scripts::{of}"));
     }
@@ -127,6 +137,7 @@ impl Runner<'_> {
             "members" => return inspect::members(&cluster.node(args.on)?).await,
             "get" => return inspect::get(&cluster.node(args.on)?, args),
             "read_vote" => return Ok(inspect::read_vote(&cluster.node(args.on)?)),
+            "excluded" => return Ok(inspect::excluded(cluster)),
             "ring" => return Ok(inspect::ring(&cluster.node(args.on)?)),
             "expired" => return Ok(inspect::expired(&cluster.node(args.on)?)),
             "log" => return Ok(inspect::log(cluster.host(args.on))),

@@ -87,6 +87,7 @@ pub(super) fn response(response: &Result<Response, PeerRefusal>) -> String {
         Ok(Response::Appended(Appended::Conflict)) => "conflict".to_owned(),
         Ok(Response::Appended(Appended::NewerVote(vote))) => format!("newer vote: {}", by(*vote)),
         Ok(Response::Pulse { vote }) => format!("heartbeat: {}", by(*vote)),
+        Ok(Response::Challenge(_)) => "challenge".to_owned(),
         Ok(Response::Barrier { upto }) => {
             format!("up to {}", upto.map_or("nothing".to_owned(), |upto| upto.to_string()))
         }
