@@ -83,6 +83,7 @@ impl Consensus {
     /// Stands for election. A leader that has stepped down and knows no later term resumes its own
     /// instead: to Raft, its silence was a partition.
     async fn campaign(&self) {
+        assert!(*self.is_checked.borrow(), "a campaign before the check of the directory");
         if self.elected_by().is_some() {
             tracing::debug!("resuming the leadership in the same term");
             return self.liveness.resume();

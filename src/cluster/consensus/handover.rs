@@ -192,6 +192,7 @@ impl Consensus {
         if !self.disk.is_low() {
             self.liveness.note_planned_handover();
         }
+        assert!(self.is_handing_over(), "machine {node} is asked to take over during proposals");
         self.ask_to_take_over(node, vote).await?;
         self.liveness.step_down(vote.term);
         if self.next_leader(vote).await == Some(node) {
@@ -219,6 +220,7 @@ impl Consensus {
     }
 
     async fn ask_to_take_over(&self, node: NodeId, vote: Vote) -> Result<(), HandoverError> {
+        assert_ne!(node, self.me, "a leader is its own successor");
         let request = Request::TakeOver { vote, last: self.last_entry() };
         match self.peers.ask(node, &request, &[], self.timing.election.0).await {
             Ok(_) => Ok(()),

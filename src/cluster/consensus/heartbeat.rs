@@ -118,6 +118,8 @@ impl HeartbeatState {
     /// Sends a heartbeat to every machine that has not answered recently.
     fn send_heartbeats(&mut self, consensus: &Consensus, vote: Vote) {
         let ConsensusParts { liveness, timing, .. } = &**consensus;
+        assert!(vote.committed, "heartbeats of a candidate: {vote:?}");
+        assert!(!self.without_response.contains_key(&consensus.me), "a heartbeat to this machine");
         let members = consensus.membership().nodes;
         if self.last_round.is_some_and(|last| last.elapsed() > timing.heartbeat * 2) {
             consensus.peers.metrics().raft.late_heartbeats.inc();
