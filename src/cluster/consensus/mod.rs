@@ -87,6 +87,7 @@ mod heartbeat;
 mod idle_timer;
 mod incoming_checkpoints;
 mod leader_validation;
+mod leadership;
 mod liveness;
 pub mod log_store;
 mod longest_log;

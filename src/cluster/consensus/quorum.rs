@@ -19,6 +19,18 @@ pub(super) fn has_majority<N: Copy + PartialEq>(
     !voters.is_empty() && voters.iter().all(has_majority)
 }
 
+/// Returns whether a machine has a vote, and no other one has.
+pub(super) fn is_only_voter<N: Copy + PartialEq>(voters: &[BTreeSet<N>], node: N) -> bool {
+    let mut all = voters.iter().flatten().peekable();
+    all.peek().is_some() && all.all(|voter| *voter == node)
+}
+
+/// Returns the machines that have a vote now, and after a change that is in progress.
+pub(super) fn lasting_voters<N: Copy + Ord>(voters: &[BTreeSet<N>]) -> impl Iterator<Item = N> {
+    let current = voters.first().into_iter().flatten().copied();
+    current.filter(move |node| voters.iter().all(|set| set.contains(node)))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
