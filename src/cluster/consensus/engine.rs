@@ -22,8 +22,8 @@ use super::connection::Network;
 use super::exclusion::{Exclusion, Exclusions};
 use super::incoming_checkpoints::IncomingCheckpoints;
 use super::leader_validation::LeaderValidation;
+use super::leadership::Mailbox;
 use super::liveness::Liveness;
-use super::longest_log::LongestLog;
 use super::message_validation::MessageValidator;
 use super::permanent_failure::PermanentFailure;
 use super::read_index::ReadQuorum;
@@ -61,6 +61,8 @@ pub struct ConsensusParts {
     pub(super) address: Arc<str>,
     pub(super) peers: Peers,
     pub(crate) liveness: Liveness,
+    /// The way to the task that decides leadership.
+    pub(super) leadership: Mailbox,
     pub timing: Timing,
     pub(super) network: Arc<Network>,
     pub(super) incoming_checkpoints: IncomingCheckpoints,
@@ -75,14 +77,13 @@ pub struct ConsensusParts {
     pub(super) heartbeats: Arc<Semaphore>,
     /// Whether the other members were asked what this machine has acknowledged (`exclusion`).
     pub(super) is_checked: watch::Sender<bool>,
-    pub(super) longest_log: LongestLog,
     pub(super) exclusions: Exclusions,
     /// Shared by all that adds entries to the log of a leader, and exclusive during a handover.
     pub(super) proposing: RwLock<()>,
     pub(super) read_quorum: ReadQuorum,
     pub(super) disk: DiskSpace,
     pub(super) unsynced: Unsynced,
-    /// The pauses of this process, which `heartbeat` notices.
+    /// The pauses of this process, which the beat of `leadership` notices.
     pub(super) pauses: Pauses,
     pub leader_validation: LeaderValidation,
     pub(super) published: StateReader,

@@ -40,7 +40,7 @@ impl Consensus {
     }
 
     /// Returns whether this machine leads a group of its own, as the log specifies.
-    fn is_settled_alone(&self) -> bool {
+    pub(super) fn is_settled_alone(&self) -> bool {
         let (members, machines) = (self.membership().nodes, self.published.machines());
         let machines = machines.iter().map(|machine| (machine.node, machine.peer_address()));
         let has_only_me = members.keys().eq([&self.me]);
@@ -68,7 +68,7 @@ impl IdleTimer {
 
     /// Waits for a change if this machine is alone. Returns whether there was one. Changes since the
     /// last call count.
-    pub(super) async fn while_alone(&mut self) -> bool {
+    async fn while_alone(&mut self) -> bool {
         if !self.consensus.is_settled_alone() {
             return false;
         }

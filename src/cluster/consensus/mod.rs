@@ -23,12 +23,14 @@
 //!
 //! ## Elections and leadership
 //!
-//! * Its pre-vote carries no addresses, and its timer ignores disks and clocks. `election` replaces both.
-//! * It refuses a candidate with a shorter log without entering its term. `election` skips that term in the next
-//!   campaign.
-//! * Its heartbeats wait for disks, and a leader without a majority or a working disk stays leader. `heartbeat` sends
-//!   its own, and steps down. A leader that then wins a pre-vote resumes its term.
-//! * A leadership transfer cannot be cancelled. `handover` sends the request itself.
+//! One state machine, `leadership`, decides when this machine campaigns, steps down and hands over.
+//!
+//! * Its pre-vote carries no addresses, and its timer ignores disks and clocks. `leadership` replaces both.
+//! * It refuses a candidate with a shorter log without entering its term. The next campaign skips that term.
+//! * Its heartbeats wait for disks. Those of `heartbeat` do not.
+//! * A leader without a majority or a working disk stays leader. Here it steps down, and resumes its term if it then
+//!   wins a pre-vote.
+//! * A leadership transfer cannot be cancelled. A handover sends the request itself.
 //! * Its timer wakes a leader without followers. `idle_timer` stops it.
 //! * It does not inform a removed machine. `members::removal` does.
 //!
@@ -64,7 +66,7 @@
 //!   every message, and the stored vote.
 //! * It appends whatever a leader sends. `leader_validation` refuses an implausible time or digest for up to 5 s.
 //! * It does not expect a follower to lose acknowledged entries. `acknowledged` stops counting that follower, which
-//!   then stays out. If the leader has restarted, `longest_log` prefers a voter in reach that has the entries.
+//!   then stays out. If the leader has restarted, `leadership` prefers a voter in reach that has the entries.
 //! * It replaces any log by a later snapshot. `contradiction` compares the logs first.
 //! * It truncates a log as soon as an append does not fit. `rpc` keeps the entries until others replace them.
 //! * It treats any error of the log as fatal. `purge` reads damaged sealed entries as none, which openraft tolerates
@@ -78,11 +80,9 @@ mod checkpoint_repair;
 mod connection;
 mod contradiction;
 mod delivery;
-mod election;
 mod engine;
 mod environment;
 mod exclusion;
-mod handover;
 mod heartbeat;
 mod idle_timer;
 mod incoming_checkpoints;
@@ -90,7 +90,6 @@ mod leader_validation;
 mod leadership;
 mod liveness;
 pub mod log_store;
-mod longest_log;
 mod membership;
 mod message_validation;
 mod permanent_failure;
@@ -111,17 +110,16 @@ mod status;
 mod terms;
 mod timing;
 pub mod types;
-mod unreachable_leader;
 mod unsynced;
 
 pub(crate) use engine::Applied;
 pub use engine::{Consensus, ConsensusError};
 pub use environment::{Environment, NodeIdentity};
 pub use exclusion::Exclusion;
-pub(crate) use handover::HandoverError;
 pub use incoming_checkpoints::CheckpointHeader;
 pub use leader_validation::LeaderValidation;
 pub use read_index::ReadIndex;
+pub(crate) use leadership::HandoverError;
 pub use start::ConsensusOptions;
 pub use status::Role;
 pub use timing::Timing;

@@ -16,6 +16,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use super::engine::{Consensus, MAX_APPENDS};
 use super::exclusion::Misfit;
 use super::incoming_checkpoints::{CheckpointHeader, ReceiveError};
+use super::leadership::Event;
 use super::message_validation::{Append, LocalState, check_last_entry};
 use super::snapshot::{Snapshot, meta_of};
 use super::types::{
@@ -254,7 +255,7 @@ impl Consensus {
     }
 
     /// Responds to a vote request. A machine that hears a leader refuses it, unless the candidate
-    /// `succeeds` that leader (`handover`).
+    /// `succeeds` that leader in a handover.
     ///
     /// # Errors
     ///
@@ -268,19 +269,16 @@ impl Consensus {
     ) -> Result<Response, PeerRefusal> {
         self.check_vote(from, vote, false)?;
         check_last_entry(vote, last).map_err(|refusal| self.validator.refused(from, refusal))?;
-        // The former leader knows itself whether it has planned this. One that cannot be reached is deposed.
-        if succeeds.is_some_and(|leader| {
-            leader.node != self.me && !self.was_unreachable_leader(leader.node)
-        }) {
-            self.liveness.note_planned_handover();
+        if let Some(leader) = succeeds {
+            self.leadership.tell(Event::SuccessorCampaigns { former_leader: leader.node });
         }
         let mut request = VoteRequest::new(from_vote(vote), last.map(from_log_id));
         request.leadership_transfer_from = succeeds.map(from_vote);
         let response = self.raft.vote(request).boxed().await.map_err(stopped)?;
         if response.vote_granted {
-            self.liveness.voted();
+            self.leadership.tell(Event::Voted);
         } else {
-            self.liveness.refused(vote.term);
+            self.leadership.tell(Event::VoteRefused(vote.term));
         }
         Ok(Response::Voted {
             vote: to_vote(response.vote),

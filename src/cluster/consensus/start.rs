@@ -17,17 +17,15 @@ use tokio::time::Instant;
 use super::backlog::{Backlog, apply_committed};
 use super::connection::{Connections, Network};
 use super::contradiction::Landmarks;
-use super::election::{self, Hints};
 use super::engine::{
     Consensus, ConsensusError, ConsensusParts, MAX_APPENDS, MAX_HEARTBEATS, failed,
 };
 use super::environment::{Environment, NodeIdentity};
 use super::exclusion::Exclusions;
-use super::heartbeat;
 use super::incoming_checkpoints::IncomingCheckpoints;
 use super::leader_validation::LeaderValidation;
+use super::leadership::{self, Inbox};
 use super::log_store::{LogStart, LogStore};
-use super::longest_log::LongestLog;
 use super::message_validation::{MessageValidator, check_stored_vote};
 use super::purge::Unreadable;
 use super::read_index::ReadQuorum;
@@ -89,6 +87,7 @@ impl Consensus {
         let raft = raft.map_err(|error| failed("start", error, &permanent_failure))?;
         let watched = log.clone();
         let validator = validator_of(log.clone());
+        let (mailbox, inbox) = leadership::channel();
         let parts = ConsensusParts {
             server_metrics: raft.server_metrics(),
             raft,
@@ -96,6 +95,7 @@ impl Consensus {
             address: Arc::from(address),
             peers,
             liveness: network.liveness.clone(),
+            leadership: mailbox,
             network,
             timing,
             incoming_checkpoints,
@@ -107,7 +107,6 @@ impl Consensus {
             backlog: Backlog::default(),
             heartbeats: Arc::new(Semaphore::new(MAX_HEARTBEATS)),
             is_checked: watch::Sender::new(false),
-            longest_log: LongestLog::default(),
             proposing: RwLock::default(),
             read_quorum: ReadQuorum::default(),
             disk,
@@ -121,8 +120,7 @@ impl Consensus {
         };
         let consensus = Self { parts: Arc::new(parts) };
         consensus.take_part(identity.creates_cluster).await?;
-        let hints = Hints { address: address.into(), others: hints };
-        consensus.spawn_tasks(distance, options.written, unreadable, checkpoints, hints);
+        consensus.spawn_tasks(distance, options.written, unreadable, checkpoints, inbox, hints);
         Ok(consensus)
     }
 
@@ -154,16 +152,14 @@ impl Consensus {
         written: mpsc::UnboundedReceiver<CheckpointFile>,
         unreadable: Unreadable,
         checkpoints: Checkpoints,
-        hints: Hints,
+        inbox: Inbox,
+        hints: Vec<String>,
     ) {
         task::spawn(self.clone().check_at_start());
         task::spawn(self.clone().purge_checkpointed(distance, written));
         task::spawn(self.clone().purge_unreadable(unreadable));
-        task::spawn(election::run(self.clone(), hints));
-        task::spawn(heartbeat::run(self.clone()));
+        task::spawn(leadership::run(self.clone(), inbox, hints));
         task::spawn(super::round_trip::run(self.clone()));
-        task::spawn(self.clone().hand_over_if_full());
-        task::spawn(self.clone().replace_unreachable_leader());
         task::spawn(self.clone().repair_checkpoints(checkpoints));
     }
 

@@ -3,6 +3,7 @@
 //! A pause of this process counts neither as the silence of a member, nor as time without a leader.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_log::{LogId, Membership, NodeId, RaftIndex, Term, Vote};
@@ -10,7 +11,9 @@ use openraft::async_runtime::WatchReceiver as _;
 use openraft::{BasicNode, ServerState};
 
 use super::engine::Consensus;
+use super::quorum;
 use super::types::{to_membership, to_vote};
+use crate::peers::{LeaderHint, PeerRefusal};
 
 /// A machine that has been silent for this long is missing. It has received several requests within
 /// that time.
@@ -41,9 +44,10 @@ impl Consensus {
         let Some(vote) = self.elected_by() else {
             return self.liveness.leader(within).map_or(Role::NoLeader, Role::Follower);
         };
-        let role = match self.liveness.has_stepped_down(vote.term) {
+        let standing = self.network.standing();
+        let role = match standing.has_stepped_down(vote.term) {
             true => Role::NoLeader,
-            false if self.has_quorum(None) && !self.liveness.is_resuming(vote.term) => {
+            false if self.has_quorum(None) && standing.resuming != Some(vote.term) => {
                 return Role::Leader;
             }
             false => Role::LeaderWithoutQuorum,
@@ -62,7 +66,7 @@ impl Consensus {
 
     /// Returns that vote unless this machine has stepped down.
     pub(super) fn leads_by(&self) -> Option<Vote> {
-        self.elected_by().filter(|vote| !self.liveness.has_stepped_down(vote.term))
+        self.elected_by().filter(|vote| !self.network.standing().has_stepped_down(vote.term))
     }
 
     /// Returns the other voters that have been silent recently. This works without a leader, too.
@@ -115,7 +119,8 @@ impl Consensus {
 
     /// Returns for how long this machine has known no leader; `None` if it knows one.
     pub fn leaderless_for(&self) -> Option<Duration> {
-        let since = self.liveness.last_led().max(self.liveness.last_with_majority());
+        let last_heard = self.liveness.last_leader().map(|(_, at)| at);
+        let since = last_heard.max(self.network.standing().last_in_office);
         self.leader().is_none().then(|| self.pauses.running_since(since.unwrap_or(self.begun)))
     }
 
@@ -133,6 +138,36 @@ impl Consensus {
         self.role() == Role::Leader
     }
 
+    /// Returns the address of a leader. For this machine it is the current address, which the
+    /// membership may not contain yet.
+    pub fn following(&self, node: NodeId) -> Option<LeaderHint> {
+        let address = if node == self.me {
+            Some(Arc::clone(&self.address))
+        } else {
+            self.peers.address(node)
+        };
+        address.map(|address| LeaderHint { node, address })
+    }
+
+    /// Checks that this machine leads, before it carries out what only a leader can.
+    ///
+    /// # Errors
+    ///
+    /// If it does not. The refusal names the leader, if it is known.
+    pub fn check_leads(&self) -> Result<(), PeerRefusal> {
+        match self.role() {
+            Role::Leader => Ok(()),
+            Role::Follower(leader) => Err(PeerRefusal::NotLeader(self.following(leader))),
+            Role::NoLeader | Role::LeaderWithoutQuorum => Err(PeerRefusal::NotReady),
+        }
+    }
+
+    /// Returns whether a leader that is new now comes from a planned handover. Only voters take part in one.
+    pub fn follows_planned_handover(&self) -> bool {
+        let planned = self.network.standing().planned_handover;
+        planned.is_some_and(|at| at.elapsed() < self.timing.election.1)
+    }
+
     /// Returns the term in which this machine leads, with or without a majority.
     pub fn leads_in(&self) -> Option<Term> {
         self.leads_by().map(|vote| vote.term)
@@ -147,7 +182,8 @@ impl Consensus {
         let metrics = self.server_metrics.borrow_watched();
         let (config, term) = (&metrics.membership_config, Term(metrics.vote.leader_id.term));
         let is_alone = is_only_member(self.me, config.membership());
-        let leads = metrics.state == ServerState::Leader && !self.liveness.has_stepped_down(term);
+        let leads =
+            metrics.state == ServerState::Leader && !self.network.standing().has_stepped_down(term);
         let since = config.log_id().map(|id| RaftIndex(id.index));
         (is_alone && leads).then_some((term, since))
     }
@@ -177,6 +213,16 @@ impl Consensus {
     /// Returns whether a machine has a vote.
     pub fn is_voter(&self, node: NodeId) -> bool {
         self.membership().voters.iter().any(|voters| voters.contains(&node))
+    }
+
+    /// Returns whether this machine is the only voter.
+    pub fn is_alone(&self) -> bool {
+        quorum::is_only_voter(&self.voters(), self.me)
+    }
+
+    /// Returns the other machines that have a vote now, and after a change that is in progress.
+    pub(super) fn other_voters(&self) -> Vec<NodeId> {
+        quorum::lasting_voters(&self.voters()).filter(|node| *node != self.me).collect()
     }
 
     /// Returns the last entry that each member is known to share with this machine's log. Only the
@@ -209,6 +255,11 @@ impl Consensus {
     /// promised.
     pub(super) fn stays_out(&self) -> bool {
         self.exclusion().is_some() || (self.has_lost_files)()
+    }
+
+    /// Returns whether the engine has stopped.
+    pub(super) fn has_stopped(&self) -> bool {
+        self.raft.metrics().borrow_watched().running_state.is_err()
     }
 
     /// Returns the id of this machine.

@@ -8,7 +8,7 @@
 //! openraft applies a committed entry even if the local disk lacks it. After a crash, checkpoints and
 //! the event store would then be ahead of the log. So applying takes a [`Synced`] value.
 //!
-//! The waits are measured, because a leader whose disk delays all writes has to step down (`heartbeat`).
+//! The waits are measured, because a leader whose disk delays all writes has to step down (`leadership`).
 //! Pauses of the process do not count.
 
 use std::collections::VecDeque;

@@ -130,10 +130,9 @@ impl Node {
     ) -> Result<Response, PeerRefusal> {
         let Inner { consensus, members, .. } = &*self.inner;
         members.check_candidate(from, address).await?;
-        // A machine with a suspicious entry, or that could not be reached as the leader, counts as one with an empty log.
-        let is_suspect =
-            consensus.leader_validation.suspects(from) || consensus.was_unreachable_leader(from);
-        Ok(consensus.pre_vote(from, last.filter(|_| !is_suspect)))
+        // A machine with a suspicious entry counts as one with an empty log.
+        let is_suspect = consensus.leader_validation.suspects(from);
+        Ok(consensus.pre_vote(from, last.filter(|_| !is_suspect)).await)
     }
 
     /// Gives a response that takes long, unless the machine shuts down.
