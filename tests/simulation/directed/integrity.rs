@@ -47,8 +47,9 @@ fn machine_without_a_key_stops(whose: impl FnOnce(String, String) -> String) {
         let mut simulation = Simulation::at_rest_with(Config::busy());
         let (leader, follower) = simulation.leader_and_follower();
         let name = whose(leader, follower);
-        simulation.run_until("there is a checkpoint with a key", |this| {
-            this.world.stored(&name).has_checkpoint()
+        // A machine that lacks its entries would get the damaged checkpoint (the limit in `proposer/check.rs`).
+        simulation.run_until("each machine has a checkpoint with a key", |this| {
+            this.live_machines().all(|machine| this.world.stored(machine).has_checkpoint())
         });
         simulation.for_some_time(Fault::LosesKey(name.clone()), Duration::ZERO);
         assert!(simulation.world.is_damaged(&name));
