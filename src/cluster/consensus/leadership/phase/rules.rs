@@ -110,7 +110,7 @@ impl Leadership {
             Event::Voted => self.election.note_vote(facts),
             Event::VoteRefused(term) => self.election.note_refusal(term),
             Event::SuccessorCampaigns { former_leader } => {
-                self.note_successor(former_leader, facts)
+                self.note_successor(former_leader, facts);
             }
             Event::LastEntryReported { node, last } => self.longest_log.note(node, last, facts),
             Event::FoundUnreachable(leader) => self.unreachable_leader.note_found(leader, facts),
