@@ -258,6 +258,13 @@ fn ends_watches(command: &Command) -> bool {
 }
 
 impl StateReader {
+    /// Counts a time as spent in applying. The clock of a simulation stands still while an entry is applied.
+    pub fn simulate_apply_time(&self, took: Duration) {
+        let now = self.current.borrow();
+        let apply_time = self.summary.load().apply_time + took;
+        self.summary.store(Arc::new(Summary::of(&now.state, now.applied, apply_time)));
+    }
+
     /// Returns the current state.
     pub fn now(&self) -> StateGuard {
         StateGuard::new(&self.current.borrow())

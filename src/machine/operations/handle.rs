@@ -326,6 +326,11 @@ impl Node {
         self.inner.members.missing()
     }
 
+    /// Counts a time as spent in applying, for a simulation.
+    pub fn simulate_apply_time(&self, took: Duration) {
+        self.inner.published.simulate_apply_time(took);
+    }
+
     /// Returns whether a machine with this name is known here.
     pub fn knows_name(&self, name: &str) -> bool {
         self.inner.published.machines().get(name).is_some()

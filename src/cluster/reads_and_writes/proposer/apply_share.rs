@@ -28,6 +28,9 @@ impl ApplyShare {
         if at.elapsed() >= PERIOD {
             let share = total.saturating_sub(before).div_duration_f64(at.elapsed());
             *self = Self { is_high: share >= HIGH, ..Self::new(total) };
+            if self.is_high {
+                tracing::debug!("applying takes a high share of the time");
+            }
         }
     }
 

@@ -144,6 +144,9 @@ impl Task {
                 true = self.until_requests(last_sent, cadence), if has_room => {
                     next = self.next_batch(&sent, cadence);
                     is_open = next.is_some();
+                    if is_open && cadence == Cadence::FastLink {
+                        tracing::debug!("a batch overlaps on a fast link");
+                    }
                 }
             }
         }
