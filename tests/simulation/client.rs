@@ -254,9 +254,14 @@ fn refused(refusal: &Refusal) -> Response {
     }
 }
 
+/// Watches all events until the machine stops.
+pub(crate) async fn keep_watching(world: World, name: Arc<str>, node: Client) {
+    while world.retries_watch(&name, watch(&world, &name, &node).await).await {}
+}
+
 /// Watches all events, continuing where a watch of this or another machine ended, and compares them
 /// with those that other watches saw.
-pub(crate) async fn watch(world: &World, name: &str, node: &Client) -> WatchError {
+async fn watch(world: &World, name: &str, node: &Client) -> WatchError {
     let progress = world.take_watch();
     let (everything, start) = (Filter::below(KeyPath::root()), Start::After(progress.seen()));
     let mut watch = node.watch(everything, start, LONG).await.unwrap();

@@ -50,6 +50,10 @@ pub(crate) struct Config {
     pub(crate) action_pause_ms: u64,
     /// Whether there are only handovers and late proposals, so that every outcome must be known.
     pub(crate) is_calm: bool,
+    /// Whether disks are set back and members are cloned at any time, so that writes may be lost.
+    pub(crate) has_copies: bool,
+    /// Whether the leader gets bursts of writes.
+    pub(crate) has_bursts: bool,
 }
 
 impl Config {
@@ -82,9 +86,15 @@ impl Config {
             lasting: dice.one_in(3).then(|| *dice.pick(&may_last)),
             action_pause_ms: *dice.pick(&[800, 3000, 6000]),
             is_calm: false,
+            has_copies: false,
+            has_bursts: false,
         };
+        if seed % 6 == 4 {
+            return drawn.with_copies(&dice);
+        }
         if drawn.machines == 1 || !dice.one_in(12) {
-            return drawn;
+            // Near the data limit, batches do not overlap.
+            return Self { has_bursts: drawn.data_limit == u64::MAX && dice.one_in(3), ..drawn };
         }
         Self {
             is_calm: true,
@@ -95,6 +105,20 @@ impl Config {
             has_erasures: false,
             checkpoint_bytes: 1 << 20,
             ..drawn
+        }
+    }
+
+    /// Adds copies. Only the log in memory can be copied, and histories are compared by digests that erasures would reset.
+    fn with_copies(self, dice: &Dice) -> Self {
+        Self {
+            has_copies: true,
+            machines: *dice.pick(&[2, 3, 3, 3, 3, 3, 4, 5]),
+            segment_bytes: None,
+            has_erasures: false,
+            // A copy would not know the version of its machine, and a data limit would be a problem of its own.
+            is_old: false,
+            data_limit: u64::MAX,
+            ..self
         }
     }
 

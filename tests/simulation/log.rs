@@ -43,6 +43,12 @@ pub(crate) struct Disk {
     pub(crate) holds_backfill: bool,
     /// The disk under the real log, if that is used. All other contents are then empty.
     pub(crate) real: Option<RealDisk>,
+    /// The log in memory of the last process.
+    opened: Option<MemoryLog>,
+    /// If it is a copy, the number of writes that it began with.
+    copied: Option<usize>,
+    /// Whether all machines with some part of the history may be lost.
+    may_lose_history: bool,
 }
 
 impl Disk {
@@ -60,7 +66,31 @@ impl Disk {
             has_vanished: false,
             holds_backfill: false,
             real: config.segment_bytes.map(RealDisk::new),
+            opened: None,
+            copied: None,
+            may_lose_history: config.has_copies,
         }
+    }
+
+    /// Fills an empty disk with writes that were made elsewhere.
+    pub(crate) fn fill(&mut self, written: Vec<Write>) {
+        self.synced = written.len();
+        self.copied = Some(written.len());
+        self.written = written;
+    }
+
+    pub(crate) fn is_copy(&self) -> bool {
+        self.copied.is_some()
+    }
+
+    /// Whether it is a copy on which no machine has voted or appended.
+    pub(crate) fn is_untouched_copy(&self) -> bool {
+        self.copied == Some(self.written.len())
+    }
+
+    /// The log in memory of the last process.
+    pub(crate) fn opened(&self) -> Option<MemoryLog> {
+        self.opened.clone()
     }
 
     /// Whether a crash could lose a write of the log in memory.
@@ -173,6 +203,7 @@ impl Disk {
         for write in &self.written {
             memory.write(write.clone(), Box::new(drop));
         }
+        self.opened = Some(memory.clone());
         Store::Memory(memory)
     }
 
@@ -185,15 +216,13 @@ impl Disk {
 
     /// Copies the contents; `None` for the real log.
     pub(crate) fn copy(&self, config: &Config) -> Option<Self> {
-        let (written, archive) = (self.written.clone(), self.archive.clone());
-        let synced = written.len();
-        self.real.is_none().then(|| Self {
-            written,
-            synced,
-            archive,
-            redacted: self.redacted.clone(),
-            ..Self::new(config)
-        })
+        if self.real.is_some() {
+            return None;
+        }
+        let (archive, redacted) = (self.archive.clone(), self.redacted.clone());
+        let mut copy = Self { archive, redacted, ..Self::new(config) };
+        copy.fill(self.written.clone());
+        Some(copy)
     }
 
     /// Returns the entries from the first one on; `None` while history from before a checkpoint is
@@ -366,6 +395,9 @@ impl FillHistory for SimFiller {
     }
 
     fn give_up(&mut self) -> Result<(), BackfillError> {
-        panic!("the simulated log deletes no history")
+        let mut disk = self.log.disk.lock().unwrap();
+        assert!(disk.may_lose_history, "the simulated log deletes no history");
+        disk.holds_backfill = true;
+        Ok(())
     }
 }

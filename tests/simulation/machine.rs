@@ -13,7 +13,9 @@ use etcd_base::metrics::Metrics;
 use etcd_base::retention_types;
 use etcd_base::util::clock::Clock;
 use etcd_cluster::authentication::Principal;
-use etcd_cluster::consensus::{Environment, Exclusion, NodeIdentity, Timing};
+use etcd_cluster::consensus::{
+    Consensus, ConsensusError, Environment, Exclusion, NodeIdentity, Timing,
+};
 use etcd_cluster::peers::{self, Connect};
 use etcd_log::{
     ClusterId, Index, KeyPath, LogFormat, LogStorage as _, LogTime, Machine, NodeId, RaftIndex,
@@ -34,12 +36,13 @@ use tokio::time::Instant;
 use super::client::KEYS;
 use super::config::Config;
 use super::dice::Dice;
+use super::forgetting::member_of;
 use super::links::Links;
 use super::log::{Disk, SimLog};
 use super::members::is_replica;
 use super::processes::Failure;
 use super::world::World;
-use super::{client, operator, past, probe, reads, users};
+use super::{bursts, client, operator, past, probe, reads, users};
 
 /// The id of the cluster.
 pub(crate) const CLUSTER: ClusterId = ClusterId(1);
@@ -127,6 +130,16 @@ impl MachineStorage {
         self.port.fetch_add(1, Ordering::Relaxed);
     }
 
+    /// Takes the address of the storage that it replaces.
+    pub(crate) fn take_port_of(&self, replaced: &Self) {
+        self.port.store(replaced.port.load(Ordering::Relaxed), Ordering::Relaxed);
+    }
+
+    /// Creates empty storage with the same clock.
+    pub(crate) fn empty(&self) -> Self {
+        Self::new(self.ahead, &self.config)
+    }
+
     /// Sets how many seconds a fault puts the clock ahead, or behind if negative.
     pub(crate) fn jump(&self, seconds: i64) {
         self.jumped.store(seconds, Ordering::Relaxed);
@@ -144,7 +157,7 @@ impl MachineStorage {
             disk: Arc::new(Mutex::new(self.disk().copy(&self.config)?)),
             jumped: Arc::clone(&self.jumped),
             port: AtomicU16::new(self.port.load(Ordering::Relaxed)),
-            ..Self::new(self.ahead, &self.config)
+            ..self.empty()
         };
         for file in std::fs::read_dir(self.checkpoints.path()).unwrap() {
             let file = file.unwrap();
@@ -232,62 +245,78 @@ pub(crate) fn memory_dir() -> TempDir {
 pub(crate) async fn run(world: World, name: String, through: Vec<String>) -> Result<(), Failure> {
     let stored = world.stored(&name);
     let (name, address) = (Arc::<str>::from(&*name), stored.address(&name));
-    let described = described(&name, &address);
+    let described = described(member_of(&name), &address);
     let known = *stored.identity.lock().unwrap();
     let identity = match known {
         Some(identity) => identity,
         None if through.is_empty() => {
             Identity { cluster: CLUSTER, founder: true, node: described.node }
         }
-        None => join_cluster(&world, &described, &through).await?,
+        None => match join_cluster(&world, &described, &through).await {
+            Ok(identity) => identity,
+            // One history may have removed the machine that another one has never seen.
+            Err(refused) if world.has_split() => {
+                world.stop_for_good(&name, &refused);
+                return Ok(());
+            }
+            Err(refused) => return Err(refused.into()),
+        },
     };
     let described = Machine { node: identity.node, ..described };
     *stored.identity.lock().unwrap() = Some(identity);
-    // All other machines may have moved while this one was down; an operator would pass the new
-    // addresses.
-    let through = if known.is_some() { world.addresses_but(&name) } else { through };
+    let through = world.choose_hints(&name, known.is_none().then_some(through));
     let parts = parts(&world, &stored, described, identity, world.links().of(&name), through)?;
-    let (node, consensus) = match Box::pin(assemble::start(parts)).await.map_err(Failure::from) {
+    let (node, consensus) = match Box::pin(assemble::start(parts)).await {
         Ok(started) => started,
-        // The machine found the damage while it replayed its own log.
-        Err(error) if world.is_damaged(&name) => {
-            world.stopped(&name, &*error);
-            return Ok(());
-        }
-        Err(error) => return Err(error),
+        Err(error) => return fail(&world, &name, error),
     };
     world.up(&name, &node, &consensus);
     tokio::spawn(listen(world.links().clone(), address, node.clone()));
-    let serving = serve(&world, &name, &node);
+    if world.config().has_copies {
+        let client = node.client(Principal::Owner);
+        tokio::spawn(reads::witness(world.clone(), Arc::clone(&name), client, consensus.clone()));
+    }
+    let serving = serve(&world, &name, &node, &consensus);
     tokio::select! {
-        failure = consensus.failure() => {
-            if !world.is_damaged(&name) {
-                return Err(failure.into());
-            }
-            world.stopped(&name, &failure);
-            return Ok(());
-        }
+        failure = consensus.failure() => return fail(&world, &name, failure),
         () = consensus.until_removed() => {}
         exclusion = consensus.until_excluded() => return stay_out(&world, &name, exclusion),
         () = serving => {}
     }
     world.note(format_args!("{name} was removed"));
+    world.check_removal(&name, &consensus)?;
     world.removed(&name);
     node.close();
     Ok(())
 }
 
+/// Ends a machine whose engine has failed, or does not start. Fails unless a fault explains that.
+fn fail(world: &World, name: &str, error: ConsensusError) -> Result<(), Failure> {
+    if world.is_damaged(name) {
+        world.stopped(name, &error);
+    } else if let Some(exclusion) = error.exclusion().filter(|_| world.config().has_copies) {
+        world.excluded(name, exclusion)?;
+    } else if error.is_permanent() && world.has_contradicted_a_leader(name) {
+        // If a term was used twice, the ids of two histories agree, and only a check of the state tells them apart.
+        world.stop_for_good(name, &error);
+    } else {
+        return Err(error.into());
+    }
+    Ok(())
+}
+
 /// Ends a machine that has excluded itself. Fails if its finding is false.
 fn stay_out(world: &World, name: &str, exclusion: Exclusion) -> Result<(), Failure> {
-    match &exclusion {
-        Exclusion::Duplicate(address) | Exclusion::ReportedDuplicate(address) => {
-            world.note(format_args!("{name} is announced at {address}, and stops"));
-            world.superseded(name);
-        }
-        Exclusion::SetBack(_) if world.running_set_back().as_deref() == Some(name) => {
-            world.stopped(name, &exclusion);
-        }
-        Exclusion::SetBack(_) | Exclusion::Contradiction { .. } => return Err(exclusion.into()),
+    if world.config().has_copies {
+        return Ok(world.excluded(name, &exclusion)?);
+    }
+    if let Exclusion::Duplicate(address) | Exclusion::ReportedDuplicate(address) = &exclusion {
+        world.note(format_args!("{name} is announced at {address}, and stops"));
+        world.superseded(name);
+    } else if world.running_set_back().as_deref() == Some(name) {
+        world.stopped(name, &exclusion);
+    } else {
+        return Err(exclusion.into());
     }
     Ok(())
 }
@@ -364,12 +393,13 @@ pub(crate) async fn run_copy(
     tokio::select! {
         failure = consensus.failure() => return Err(failure.into()),
         () = consensus.until_removed() => world.note(format_args!("{host} was removed")),
-        exclusion = consensus.until_excluded() => match exclusion {
-            Exclusion::Duplicate(address) | Exclusion::ReportedDuplicate(address) => {
+        exclusion = consensus.until_excluded() => {
+            if let Exclusion::Duplicate(address) | Exclusion::ReportedDuplicate(address) = exclusion {
                 world.note(format_args!("{host} finds {of} at {address}, and stops"));
+            } else {
+                world.note(format_args!("{host} is older than {of}, and stops"));
             }
-            Exclusion::SetBack(_) | Exclusion::Contradiction { .. } => world.note(format_args!("{host} is older than {of}, and stops")),
-        },
+        }
         () = introduced => {}
     }
     node.close();
@@ -389,9 +419,14 @@ pub(crate) fn described(name: &str, address: &str) -> Machine {
 }
 
 /// Starts the clients. Those of a new machine have to wait until it is a member.
-async fn serve(world: &World, name: &Arc<str>, node: &Node) {
-    let read =
-        || tokio::spawn(reads::run(world.clone(), Arc::clone(name), node.client(Principal::Owner)));
+async fn serve(world: &World, name: &Arc<str>, node: &Node, consensus: &Consensus) {
+    let read = || {
+        world.spawn_client(reads::run(
+            world.clone(),
+            Arc::clone(name),
+            node.client(Principal::Owner),
+        ))
+    };
     let is_new = node.now().state.position().index == Index(0);
     if !is_new && !world.is_damaged(name) {
         read();
@@ -409,22 +444,30 @@ async fn serve(world: &World, name: &Arc<str>, node: &Node) {
         read();
     }
     let clients = users::client(world, node);
-    tokio::spawn(users::run(world.clone(), Arc::clone(name), node.clone()));
+    world.spawn_client(users::run(world.clone(), Arc::clone(name), node.clone()));
     for _ in 0..world.config().clients {
-        tokio::spawn(client::run(world.clone(), Arc::clone(name), clients.clone()));
+        world.spawn_client(client::run(world.clone(), Arc::clone(name), clients.clone()));
     }
     tokio::spawn(operator::run(world.clone(), Arc::clone(name), clients.clone()));
     if world.config().has_erasures {
         tokio::spawn(crate::erasures::run(world.clone(), node.clone()));
     }
-    tokio::spawn(past::compare(world.clone(), name.to_string(), node.clone()));
-    tokio::spawn(crate::positions::run(world.clone(), name.to_string(), clients.clone()));
+    if world.config().has_bursts {
+        tokio::spawn(bursts::run(world.clone(), node.clone(), consensus.clone()));
+    }
+    world.spawn_client(past::compare(world.clone(), name.to_string(), node.clone()));
+    world.spawn_client(crate::positions::run(world.clone(), name.to_string(), clients.clone()));
     tokio::spawn(probe::small(world.clone(), Arc::clone(name), clients.clone()));
     tokio::spawn(probe::large(world.clone(), Arc::clone(name), clients.clone()));
     if world.config().v3_clients > 0 {
         super::v3::spawn(world, name, &clients);
     }
-    while world.retries_watch(name, client::watch(world, name, &clients).await).await {}
+    let watching =
+        world.spawn_client(client::keep_watching(world.clone(), Arc::clone(name), clients));
+    if watching.await.is_err() {
+        // The cluster has split, and the machine continues without these clients.
+        std::future::pending::<()>().await;
+    }
 }
 
 /// Accepts connections of other machines.

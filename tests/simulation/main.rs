@@ -15,6 +15,8 @@
 //!                     the past equal a replay of the log; responses of etcd v3 equal a model's
 //! ```
 //!
+//! In every sixth seed, members forget, so that there may be several histories (`forgetting`).
+//!
 //! openraft may elect two leaders with the same term number, one after the other, so a term here
 //! means the number and the leader.
 //!
@@ -27,6 +29,8 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 #![expect(clippy::print_stderr, reason = "a failure prints the command that repeats it")]
 
+mod aftermath;
+mod bursts;
 mod client;
 mod config;
 mod copies;
@@ -35,7 +39,9 @@ mod directed;
 mod erasures;
 mod faults;
 mod forger;
+mod forgetting;
 mod health;
+mod histories;
 #[path = "../support/linearizability/mod.rs"]
 mod linearizability;
 mod links;
@@ -66,6 +72,7 @@ use std::time::Duration;
 use config::Config;
 use copies::MachineCopy;
 use faults::Fault;
+use forgetting::Forgetting;
 use health::MachineView;
 use processes::Processes;
 use seeds::in_own_process;
@@ -87,6 +94,7 @@ struct Simulation {
     names: Vec<String>,
     copies: Vec<MachineCopy>,
     older_copy: Option<OlderCopy>,
+    forgetting: Forgetting,
     faults: Vec<(Duration, Fault)>,
     /// When the next fault begins.
     next: Duration,
@@ -116,6 +124,7 @@ impl Simulation {
             names: Vec::new(),
             copies: Vec::new(),
             older_copy: None,
+            forgetting: Forgetting::default(),
             faults: Vec::new(),
             next: Duration::from_secs(1),
             lasting,
@@ -139,10 +148,17 @@ impl Simulation {
 
     /// Runs with faults, then without, until all machines agree.
     fn run(mut self) -> Result<(), String> {
+        let has_copies = self.world.config().has_copies;
         while self.sim.elapsed() < self.faults_until {
             self.update_faults();
+            if has_copies {
+                self.update_forgetting();
+            }
             self.operate();
             self.step()?;
+        }
+        if has_copies {
+            return self.finish_after_copies();
         }
         if !self.world.has_enough_activity() {
             self.heal();
@@ -240,15 +256,23 @@ impl Simulation {
             return Ok(());
         }
         let faults = || self.faults.iter().map(|(_, fault)| fault);
-        let works =
-            |name: &str| !faults().any(|fault| fault.stops(name)) && !self.world.is_damaged(name);
+        let works = |name: &str| {
+            !faults().any(|fault| fault.stops(name))
+                && !self.world.is_damaged(name)
+                && !self.world.is_suspect(name)
+        };
         let can_talk = |one: &str, other: &str| {
-            !faults().any(|fault| fault.blocks(one, other) || fault.blocks(other, one))
+            self.can_talk(one, other) && !self.world.contradict(one, other)
         };
         let well: Vec<_> = self.known.iter().filter(|known| works(&known.name)).collect();
         let with_faults = |what| format!("{what}, under {:?}", faults().collect::<Vec<_>>());
         let majorities = health::majorities(&well, can_talk);
         majorities.iter().try_for_each(|majority| probes.check(majority)).map_err(with_faults)
+    }
+
+    /// Whether no fault keeps messages between two hosts back.
+    fn can_talk(&self, one: &str, other: &str) -> bool {
+        !self.faults.iter().any(|(_, fault)| fault.blocks(one, other) || fault.blocks(other, one))
     }
 }
 

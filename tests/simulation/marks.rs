@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::{env, fs, io};
 
+use tracing::subscriber::DefaultGuard;
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt as _};
@@ -41,9 +42,23 @@ impl<S: Subscriber> Layer<S> for Counter {
 /// Counts the marks that this process reaches. With `SIM_LOG_LEVEL`, prints the log lines instead.
 pub(crate) fn count_in(world: &World) {
     if !print_log_lines() {
-        let product = Targets::new().with_target("etcd", Level::DEBUG);
-        tracing_subscriber::registry().with(Counter(world.clone())).with(product).init();
+        counter(world).init();
     }
+}
+
+/// Counts the marks that this thread reaches, until the guard is dropped.
+pub(crate) fn count_on_this_thread(world: &World) -> DefaultGuard {
+    tracing::subscriber::set_default(counter(world))
+}
+
+fn counter(world: &World) -> impl Subscriber + Send + Sync + use<> {
+    let product = Targets::new().with_target("etcd", Level::DEBUG);
+    tracing_subscriber::registry().with(Counter(world.clone())).with(product)
+}
+
+/// Returns the file and line of the mark with this message.
+pub(crate) fn place_of(message: &str) -> String {
+    all().into_iter().find(|(_, text)| text == message).expect("the sources have the mark").0
 }
 
 /// Prints the log lines of this process if `SIM_LOG_LEVEL` is set. Returns whether it is.

@@ -73,6 +73,9 @@ impl Simulation {
         }
         let (live, up): (Vec<_>, _) =
             (self.live_machines().cloned().collect(), self.world.machines_up());
+        if live.is_empty() {
+            return;
+        }
         let is_upgraded =
             up.iter().any(|(_, node, _)| node.now().state.format() == LogFormat::NEWEST);
         let may_join = is_upgraded && self.may_join() && !self.world.config().is_calm;
@@ -150,7 +153,10 @@ impl Simulation {
             return;
         }
         let dice = self.world.dice();
-        let live: Vec<_> = self.live_machines().cloned().collect();
+        let live = self.originals();
+        if live.is_empty() {
+            return;
+        }
         let may_join = self.may_join();
         if dice.one_in(3) && may_join && self.world.can_lose_a_machine() {
             let name = dice.pick(&live);

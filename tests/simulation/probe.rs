@@ -8,6 +8,7 @@ use etcd_log::{Command, KeyPath};
 use etcd_machine::operations::Client;
 
 use super::dice::Dice;
+use super::health::WAIT_TIMEOUT;
 use super::links::time_for;
 use super::world::World;
 
@@ -53,6 +54,16 @@ pub(crate) async fn small(world: World, name: Arc<str>, node: Client) {
 /// Proposes one value, since a leader checks the states only when there is a write.
 pub(crate) async fn once(node: Client) {
     let _responded = node.propose(set("/probe", "once"), TIMEOUT).await;
+}
+
+/// Proposes a value again and again, for as long as a healthy majority may take. Returns whether it was written.
+pub(crate) async fn until_written(node: Client) -> bool {
+    let trying = async {
+        while node.propose(set("/probe", "same"), INTERVAL).await.is_err() {
+            tokio::time::sleep(INTERVAL / 10).await;
+        }
+    };
+    tokio::time::timeout(WAIT_TIMEOUT, trying).await.is_ok()
 }
 
 /// Writes large values while links are narrow. Each is retried until it succeeds.

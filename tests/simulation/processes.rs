@@ -42,8 +42,8 @@ impl Processes {
     }
 
     /// Changes the length of a turn.
-    pub(crate) fn with_tick(self, tick: Duration) -> Self {
-        Self { tick, ..self }
+    pub(crate) fn set_tick(&mut self, tick: Duration) {
+        self.tick = tick;
     }
 
     /// Lets time pass as if all processes were paused.

@@ -3,11 +3,14 @@
 //!
 //! A restarted machine that reaches no other one serves its state after a while, and that may be
 //! older than what it served before. Until it is ready, the order check treats it as another
-//! machine.
+//! machine, as it does one that runs on a copy.
+//!
+//! In runs with copies, a witness also reads linearizably on each machine, whatever history that has.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_cluster::consensus::Consensus;
 use etcd_log::{Index, KeyPath};
 use etcd_machine::operations::{Client, Freshness};
 use etcd_projections::TreeEntry;
@@ -25,6 +28,23 @@ const PAUSE: (u64, u64) = (20, 300);
 /// How long the startup gate holds back the reads of a machine that reaches no other one. Slightly
 /// less than the real limit, which begins before the machine counts as up.
 const HOLD: Duration = Duration::from_millis(2900);
+
+/// The pause between the reads of a witness once the clients have stopped.
+const QUIET_PAUSE: Duration = Duration::from_secs(1);
+
+/// Reads linearizably until the machine crashes, and tells the world of each response.
+pub(crate) async fn witness(world: World, name: Arc<str>, node: Client, consensus: Consensus) {
+    let key = KeyPath::clean(KEYS[0]).unwrap();
+    loop {
+        let before = (consensus.leader(), consensus.term());
+        if node.read(&key, Freshness::Linearizable, TIMEOUT).await.is_ok() {
+            let is_same = before == (consensus.leader(), consensus.term());
+            world.note_read(&name, before.0.filter(|_| is_same));
+        }
+        let pause = world.dice().millis(PAUSE.0, PAUSE.1);
+        tokio::time::sleep(if world.is_quiet() { QUIET_PAUSE } else { pause }).await;
+    }
+}
 
 /// Reads until the machine crashes.
 pub(crate) async fn run(world: World, name: Arc<str>, node: Client) {
@@ -50,7 +70,7 @@ pub(crate) async fn run(world: World, name: Arc<str>, node: Client) {
             };
             let what = What::Read { key: key.to_owned(), value, freshness };
             let is_held = world.elapsed() < started + HOLD;
-            let is_whole = is_held || world.is_ready(&name);
+            let is_whole = (is_held || world.is_ready(&name)) && !world.is_suspect(&name);
             let machine = if is_whole { name.to_string() } else { cut_off.clone() };
             let index = published.state.position().index.0;
             world.record_response(IndexedResponse {

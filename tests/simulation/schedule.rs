@@ -163,6 +163,16 @@ impl Simulation {
             return false;
         }
         match fault {
+            // These rely on a single history, or on being the only reason for which a machine stops.
+            Fault::LosesKey(_)
+            | Fault::MachineCopy(_)
+            | Fault::SetBack(_)
+            | Fault::Forger
+            | Fault::ForgedLeader(..)
+                if self.world.config().has_copies =>
+            {
+                false
+            }
             Fault::LosesKey(name) => {
                 self.faults.is_empty() && self.world.compares_states() && !self.is_any_behind(name)
             }

@@ -17,13 +17,14 @@ use super::config::Config;
 use super::{Simulation, marks, trace_text};
 
 /// The seeds of every run of the tests.
-const FIXED: &[u64] = &[1, 2, 3, 5, 8, 9, 12, 15, 38, 41, 43, 45, 1_812_142_200];
+const FIXED: &[u64] =
+    &[1, 2, 3, 5, 8, 9, 12, 15, 22, 28, 38, 40, 41, 43, 45, 47, 52, 1_812_142_200];
 
 /// The seed that runs twice.
 const TWICE: u64 = 14;
 
 /// What the fixed seeds must do together for their checks to prove something.
-const MIN_COUNTS: [(&str, usize); 12] = [
+const MIN_COUNTS: [(&str, usize); 16] = [
     ("leaders", 30),
     ("handovers", 10),
     ("additions", 2),
@@ -34,6 +35,10 @@ const MIN_COUNTS: [(&str, usize); 12] = [
     ("sealed files", 1),
     ("erased values", 1),
     ("disks set back", 1),
+    ("disks set back at any time", 2),
+    ("clones", 2),
+    ("splits", 1),
+    ("voters lost after a healthy verdict", 1),
     ("verdicts under a fault", 20),
     ("verdicts without a fault", 10),
 ];
@@ -191,4 +196,5 @@ fn fixed_seeds_have_every_kind_of_cluster() {
     assert!((1..=5).all(|machines| any(&|it| it.machines == machines)));
     assert!(any(&|it| it.is_old) && any(&|it| it.is_calm) && any(&|it| it.lasting.is_some()));
     assert!(any(&|it| it.has_auth) && any(&|it| it.data_limit < u64::MAX));
+    assert!(any(&|it| it.has_copies) && any(&|it| it.has_bursts));
 }

@@ -5,7 +5,8 @@
 //! ```
 //!
 //! Only a running process that has led can detect that. So a disk is set back only while there is
-//! one, and no other fault begins until the machine has stopped.
+//! one, and no other fault begins until the machine has stopped. No write may be lost then. `forgetting` sets disks
+//! back without these conditions.
 
 use std::sync::Arc;
 

@@ -27,6 +27,10 @@ impl Simulation {
         if let Some(name) = self.world.running_set_back() {
             return Err(format!("{name} runs on an older copy of its storage"));
         }
+        // What a copy makes the others report is checked at the end (`aftermath`).
+        if self.world.has_split() || self.live_machines().any(|it| self.world.is_suspect(it)) {
+            return Ok(());
+        }
 
         let faults: Vec<_> = self.faults.iter().map(|(_, fault)| fault).collect();
         let mut reported = self.reported_problems();
@@ -52,11 +56,17 @@ impl Simulation {
         let mut reported = Vec::new();
         for (name, ..) in self.world.machines_up() {
             if !self.faults.iter().any(|(_, fault)| *fault == Fault::Pause(name.clone())) {
-                let (node, runtime) = self.world.machine(&name);
-                let _on_its_clock = runtime.enter();
-                reported.extend(node.conditions());
+                reported.extend(self.problems_of(&name));
             }
         }
+        reported
+    }
+
+    /// Returns those of one machine.
+    pub(crate) fn problems_of(&self, name: &str) -> Vec<Condition> {
+        let (node, runtime) = self.world.machine(name);
+        let _on_its_clock = runtime.enter();
+        let mut reported = node.conditions();
         reported.retain(|it| it.severity > Severity::Warning);
         reported
     }

@@ -4,6 +4,7 @@ mod checks;
 mod leaders;
 mod members;
 mod operations;
+mod split;
 mod watches;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -19,6 +20,7 @@ use tokio::runtime::Handle;
 
 use super::config::Config;
 use super::dice::Dice;
+use super::forgetting::is_clone;
 use super::health::{MachineView, Probes};
 use super::linearizability::Operation;
 use super::linearizability::order::IndexedResponse;
@@ -105,6 +107,10 @@ struct Inner {
     /// The machines whose past has been compared with their logs.
     compared: BTreeSet<String>,
     v3: super::v3::Observed,
+    split: split::Split,
+    /// The addresses in the `-C` of the last process of each host, and those that a host always gets.
+    hints: BTreeMap<String, Vec<String>>,
+    fixed_hints: BTreeMap<String, Vec<String>>,
     trace: Vec<String>,
     violation: Option<String>,
 }
@@ -152,6 +158,11 @@ impl World {
         stored
     }
 
+    /// Gives a host other storage from its next start on.
+    pub(crate) fn replace_storage(&self, name: &str, stored: MachineStorage) {
+        self.lock().stored.insert(name.to_owned(), Arc::new(stored));
+    }
+
     /// Records that the past has been compared on a machine.
     pub(crate) fn past_was_compared(&self, name: &str) {
         self.lock().compared.insert(name.to_owned());
@@ -184,6 +195,9 @@ impl World {
         self.note(format_args!("{name} is up"));
         let mut inner = self.lock();
         inner.compared.remove(name);
+        if self.config.has_copies {
+            inner.note_process(name);
+        }
         inner.runtimes.insert(name.to_owned(), Handle::current());
         inner.up.insert(name.to_owned(), (node.clone(), consensus.clone()));
     }
@@ -404,6 +418,38 @@ impl World {
         let up = self.machines_up();
         let others = up.iter().map(|(name, ..)| name).filter(|name| ***name != *but);
         others.map(|name| self.stored(name).address(name)).collect()
+    }
+
+    /// Chooses the `-C` of a process: `joins_through` at the first start. Later, all other machines may have moved, so
+    /// an operator passes the new addresses. In runs with copies, these include machines that are down, or long gone.
+    pub(crate) fn choose_hints(
+        &self,
+        name: &str,
+        joins_through: Option<Vec<String>>,
+    ) -> Vec<String> {
+        let running = self.addresses_but(name);
+        let mut inner = self.lock();
+        let hints = match inner.fixed_hints.get(name).cloned().or(joins_through) {
+            Some(hints) => hints,
+            None if self.config.has_copies => {
+                let others =
+                    inner.stored.iter().filter(|(host, _)| *host != name && !is_clone(host));
+                others.map(|(host, stored)| stored.address(host)).collect()
+            }
+            None => running,
+        };
+        inner.hints.insert(name.to_owned(), hints.clone());
+        hints
+    }
+
+    /// Sets the `-C` of all later processes of a host.
+    pub(crate) fn fix_hints(&self, name: &str, hints: Vec<String>) {
+        self.lock().fixed_hints.insert(name.to_owned(), hints);
+    }
+
+    /// The `-C` of the last process of a host.
+    pub(crate) fn hints_of(&self, name: &str) -> Vec<String> {
+        self.lock().hints[name].clone()
     }
 
     /// Adds a line to the trace, which is the same for each run of a seed.

@@ -2,6 +2,7 @@
 //! the fault.
 
 mod clocks;
+mod contradiction;
 mod full_disk;
 mod handover;
 mod history;
@@ -11,6 +12,7 @@ mod latency;
 mod leases;
 mod log_lines;
 mod members;
+mod overlap;
 mod pauses;
 mod progress;
 mod set_back;
@@ -100,10 +102,7 @@ impl Simulation {
     }
 
     fn run_for(&mut self, time: Duration) {
-        let until = self.sim.elapsed() + time;
-        while self.sim.elapsed() < until {
-            self.check(Self::step);
-        }
+        self.check(|this| this.step_for(time));
     }
 
     fn check(&mut self, run: impl FnOnce(&mut Self) -> Result<(), String>) {

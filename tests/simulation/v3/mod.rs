@@ -38,10 +38,10 @@ fn directory() -> KeyPath {
 /// Starts the clients of a machine.
 pub(crate) fn spawn(world: &World, name: &Arc<str>, client: &Client) {
     for _ in 0..world.config().v3_clients {
-        tokio::spawn(run(world.clone(), client.clone()));
+        world.spawn_client(run(world.clone(), client.clone()));
     }
-    tokio::spawn(hold_leases(world.clone(), client.clone()));
-    tokio::spawn(keep_watching(world.clone(), Arc::clone(name), client.clone()));
+    world.spawn_client(hold_leases(world.clone(), client.clone()));
+    world.spawn_client(keep_watching(world.clone(), Arc::clone(name), client.clone()));
 }
 
 async fn run(world: World, client: Client) {

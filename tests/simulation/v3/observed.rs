@@ -30,6 +30,17 @@ pub(super) enum Claim {
     Read { range: KeyRange, revision: u64, keys: Keys },
 }
 
+impl Claim {
+    /// The last revision that it is about.
+    fn last_revision(&self) -> u64 {
+        match self {
+            Self::Executed { revision, .. } | Self::Read { revision, .. } => *revision,
+            Self::KeyNotFound { within, .. } => *within.end(),
+            Self::NotExecuted { .. } => 0,
+        }
+    }
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Observed {
     /// The highest revision in any response or event.
@@ -145,12 +156,21 @@ impl Observed {
 
     /// Checks that no lease has ended early, and that all responses agree with the model.
     pub(crate) fn check(&self) -> Result<(), String> {
+        self.check_upto(u64::MAX)
+    }
+
+    /// The same for the revisions that a watch has seen. The model knows no later one.
+    pub(crate) fn check_watched(&self) -> Result<(), String> {
+        self.check_upto(self.history.keys().next_back().copied().unwrap_or_default())
+    }
+
+    fn check_upto(&self, last: u64) -> Result<(), String> {
         for (lease, at) in &self.ended {
             if let Some(until) = self.promised.get(lease).filter(|until| at < *until) {
                 return Err(format!("lease {lease} ended at {at:?}, before {until:?}"));
             }
         }
-        self.claims.iter().try_for_each(|claim| {
+        self.claims.iter().filter(|claim| claim.last_revision() <= last).try_for_each(|claim| {
             self.check_claim(claim).map_err(|what| format!("a v3 response has {what}: {claim:?}"))
         })
     }

@@ -24,6 +24,35 @@ fn exceeds_format(batch: &Batch, in_force: LogFormat) -> bool {
     })
 }
 
+impl Inner {
+    /// Checks that a state equals that of all other machines at its position, or that its damage is found in time.
+    fn check_digest(&mut self, name: &str, state: &State) -> Result<(), String> {
+        let Position { index, event, time } = state.position();
+        let digest = state.digest();
+        if let Some((lost, since)) = &self.damaged
+            && *lost == name
+        {
+            let is_late = index.0 > since + MAX_DETECTION_COMMANDS;
+            let known = self.digests.get(&(index.0, event.0, time.0));
+            if is_late && known == Some(&digest) {
+                // The machine installed the checkpoint of another one, which replaced the
+                // damaged state.
+                self.damaged = None;
+                self.trace
+                    .push(format!("{} {name} is repaired at {index}", self.elapsed.as_millis()));
+            } else if is_late && known.is_some() {
+                return Err(format!("{name} lost a key before #{since}, but continues at {index}"));
+            }
+            return Ok(());
+        }
+        let known = *self.digests.entry((index.0, event.0, time.0)).or_insert(digest);
+        if known != digest {
+            return Err(format!("{name} has digest {digest} at {index}, another machine {known}"));
+        }
+        Ok(())
+    }
+}
+
 impl World {
     /// Whether all running machines have the whole history, or none.
     pub(crate) fn history_is_fetched(&self) -> bool {
@@ -36,16 +65,26 @@ impl World {
     pub(crate) fn check(&self, elapsed: Duration) -> Result<(), String> {
         self.lock().elapsed = elapsed;
         self.probes.set_elapsed(elapsed);
-        for (name, node, consensus) in self.machines_that_changed() {
+        let changed = self.machines_that_changed();
+        if self.config.has_copies {
+            self.check_histories(&changed)?;
+        }
+        let has_split = self.has_split();
+        for (name, node, consensus) in changed {
             let published = node.now();
             self.check_format(&name, &published.state)?;
-            let Position { index, event, time } = published.state.position();
             let mut inner = self.lock();
+            if let Some(applied) = published.applied
+                && inner.stored[&name].disk().may_lose(applied)
+            {
+                return Err(format!("{name} has applied {applied} before its disk has it"));
+            }
             if let Some(term) = consensus.leads_in() {
                 let vote = (term.0, consensus.me().0);
                 let overruled = inner.leaders.range((Bound::Excluded(vote), Bound::Unbounded));
                 let first = overruled.map(|(_, (_, since))| *since).min();
-                if !inner.leaders.contains_key(&vote)
+                if !has_split
+                    && !inner.leaders.contains_key(&vote)
                     && first.is_some_and(|first| first + SETTLING < elapsed)
                 {
                     return Err(format!("{name} becomes leader in the past {term}"));
@@ -56,41 +95,16 @@ impl World {
                     inner.trace.push(format!("{} {name} becomes leader", elapsed.as_millis()));
                 }
             }
+            if has_split {
+                continue;
+            }
             if let Some(applied) = published.applied {
-                if inner.stored[&name].disk().may_lose(applied) {
-                    return Err(format!("{name} has applied {applied} before its disk has it"));
-                }
                 let known = *inner.applied.entry(applied.index).or_insert(applied);
                 if known != applied {
                     return Err(format!("{name} has applied {applied}, another machine {known}"));
                 }
             }
-            let digest = published.state.digest();
-            if let Some((lost, since)) = &inner.damaged
-                && *lost == name
-            {
-                let is_late = index.0 > since + MAX_DETECTION_COMMANDS;
-                let known = inner.digests.get(&(index.0, event.0, time.0));
-                if is_late && known == Some(&digest) {
-                    // The machine installed the checkpoint of another one, which replaced the
-                    // damaged state.
-                    inner.damaged = None;
-                    inner
-                        .trace
-                        .push(format!("{} {name} is repaired at {index}", elapsed.as_millis()));
-                } else if is_late && known.is_some() {
-                    return Err(format!(
-                        "{name} lost a key before #{since}, but continues at {index}"
-                    ));
-                }
-                continue;
-            }
-            let known = *inner.digests.entry((index.0, event.0, time.0)).or_insert(digest);
-            if known != digest {
-                return Err(format!(
-                    "{name} has digest {digest} at {index}, another machine {known}"
-                ));
-            }
+            inner.check_digest(&name, &published.state)?;
         }
         self.lock().violation.clone().map_or(Ok(()), Err)
     }

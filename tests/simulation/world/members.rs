@@ -33,7 +33,9 @@ impl World {
 
     /// Requests the removal of a machine. The next free client proposes it.
     pub(crate) fn request_removal(&self, name: &str) {
-        self.lock().to_leave = Some(name.to_owned());
+        let mut inner = self.lock();
+        inner.to_leave = Some(name.to_owned());
+        inner.split.to_remove.insert(name.to_owned());
     }
 
     /// Whether any machine still lists this one as a member.

@@ -79,9 +79,11 @@ pub(super) struct Cluster {
 
 impl Cluster {
     pub(super) fn new(seed: u64, setup: Setup) -> Self {
+        let mut processes = Processes::new(seed);
+        processes.set_tick(TICK);
         Self {
             setup,
-            processes: Processes::new(seed).with_tick(TICK),
+            processes,
             hosts: BTreeMap::new(),
             volumes: BTreeMap::new(),
             next_crash: None,
