@@ -122,6 +122,9 @@ tests:
       - {series: 'etcd_condition{instance="machine-contradicts", code="machine-contradicts", severity="any"}', values: '0x9 1x29 0x20'}
       - {series: 'etcd_condition{instance="machine-set-back", code="machine-set-back", severity="any"}', values: '0x9 1x29 0x20'}
       - {series: 'etcd_condition{instance="machine-unreachable", code="machine-unreachable", severity="any"}', values: '0x9 1x29 0x20'}
+      - {series: 'etcd_condition{instance="link-broken", code="link-broken", severity="any"}', values: '0x9 1x29 0x20'}
+      - {series: 'etcd_condition{instance="cluster-split", code="cluster-split", severity="any"}', values: '0x9 1x29 0x20'}
+      - {series: 'etcd_condition{instance="replaced-cluster-runs", code="replaced-cluster-runs", severity="any"}', values: '0x9 1x29 0x20'}
       - {series: 'etcd_condition{instance="files-vanished", code="files-vanished", severity="any"}', values: '0x9 1x29 0x20'}
       - {series: 'etcd_condition{instance="disk-full", code="disk-full", severity="any"}', values: '0x9 1x29 0x20'}
       - {series: 'etcd_condition{instance="disk-stalled", code="disk-stalled", severity="any"}', values: '0x9 1x29 0x20'}
@@ -160,6 +163,9 @@ tests:
           - {labels: 'ALERTS{alertname="EtcdMachineStuck", alertstate="firing", instance="machine-stuck", severity="ticket"}', value: 1}
           - {labels: 'ALERTS{alertname="EtcdMachineStuck", alertstate="firing", instance="machine-set-back", severity="ticket"}', value: 1}
           - {labels: 'ALERTS{alertname="EtcdMachineUnreachable", alertstate="firing", instance="machine-unreachable", severity="ticket"}', value: 1}
+          - {labels: 'ALERTS{alertname="EtcdLinkBroken", alertstate="firing", instance="link-broken", severity="ticket"}', value: 1}
+          - {labels: 'ALERTS{alertname="EtcdTwoClusters", alertstate="firing", instance="cluster-split", severity="page"}', value: 1}
+          - {labels: 'ALERTS{alertname="EtcdTwoClusters", alertstate="firing", instance="replaced-cluster-runs", severity="page"}', value: 1}
           - {labels: 'ALERTS{alertname="EtcdFilesVanished", alertstate="firing", instance="files-vanished", severity="page"}', value: 1}
           - {labels: 'ALERTS{alertname="EtcdDiskFull", alertstate="firing", instance="disk-full", severity="page"}', value: 1}
           - {labels: 'ALERTS{alertname="EtcdDiskStalled", alertstate="firing", instance="disk-stalled", severity="page"}', value: 1}

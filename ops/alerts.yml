@@ -86,6 +86,24 @@ groups:
           todo: "For the machine, run etcd status. If it runs, check the network to its peer port."
           runbook: docs/runbooks.md#a-member-is-down
 
+      - alert: EtcdLinkBroken
+        expr: max without (code, severity) (etcd_condition{code="link-broken"}) == 1
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.instance }} cannot reach a voter that runs, so the loss of another machine may stop writes"
+          todo: "For the voter, run etcd status. Check the network and the firewalls between their peer ports."
+          runbook: docs/runbooks.md#two-members-cannot-reach-each-other
+
+      - alert: EtcdTwoClusters
+        expr: max without (code, severity) (etcd_condition{code=~"cluster-split|replaced-cluster-runs"}) == 1
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.instance }} has found a second history of its cluster, and clients may write to both"
+          todo: "For the addresses, run etcd status. Stop one side, and keep its directories: they may have the only copy of some writes."
+          runbook: docs/runbooks.md#two-clusters-run
+
       - alert: EtcdFilesVanished
         expr: max without (code, severity) (etcd_condition{code="files-vanished"}) == 1
         labels: {severity: page}

@@ -17,7 +17,7 @@ use etcd_base::util::error_chain::ErrorChain;
 use etcd_base::util::rate_limit::RateLimit;
 use etcd_cluster::members::JoinError;
 use etcd_cluster::peers::{
-    CallError, Connect, FrameError, PeerRefusal, Peers, Request, Response, SAME_PROTOCOL,
+    CallError, Connect, PeerRefusal, Peers, Request, Response, SAME_PROTOCOL,
 };
 use etcd_log::{ClusterId, LogFormat, Machine, MemberRole, NodeId};
 use etcd_projections::State;
@@ -30,15 +30,6 @@ const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The minimum time between two log lines about failures.
 const LOG_INTERVAL: Duration = Duration::from_secs(3);
-
-/// How many times the `-C` addresses of an existing member are checked.
-const TRIES: u32 = 10;
-
-/// The first and the maximum pause between these checks.
-const TRY_PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_mins(1));
-
-/// The timeout of such a check.
-const TRY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why a machine cannot join.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -136,7 +127,7 @@ where
             Err(CallError::Refused { to, refusal: why @ PeerRefusal::Impossible(_) }) => {
                 return Err(JoinRefused::Refused { through: to, why });
             }
-            Err(error) if speaks_http(&error) => {
+            Err(error) if error.speaks_http() => {
                 return Err(JoinRefused::Http(Arc::from(&**address)));
             }
             Err(error) if log_limit.is_due() => report_failure(&error),
@@ -212,54 +203,6 @@ impl JoinRequest {
     }
 }
 
-/// Warns if the `-C` addresses belong to another cluster than the data directory. The directory
-/// takes precedence, which must not go unnoticed. The machines need not be reachable at first.
-pub async fn warn_of_other_cluster(
-    (me, cluster): (NodeId, ClusterId),
-    mut through: Vec<String>,
-    network: Arc<dyn Connect>,
-) {
-    let peers = Peers::new(me, cluster, network);
-    let (mut pause, max) = TRY_PAUSES;
-    for _ in 0..TRIES {
-        let mut silent = Vec::new();
-        for address in through {
-            // A machine of another cluster refuses any request with its cluster id.
-            match peers.ask_at(&address, &Request::Status, TRY_TIMEOUT).await {
-                // A new machine, which has yet to join.
-                Err(CallError::Refused {
-                    refusal: PeerRefusal::OtherCluster(ClusterId(0)),
-                    ..
-                }) => {}
-                Err(CallError::Refused { refusal: PeerRefusal::OtherCluster(other), .. }) => {
-                    tracing::warn!(
-                        "ignoring -C {address}: it belongs to cluster {other}, and this directory to cluster {cluster}"
-                    );
-                }
-                Err(error) if speaks_http(&error) => {
-                    tracing::warn!(
-                        "ignoring -C {address}: it is a client port; -C requires the peer port, 7001 by default"
-                    );
-                }
-                Err(error) if error.is_version_mismatch() => {
-                    tracing::warn!(
-                        "ignoring -C {address}: {}; {SAME_PROTOCOL}",
-                        ErrorChain(&error)
-                    );
-                }
-                Ok(_) | Err(CallError::Refused { .. }) => {}
-                Err(CallError::NotSent { .. } | CallError::Lost { .. }) => silent.push(address),
-            }
-        }
-        if silent.is_empty() {
-            return;
-        }
-        through = silent;
-        tokio::time::sleep(pause).await;
-        pause = (2 * pause).min(max);
-    }
-}
-
 /// Warns a member that was started without `-C`: with the same settings and an empty directory, it
 /// would create a second cluster.
 pub fn warn_of_missing_list(state: &State) {
@@ -275,9 +218,4 @@ pub fn warn_of_missing_list(state: &State) {
             list.join(",")
         );
     }
-}
-
-/// Returns whether an HTTP server has responded instead of a machine.
-pub fn speaks_http(error: &CallError) -> bool {
-    matches!(error, CallError::Lost { source: FrameError::Magic(magic), .. } if magic == b"HTTP")
 }

@@ -27,6 +27,7 @@ mod lost_majority;
 mod old_history;
 mod other_history;
 mod past;
+mod probes;
 mod production;
 mod protocol;
 mod quotas;

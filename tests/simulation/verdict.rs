@@ -130,7 +130,7 @@ impl Simulation {
         } else if condition.is_any(&[Code::NoLeader]) && stored().disk().has_vanished {
             // It refuses to hear a leader, so it cannot know.
             false
-        } else if condition.is_any(&[Code::NoLeader, Code::MachineUnreachable]) {
+        } else if condition.is_any(&[Code::NoLeader, Code::MachineUnreachable, Code::LinkBroken]) {
             faults.iter().any(|fault| !is_harmless(fault))
                 || self.names.iter().any(|it| !self.runs(it))
         } else if condition.is_any(&[Code::NotErased]) {

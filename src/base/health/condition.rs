@@ -98,6 +98,14 @@ codes! {
     WritesStuck = "writes-stuck", Critical,
         noticed "two attempts to send a write",
         see "runbooks.md#writes-hang-while-all-machines-are-up";
+    /// A voter or an address in `-C` has the id of this cluster, but another history or a leader of its own.
+    ClusterSplit = "cluster-split", Critical,
+        noticed "a minute; by `etcd status` with addresses of both sides at once",
+        see "runbooks.md#two-clusters-run";
+    /// The cluster that this one was restored or recovered from responds at an address in `-C`.
+    ReplacedClusterRuns = "replaced-cluster-runs", Critical,
+        noticed "a minute",
+        see "runbooks.md#two-clusters-run";
     /// Files of the data directory were removed or replaced under the running machine.
     FilesVanished = "files-vanished", Critical,
         noticed "each write, and a second",
@@ -123,6 +131,14 @@ codes! {
     MachineUnreachable = "machine-unreachable", Problem,
         noticed "3 s, or two election timeouts; by `etcd status` at once",
         see "runbooks.md#a-member-is-down";
+    /// A follower cannot reach another voter, although that one runs.
+    LinkBroken = "link-broken", Problem,
+        noticed "90 s",
+        see "runbooks.md#two-members-cannot-reach-each-other";
+    /// The addresses that `etcd status` was given belong to different clusters.
+    DifferentClusters = "different-clusters", Problem,
+        noticed "at once, and only by that command",
+        see "runbooks.md#two-clusters-run";
     /// A member responds to heartbeats, but gets no entries.
     MachineStuck = "machine-stuck", Problem,
         noticed "two attempts to send a write",

@@ -27,6 +27,7 @@ pub struct Facts {
     /// The members with a fault. Among the machines, only the leader knows them.
     pub faulty_members: Vec<Member>,
     pub has_vote: bool,
+    pub probes: ProbeFacts,
 
     /// The name of a file of the data directory that is gone.
     pub vanished_file: Option<String>,
@@ -138,6 +139,26 @@ pub enum MemberFault {
     SetBack,
     /// It has committed entries that the leader does not have.
     OtherHistory,
+}
+
+/// What a machine has found in its last round of probes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ProbeFacts {
+    /// The voters that have not responded, and that the leader does not report.
+    pub missed_voters: Vec<MissedVoter>,
+    /// The peer addresses at which its cluster id has another history, or a second group.
+    pub split_from: Vec<String>,
+    /// The peer addresses at which a cluster responds that its own was restored from.
+    pub replaced_at: Vec<String>,
+}
+
+/// A voter that does not respond to the probes of a follower.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MissedVoter {
+    pub name: String,
+    pub peer_url: String,
+    /// In how many rounds since its last response it was known to run.
+    pub rounds: u32,
 }
 
 /// The facts of a mirror. Only its leader knows how it records.

@@ -15,6 +15,7 @@
 
 mod condition;
 mod facts;
+mod probes;
 pub mod remedy;
 #[cfg(test)]
 mod tests;
@@ -24,5 +25,6 @@ pub use condition::{Code, Condition, Severity};
 pub use facts::{
     AbsentLimit, DiskForData, Facts, FullDisk, Member, MemberFault, MirrorFacts, Usage,
 };
-pub use facts::{BackupFacts, Limit, LimitKind};
+pub use facts::{BackupFacts, Limit, LimitKind, MissedVoter, ProbeFacts};
+pub use probes::split;
 pub use verdict::{advise_without_majority, conditions, duration_text};

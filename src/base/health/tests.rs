@@ -34,6 +34,17 @@ fn election_is_no_condition_until_it_takes_long() {
 }
 
 #[test]
+fn voter_is_reported_after_three_missed_probes() {
+    let after = |rounds| {
+        let voter = MissedVoter { name: "two".to_owned(), peer_url: String::new(), rounds };
+        let probes = ProbeFacts { missed_voters: vec![voter], ..ProbeFacts::default() };
+        codes(&Facts { probes, ..Facts::default() })
+    };
+    assert_eq!(after(2), [""; 0]);
+    assert_eq!(after(3), ["link-broken"]);
+}
+
+#[test]
 fn machine_without_its_files_does_not_blame_the_others() {
     let facts = Facts {
         leaderless_for: Some(Duration::from_mins(1)),

@@ -9,6 +9,7 @@ use super::condition::{Code, Condition};
 use super::facts::{
     AbsentLimit, DiskForData, Facts, Limit, LimitKind, Member, MemberFault, MirrorFacts, Usage,
 };
+use super::probes;
 use super::remedy::{REPLACE, START_EMPTY};
 
 /// For how many election timeouts there may be no leader. Usually one is elected before.
@@ -48,6 +49,7 @@ pub fn conditions(facts: &Facts) -> Vec<Condition> {
     for member in &facts.faulty_members {
         verdict.found.push(of_member(member));
     }
+    verdict.found.extend(probes::conditions(&facts.name, &facts.probes));
     verdict.disk();
     verdict.history();
     verdict.backup();

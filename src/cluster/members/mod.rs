@@ -22,6 +22,7 @@
 //! | this machine starts: it registers its address, and waits for its vote | `register` |
 //! | this machine has several URLs for a port | `advertise` |
 //! | two processes run on copies of one directory | `duplicates` |
+//! | followers cannot reach each other, or a second history runs at a known address | `probes` |
 //! | a machine that may be no member sends a message | `admission` |
 //! | the Raft group differs from the log | `reconcile` |
 //! | all members can read a later log format | `upgrade` |
@@ -34,10 +35,14 @@ mod advertise;
 mod change;
 mod duplicates;
 mod founding;
+mod history_comparison;
 mod join;
 mod join_policy;
 mod open_metrics;
 pub mod peer_urls;
+mod probed_addresses;
+mod probed_links;
+mod probes;
 mod reconcile;
 mod register;
 mod relocation;
@@ -64,6 +69,7 @@ use crate::reads_and_writes::data_limit::DataLimits;
 use crate::reads_and_writes::{Barrier, Proposer, Shutdown};
 use admission::KnownPeers;
 use founding::ListedMachines;
+use probes::Probes;
 use register::Registration;
 use relocation::AddressChecks;
 use stability::Stability;
@@ -121,6 +127,7 @@ struct Inner {
     known_peers: Mutex<KnownPeers>,
     address_checks: Mutex<AddressChecks>,
     registration: Mutex<Registration>,
+    probes: Mutex<Probes>,
     /// Since when the members respond; `None` if that is not checked.
     stability: Mutex<Option<Stability>>,
     /// The machines that this founder waits for; `None` if it does not.
@@ -155,7 +162,7 @@ pub struct MemberStatus {
 }
 
 impl Members {
-    /// Starts the tasks that keep addresses, the Raft group and the log format current.
+    /// Starts the tasks that keep addresses, the Raft group and the log format current, and the probes.
     pub fn start(context: MembersContext) -> Self {
         let inner = Inner {
             context,
@@ -165,6 +172,7 @@ impl Members {
             known_peers: Mutex::default(),
             address_checks: Mutex::default(),
             registration: Mutex::default(),
+            probes: Mutex::default(),
             stability: Mutex::default(),
             founding: watch::Sender::default(),
             changing: AsyncMutex::default(),
@@ -175,6 +183,7 @@ impl Members {
         task::spawn(members.clone().follow_addresses());
         task::spawn(members.clone().reconcile());
         task::spawn(members.clone().upgrade());
+        task::spawn(members.clone().run_probes());
         members
     }
 

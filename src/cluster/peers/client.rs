@@ -383,9 +383,14 @@ impl Peers {
         }
     }
 
+    /// Waits until the host of an address is known.
+    pub(crate) async fn look_up(&self, address: &str) {
+        self.inner.network.look_up(address).await;
+    }
+
     /// Returns whether another process with this machine's identity responds at an address.
     pub(crate) async fn has_duplicate_at(&self, address: &str) -> bool {
-        self.inner.network.look_up(address).await;
+        self.look_up(address).await;
         let result = self.ask_at(address, &Request::Process, DUPLICATE_TIMEOUT).await;
         matches!(result, Ok((node, Response::Process { number }))
             if node == self.inner.me && number != self.inner.process)

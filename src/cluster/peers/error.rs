@@ -65,6 +65,11 @@ impl CallError {
         matches!(self, Self::Lost { source: FrameError::Version { .. }, .. })
     }
 
+    /// Returns whether an HTTP server has responded instead of a machine.
+    pub fn speaks_http(&self) -> bool {
+        matches!(self, Self::Lost { source: FrameError::Magic(magic), .. } if magic == b"HTTP")
+    }
+
     /// Returns whether the port has TLS, but for HTTP: it is a client port, or a peer port of etcd.
     pub fn offers_only_http(&self) -> bool {
         matches!(self, Self::NotSent { source, .. } if is_other_protocol(source))

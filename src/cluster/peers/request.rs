@@ -177,6 +177,14 @@ pub enum Request {
         /// The entry.
         entry: RaftIndex,
     },
+    /// Ask for the outline of the receiver's history. Any machine with the id of the cluster may ask, since one of a second
+    /// group is no member. Earlier versions refuse this request.
+    Outline {
+        /// The last entry that the sender has applied.
+        entry: Option<RaftIndex>,
+        /// Whether the receiver first passes a read barrier.
+        is_linearizable: bool,
+    },
     /// Ask the leader for the time that it would log next. Earlier versions refuse this request.
     LogTime,
     /// Ask any machine for the time of its log clock. Earlier versions refuse this request.
@@ -306,5 +314,6 @@ impl Request {
     pub(super) fn is_for_anyone(&self) -> bool {
         self.is_for_joining()
             || matches!(self, Self::PreVote { .. } | Self::Process | Self::Founding)
+            || matches!(self, Self::Outline { .. })
     }
 }

@@ -11,6 +11,7 @@ use etcd_log::{
 use serde::{Deserialize, Serialize};
 
 use super::details::Details;
+use super::outline::Outline;
 
 /// The response to a request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -119,6 +120,8 @@ pub enum Response {
         /// The digest; absent if the responder no longer has it.
         check: Option<Check>,
     },
+    /// The outline of the responder's history.
+    Outline(Box<Outline>),
     /// Whether the machine is a member of the cluster.
     Knows {
         /// Whether the responder knows the machine as a member.

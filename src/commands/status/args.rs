@@ -15,6 +15,8 @@ SIZE    size of all keys and values
 BACKUP  time since the backup of --backup-to was last up to date
 CERT    time until the first of the machine's certificates expires
 
+With several addresses in -u, it is a problem if their clusters differ.
+
 Exit status: 0 if the cluster is healthy, 9 if it works but has a problem, 6 if
 it has no leader or no majority, or if no machine responds.")]
 pub(crate) struct StatusArgs {

@@ -1,8 +1,9 @@
 //! `etcd status`: the machines of a cluster, and what an operator has to act on.
 //!
 //! One machine asks the others through their peer ports. So the command needs only one client port
-//! or admin socket, and no leader.
+//! or admin socket, and no leader. Several addresses are also compared with each other (`addresses`).
 
+mod addresses;
 pub(crate) mod args;
 mod machines;
 mod section;
@@ -22,6 +23,7 @@ use super::keys::KeyError;
 use super::machines::MachineRow;
 use super::{mirror, quotas};
 use crate::shared::client::{LONG_TIMEOUT, ask};
+use addresses::Address;
 
 /// The conditions under which a leader lets no client add data.
 const REFUSING: [Code; 4] =
@@ -77,6 +79,9 @@ pub(crate) struct ClusterStatus {
     /// Whether authentication is enabled; `None` if no machine reports it.
     authentication: Option<bool>,
     machines: Vec<MachineRow>,
+    /// The cluster at each given address, if there are several.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    addresses: Vec<Address>,
     #[serde(skip_serializing_if = "Option::is_none")]
     mirror: Option<MirrorStatus>,
     /// The fullest quota of a prefix. A condition names no key, so it is read with the permissions of the user.
@@ -90,12 +95,35 @@ pub(crate) struct ClusterStatus {
 }
 
 impl ClusterStatus {
-    /// Asks the machines of a client in turn, until one reaches a majority.
+    /// Reads the status through the machines of a client, and meanwhile compares their clusters.
     ///
     /// # Errors
     ///
     /// If no machine responds, or the request is refused.
     pub(crate) async fn read(client: &mut Client) -> Result<Self, KeyError> {
+        let asking = addresses::ask_each(client.clone());
+        let (status, addresses) = tokio::join!(Self::read_available(client), asking);
+        let mut status = Self { addresses, ..status? };
+        for condition in addresses::conditions(&status.addresses) {
+            status.add_problem(condition);
+        }
+        Ok(status)
+    }
+
+    /// Adds a problem, unless the machines report one of its kind themselves.
+    fn add_problem(&mut self, condition: Condition) {
+        if self.conditions.iter().any(|reported| reported.code == condition.code) {
+            return;
+        }
+        if self.health == Health::Healthy {
+            self.health = Health::Degraded;
+        }
+        self.problems.push(text_of(&condition));
+        self.conditions.push(condition);
+    }
+
+    /// Asks the machines of a client in turn, until one reaches a majority.
+    async fn read_available(client: &mut Client) -> Result<Self, KeyError> {
         let first = Self::read_once(client).await?;
         if first.health == Health::Unavailable {
             // That machine may be the only one that is cut off.
@@ -155,6 +183,7 @@ impl ClusterStatus {
             warnings: warnings.into_iter().map(text_of).collect(),
             conditions,
             machines,
+            addresses: Vec::new(),
             mirror,
             quota,
         })

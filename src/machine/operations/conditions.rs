@@ -46,6 +46,7 @@ impl Node {
             is_founding: self.is_founding(),
             is_undelivered: consensus.leads() && !consensus.delivers_to_majority(),
             faulty_members: self.faulty_members(),
+            probes: inner.members.probe_facts(),
             has_vote: consensus.is_voter(consensus.me()),
             vanished_file,
             full_disk: self.full_disk(),

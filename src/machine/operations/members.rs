@@ -7,7 +7,7 @@ use etcd_cluster::members::{LeaveError, MemberError, Reconfiguration, peer_urls}
 use etcd_cluster::peers::MemberAction;
 use etcd_cluster::reads_and_writes::error::{ReadError, WriteError};
 use etcd_cluster::reads_and_writes::proposer::RETRY;
-use etcd_log::{MemberRole, NodeId};
+use etcd_log::{ClusterId, MemberRole, NodeId};
 use tokio::time::{Instant, sleep};
 
 use super::client::Client;
@@ -43,6 +43,11 @@ impl Node {
     /// Sets all URLs of this machine, for the list of the members. Call this before it registers.
     pub fn set_advertised_urls(&self, peers: &[String], clients: &[String]) {
         self.inner.members.set_advertised_urls(peers, clients);
+    }
+
+    /// Sets the clusters that this machine was restored or recovered from. It reports those that still run.
+    pub fn set_replaced_clusters(&self, clusters: Vec<ClusterId>) {
+        self.inner.members.set_replaced_clusters(clusters);
     }
 
     /// Enables the check of [`Client::is_stable_for`]. Call this before the machine serves clients.

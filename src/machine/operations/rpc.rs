@@ -90,6 +90,9 @@ impl Handler for Node {
             Request::StateAfter { entry } => {
                 Ok(Response::StateAfter { check: self.state_after(entry).await })
             }
+            Request::Outline { entry, is_linearizable } => {
+                Ok(Response::Outline(Box::new(members.outline(entry, is_linearizable).await)))
+            }
             Request::History(requested) => {
                 self.while_open(past.serve_events(&mut incoming, requested)).await
             }

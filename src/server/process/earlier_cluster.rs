@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use etcd_cluster::peers::{CallError, Connect, PeerRefusal, Peers, Request};
 use etcd_log::{ClusterId, LogReader, NodeId, Payload, RaftIndex};
-use etcd_machine::join::speaks_http;
 use etcd_storage::checkpoint::CheckpointStore;
 use etcd_storage::directory::data_dir::DataDir;
 use etcd_storage::directory::recovery::RecoveryError;
@@ -52,7 +51,7 @@ async fn ask(address: &str, network: &Arc<dyn Connect>) -> Option<Responder> {
         CallError::Refused { refusal: PeerRefusal::OtherCluster(id), .. } if id != ClusterId(0) => {
             Some(Responder::Member(id))
         }
-        error if speaks_http(&error) || error.offers_only_http() => Some(Responder::Etcd),
+        error if error.speaks_http() || error.offers_only_http() => Some(Responder::Etcd),
         // etcd waits for the end of a line, which a frame may not have.
         CallError::Lost { .. } => {
             let asked = tokio::time::timeout(TIMEOUT, reports_etcd(address, &**network)).await;

@@ -49,10 +49,8 @@ use etcd_base::util::error_chain::ErrorChain;
 use etcd_base::util::pauses::running_timeout;
 use etcd_base::util::{stderr, task};
 use etcd_cluster::consensus::{Consensus, Environment, NodeIdentity};
-use etcd_cluster::peers::Connect;
 use etcd_cluster::reads_and_writes::data_limit::Limits;
 use etcd_log::{Index, LogError, LogFormat, LogStorage as _, Wal};
-use etcd_machine::join::warn_of_other_cluster;
 use etcd_machine::operations::Node;
 use etcd_machine::operations::assemble::{self, NodeParts, StartPoint};
 use etcd_machine::upkeep::BackfillSource;
@@ -183,14 +181,12 @@ struct Server {
     mirror: Option<MirrorStart>,
 }
 
-/// Completes a directory whose log is open: a new one gets its identity. For a known one, checks that
-/// the listed machines are of its cluster.
+/// Completes a directory whose log is open: a new one gets its identity.
 fn settle(
     data_dir: &DataDir,
     wal: &Wal,
-    (identity, is_known): (&Identity, bool),
-    listed: &[String],
-    network: Arc<dyn Connect>,
+    identity: &Identity,
+    is_known: bool,
 ) -> Result<(), DataDirError> {
     if !is_known {
         // The finding was about the previous identity.
@@ -201,14 +197,6 @@ fn settle(
         tracing::warn!("cannot keep etcd 3 out of the data directory: {}", ErrorChain(&error));
     }
     wal.require_files(vec![data_dir.archive(), data_dir.path().join("node.json")]);
-    if is_known && !listed.is_empty() {
-        // In the background, since those machines may be down.
-        task::spawn(warn_of_other_cluster(
-            (identity.node, identity.cluster),
-            listed.to_vec(),
-            network,
-        ));
-    }
     Ok(marker::clear_unstarted(data_dir.path())?)
 }
 
@@ -220,12 +208,14 @@ impl Server {
         startup: Startup,
     ) -> Result<Self, ServeError> {
         let started = Instant::now();
+        // `--force-new-cluster` empties the list, but the probes must notice if the lost machines return.
+        let listed = options.join.clone();
         let LocalParts { listeners, security, identity, is_known, wal, recovered, metrics } =
             LocalParts::open(data_dir, &mut options, tools, &startup).await?;
         listeners.warn()?;
         security.log_hint(&listeners.addresses.clients);
         let network = Arc::new(security.sockets());
-        settle(data_dir, &wal, (&identity, is_known), &options.join, Arc::clone(&network) as _)?;
+        settle(data_dir, &wal, &identity, is_known)?;
         let (checkpoints, checkpoint, file) =
             open_checkpoints(data_dir, &wal, options.ring_capacity)?;
         let (position, applied) = (checkpoint.state.position(), checkpoint.applied);
@@ -249,7 +239,7 @@ impl Server {
             },
             environment: Environment {
                 network,
-                hints: options.join,
+                hints: if options.join.is_empty() { listed } else { options.join },
                 timing: options.timing,
                 clock: Clock::default(),
                 metrics,
@@ -272,6 +262,7 @@ impl Server {
         let (node, consensus) = starting.await.map_err(|error| failed_start(data_dir, error))?;
         node.prepare_joins(options.join_policy, FoundingFile::of(data_dir.path()))
             .map_err(DataDirError::from)?;
+        node.set_replaced_clusters(marker::replaced_clusters(data_dir.path()));
         node.set_metrics_policy(options.metrics_policy);
         security.recycle_connections(&node);
         options.of_etcd.enable(&node);

@@ -84,7 +84,7 @@ impl Cluster {
             }
             "close" => self.node(args.machine()?)?.close(),
             "kill" => args.machines()?.iter().for_each(|me| self.hosts[me].kill()),
-            "restart" => args.machines()?.iter().for_each(|me| self.hosts[me].start(self.names())),
+            "restart" => args.machines()?.iter().for_each(|me| self.restart(*me)),
             "lose" => self.network.links().lossy.extend([[args.machine()?, args.machine()?]]),
             "cut" => self.network.links().lossy.extend(self.links(args)?),
             "disconnect" => {
@@ -162,6 +162,10 @@ impl Cluster {
         &self.hosts[&me]
     }
 
+    pub(super) fn restart(&self, me: NodeId) {
+        self.hosts[&me].start(self.names());
+    }
+
     pub(super) fn node(&self, me: NodeId) -> Result<Node, String> {
         self.network.links().up.get(&me).cloned().ok_or_else(|| format!("n{} is down", me.0))
     }
@@ -211,7 +215,7 @@ impl Cluster {
     }
 
     /// Writes the members into the log, in one batch: the group already matches them.
-    async fn introduce(&self) -> Fallible {
+    pub(super) async fn introduce(&self) -> Fallible {
         let mut commands = vec![Command::Sync { cluster: CLUSTER, format: LogFormat::NEWEST }];
         commands.extend(self.hosts.values().map(|host| Command::Join(host.machine())));
         let placed = self.node(NodeId(1))?.inner.proposer.propose_group(commands, true).await;

@@ -30,6 +30,7 @@ mod hints;
 mod host;
 mod inspect;
 mod network;
+mod probes;
 mod requests;
 mod text_form;
 mod transcript;

@@ -52,6 +52,7 @@ pub(super) fn request(request: &Request, payload: &[u8]) -> Option<String> {
         | Request::Details
         | Request::DataLimit
         | Request::StateAfter { .. }
+        | Request::Outline { .. }
         | Request::History(_)
         | Request::Entries { .. }
         | Request::Offer

@@ -58,7 +58,7 @@ use etcd_cluster::peers::{
     CallError, Connect, PeerRefusal, Peers, Request, Response, SAME_PROTOCOL,
 };
 use etcd_log::ClusterId;
-use etcd_machine::join::{Accepted, Applicant, JoinRefused, JoinRequest, PAUSES, speaks_http};
+use etcd_machine::join::{Accepted, Applicant, JoinRefused, JoinRequest, PAUSES};
 use etcd_storage::directory::restored_file::RestoreOrigin;
 use futures_util::future::join_all;
 
@@ -243,7 +243,7 @@ impl<'a> Search<'a> {
         responses: &[FoundingResponse],
         failures: &[(&str, CallError)],
     ) -> Result<(), JoinRefused> {
-        if let Some((address, _)) = failures.iter().find(|(_, error)| speaks_http(error)) {
+        if let Some((address, _)) = failures.iter().find(|(_, error)| error.speaks_http()) {
             return Err(JoinRefused::Http(Arc::from(*address)));
         }
         let me = self.machine.process();
