@@ -26,7 +26,7 @@ use tokio::time::Instant;
 use super::acknowledged::Acknowledged;
 use super::contradiction::Landmarks;
 use super::delivery::Deliveries;
-use super::leadership::Standing;
+use super::leadership::OfficeStatus;
 use super::liveness::Liveness;
 use super::message_validation::check_response_vote;
 use super::send_checkpoint::SendError;
@@ -53,7 +53,7 @@ pub(super) struct Network {
     pub(super) timing: Timing,
     pub(super) liveness: Liveness,
     /// What `leadership` has decided. Only its task writes here.
-    pub(super) standing: Mutex<Standing>,
+    pub(super) office_status: Mutex<OfficeStatus>,
     /// To the nearest majority.
     pub(super) round_trip: Mutex<Duration>,
     /// The last single entry that was encoded. Every follower gets the same bytes.
@@ -88,7 +88,7 @@ impl Network {
             clock,
             timing,
             liveness: Liveness::default(),
-            standing: Mutex::default(),
+            office_status: Mutex::default(),
             round_trip: Mutex::default(),
             encoded: Mutex::default(),
             first_kept: AtomicU64::default(),
@@ -114,13 +114,13 @@ impl Network {
     }
 
     /// Returns what `leadership` has decided.
-    pub(super) fn standing(&self) -> Standing {
-        *lock(&self.standing)
+    pub(super) fn office_status(&self) -> OfficeStatus {
+        *lock(&self.office_status)
     }
 
     /// Fails if this machine has stepped down in the term of a vote.
     pub(super) fn check_leads(&self, vote: Vote) -> Result<(), Unreachable<TypeConfig>> {
-        let leads = !self.standing().has_stepped_down(vote.term);
+        let leads = !self.office_status().has_stepped_down(vote.term);
         leads.then_some(()).ok_or_else(|| Unreachable::from_string("this machine has stepped down"))
     }
 }

@@ -44,10 +44,10 @@ impl Consensus {
         let Some(vote) = self.elected_by() else {
             return self.liveness.leader(within).map_or(Role::NoLeader, Role::Follower);
         };
-        let standing = self.network.standing();
-        let role = match standing.has_stepped_down(vote.term) {
+        let office_status = self.network.office_status();
+        let role = match office_status.has_stepped_down(vote.term) {
             true => Role::NoLeader,
-            false if self.has_quorum(None) && standing.resuming != Some(vote.term) => {
+            false if self.has_quorum(None) && office_status.resuming != Some(vote.term) => {
                 return Role::Leader;
             }
             false => Role::LeaderWithoutQuorum,
@@ -66,7 +66,7 @@ impl Consensus {
 
     /// Returns that vote unless this machine has stepped down.
     pub(super) fn leads_by(&self) -> Option<Vote> {
-        self.elected_by().filter(|vote| !self.network.standing().has_stepped_down(vote.term))
+        self.elected_by().filter(|vote| !self.network.office_status().has_stepped_down(vote.term))
     }
 
     /// Returns the other voters that have been silent recently. This works without a leader, too.
@@ -120,7 +120,7 @@ impl Consensus {
     /// Returns for how long this machine has known no leader; `None` if it knows one.
     pub fn leaderless_for(&self) -> Option<Duration> {
         let last_heard = self.liveness.last_leader().map(|(_, at)| at);
-        let since = last_heard.max(self.network.standing().last_in_office);
+        let since = last_heard.max(self.network.office_status().last_in_office);
         self.leader().is_none().then(|| self.pauses.running_since(since.unwrap_or(self.begun)))
     }
 
@@ -164,7 +164,7 @@ impl Consensus {
 
     /// Returns whether a leader that is new now comes from a planned handover. Only voters take part in one.
     pub fn follows_planned_handover(&self) -> bool {
-        let planned = self.network.standing().planned_handover;
+        let planned = self.network.office_status().planned_handover;
         planned.is_some_and(|at| at.elapsed() < self.timing.election.1)
     }
 
@@ -182,8 +182,8 @@ impl Consensus {
         let metrics = self.server_metrics.borrow_watched();
         let (config, term) = (&metrics.membership_config, Term(metrics.vote.leader_id.term));
         let is_alone = is_only_member(self.me, config.membership());
-        let leads =
-            metrics.state == ServerState::Leader && !self.network.standing().has_stepped_down(term);
+        let leads = metrics.state == ServerState::Leader
+            && !self.network.office_status().has_stepped_down(term);
         let since = config.log_id().map(|id| RaftIndex(id.index));
         (is_alone && leads).then_some((term, since))
     }

@@ -23,7 +23,7 @@
 //! # Who does what
 //!
 //! ```text
-//! `requests`: pre-vote, vote, handover ─▶ `inbox` ─┐          ┌─▶ standing ─▶ role(), each append and read
+//! `requests`: pre-vote, vote, handover ─▶ `inbox` ─┐          ┌─▶ status ──▶ role(), each append and read
 //! a beat, every heartbeat interval ────────────────┼▶ `phase` ┤
 //! appends, responses, the disk ─▶ facts ───────────┤          └─▶ effects ─▶ `jobs` ─┐
 //!                                                  └──────── each ends with an event ┘
@@ -33,7 +33,7 @@
 //! so a disk that hangs delays no decision.
 //!
 //! Appends and reads never wait for that task. They note what they hear in `liveness`, where the next step finds it,
-//! and they read the [`Standing`], which the task publishes before it carries out any effect of a step.
+//! and they read the [`OfficeStatus`], which the task publishes before it carries out any effect of a step.
 
 mod inbox;
 mod jobs;
@@ -44,5 +44,5 @@ mod task;
 
 pub(super) use inbox::{Inbox, Mailbox, channel};
 pub(crate) use phase::HandoverError;
-pub(super) use phase::{Event, Standing};
+pub(super) use phase::{Event, OfficeStatus};
 pub(super) use task::run;

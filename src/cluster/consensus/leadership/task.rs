@@ -113,7 +113,7 @@ impl Task<'_> {
     fn step(&mut self, event: Event) {
         let effects = self.leadership.next(event, &measure(self.consensus));
         // Before any effect: from here on, a leader that has stepped down sends no append and confirms no read.
-        *lock(&self.consensus.network.standing) = self.leadership.standing();
+        *lock(&self.consensus.network.office_status) = self.leadership.office_status();
         self.carry_out(effects);
     }
 

@@ -105,7 +105,7 @@ async fn each_heartbeat_gets_the_response_of_the_other_machine() {
     let mut connection = responding(&[Appended::All, newer]);
     assert_eq!(send(&mut connection, 5, &[0]).await, "4");
     assert_eq!(send(&mut connection, 5, &[0]).await, "refused");
-    connection.network.standing.lock().unwrap().stepped_down = Some(LEADER.term);
+    connection.network.office_status.lock().unwrap().stepped_down = Some(LEADER.term);
     assert_eq!(send(&mut connection, 5, &[0]).await, "failed");
 }
 

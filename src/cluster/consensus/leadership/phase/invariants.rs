@@ -2,14 +2,14 @@
 //! never a message or a file (`properties`).
 
 use super::facts::Facts;
-use super::messages::{Effect, Job, Standing};
+use super::messages::{Effect, Job, OfficeStatus};
 use super::office::Office;
 use super::poll::Outcome;
 use super::rules::Leadership;
 use super::{election, handover, unreachable_leader};
 
-/// Checks the phases after a step, given the standing before it.
-pub(super) fn check_phases(state: &Leadership, before: Standing, facts: &Facts) {
+/// Checks the phases after a step, given the status before it.
+pub(super) fn check_phases(state: &Leadership, before: OfficeStatus, facts: &Facts) {
     // This machine leads only with the vote that openraft reports.
     if let Some(vote) = state.office.vote() {
         assert_eq!(Some(vote), facts.elected_by, "{state:?}");

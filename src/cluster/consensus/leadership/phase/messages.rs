@@ -240,7 +240,7 @@ pub(crate) enum HandoverError {
 ///
 /// It only restricts what openraft reports. So an election or a later term counts at once, without a step.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Standing {
+pub(crate) struct OfficeStatus {
     /// The term in which this machine has stepped down.
     pub stepped_down: Option<Term>,
     /// The term that it has resumed, until it has applied what it proposed before.
@@ -251,7 +251,7 @@ pub(crate) struct Standing {
     pub planned_handover: Option<Instant>,
 }
 
-impl Standing {
+impl OfficeStatus {
     /// Returns whether this machine must send no entries or heartbeats in a term, and confirm no read.
     pub(crate) fn has_stepped_down(&self, term: Term) -> bool {
         self.stepped_down >= Some(term)

@@ -33,6 +33,7 @@ mod unreachable_leader;
 
 pub(crate) use facts::Facts;
 pub(crate) use messages::{
-    ClockResponse, Effect, Event, HandoverError, Job, Lane, Notice, Objection, Question, Standing,
+    ClockResponse, Effect, Event, HandoverError, Job, Lane, Notice, Objection, OfficeStatus,
+    Question,
 };
 pub(crate) use rules::Leadership;

@@ -21,7 +21,7 @@ use super::handover::{Cause, Handover};
 use super::invariants;
 use super::longest_log::LongestLog;
 use super::messages::{
-    Effect, Event, HandoverError, Notice, Objection, Question, Standing, StepDownReason,
+    Effect, Event, HandoverError, Notice, Objection, OfficeStatus, Question, StepDownReason,
 };
 use super::office::Office;
 use super::unreachable_leader::UnreachableLeader;
@@ -66,7 +66,7 @@ impl Leadership {
     /// Moves to the next phases, and returns what has to be done for them.
     pub(crate) fn next(&mut self, event: Event, facts: &Facts) -> Vec<Effect> {
         let mut effects = Vec::new();
-        let before = self.standing();
+        let before = self.office_status();
         let is_question = matches!(event, Event::Asked(_));
 
         self.office.follow_raft(facts);
@@ -82,19 +82,19 @@ impl Leadership {
     }
 
     /// Returns what other tasks have to know from now on.
-    pub(crate) fn standing(&self) -> Standing {
-        let mut standing = Standing {
+    pub(crate) fn office_status(&self) -> OfficeStatus {
+        let mut office_status = OfficeStatus {
             stepped_down: None,
             resuming: None,
             last_in_office: self.last_served.max(self.office.stepped_down_at()),
             planned_handover: self.planned_handover,
         };
         match &self.office {
-            Office::SteppedDown { term, .. } => standing.stepped_down = Some(*term),
-            Office::Resuming(tenure) => standing.resuming = Some(tenure.vote.term),
+            Office::SteppedDown { term, .. } => office_status.stepped_down = Some(*term),
+            Office::Resuming(tenure) => office_status.resuming = Some(tenure.vote.term),
             Office::Follower | Office::Leader(_) => {}
         }
-        standing
+        office_status
     }
 
     /// Returns whether a handover is under way. The request for another one has to wait for its end.

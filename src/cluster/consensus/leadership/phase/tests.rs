@@ -106,7 +106,7 @@ impl Machine {
     }
 
     fn has_stepped_down(&self) -> bool {
-        self.state.standing().has_stepped_down(Term(2))
+        self.state.office_status().has_stepped_down(Term(2))
     }
 }
 
@@ -164,7 +164,7 @@ fn leader_counts_beats_without_a_majority_and_not_the_time_of_a_pause() {
     let notice = Notice::SteppedDown(Term(2), StepDownReason::NoMajority);
     assert_eq!(machine.after(100, Event::Beat), [Effect::Report(notice)]);
     assert!(machine.has_stepped_down());
-    assert!(!machine.state.standing().has_stepped_down(Term(3)), "it may be elected again");
+    assert!(!machine.state.office_status().has_stepped_down(Term(3)), "it may be elected again");
 }
 
 #[test]
@@ -181,11 +181,11 @@ fn leader_with_a_slow_disk_names_a_successor_and_resumes_only_if_none_is_elected
     assert!(machine.has_stepped_down(), "the others go first");
     assert!(!campaigns(&machine.win_pre_vote(3000)));
     machine.after(100, Event::Beat);
-    assert_eq!(machine.state.standing().resuming, Some(Term(2)));
+    assert_eq!(machine.state.office_status().resuming, Some(Term(2)));
 
     machine.facts.has_applied_log = true;
     machine.after(100, Event::Beat);
-    assert_eq!(machine.state.standing().resuming, None);
+    assert_eq!(machine.state.office_status().resuming, None);
     assert!(!machine.has_stepped_down());
 }
 
