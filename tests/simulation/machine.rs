@@ -270,6 +270,9 @@ pub(crate) async fn run(world: World, name: String, through: Vec<String>) -> Res
         Ok(started) => started,
         Err(error) => return fail(&world, &name, error),
     };
+    if identity.cluster != CLUSTER {
+        node.set_replaced_clusters(vec![CLUSTER]);
+    }
     world.up(&name, &node, &consensus);
     tokio::spawn(listen(world.links().clone(), address, node.clone()));
     if world.config().has_copies {

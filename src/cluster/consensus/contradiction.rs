@@ -112,11 +112,15 @@ impl Consensus {
 
     /// Returns a committed entry that cannot be in one log with this one.
     fn contradicted_by(&self, other: Landmark) -> Option<LogId> {
-        let committed = self.committed()?;
+        let committed = self.last_committed()?;
         let nearest = self.network.landmarks.at_or_before(other.entry.index.min(committed.index));
-        let last = [Some(committed), self.published.applied()].into_iter().flatten();
-        let mut own = nearest.into_iter().chain(last.map(Landmark::at));
+        let mut own = nearest.into_iter().chain([Landmark::at(committed)]);
         own.find(|own| own.contradicts(other)).map(|own| own.entry)
+    }
+
+    /// Returns the last entry that this machine knows to be committed. After a start, only its checkpoint may tell.
+    fn last_committed(&self) -> Option<LogId> {
+        self.committed().max(self.published.applied())
     }
 
     /// Asks a leader of release 0.8.0 for a committed entry, and excludes this machine if its log contradicts that.
@@ -124,7 +128,7 @@ impl Consensus {
         // Only a leader that a majority follows gives a read index.
         let response = self.peers.ask(leader, &Request::Barrier, &[], RESPONSE_TIMEOUT).await;
         let Ok(Response::Barrier { upto: Some(upto) }) = response else { return };
-        let Some(committed) = self.committed() else { return };
+        let Some(committed) = self.last_committed() else { return };
         let Some(leaders) = self.fetch_landmark(leader, upto.min(committed.index)).await else {
             return;
         };
@@ -138,7 +142,7 @@ impl Consensus {
         if self.exclusions.sends_standing(vote) {
             return Ok(());
         }
-        let Some(committed) = self.committed() else { return Ok(()) };
+        let Some(committed) = self.last_committed() else { return Ok(()) };
         // The checkpoint may be what tells this machine the address of the leader, so silence is no reason to refuse it.
         let Some(leaders) = self.fetch_landmark(vote.node, committed.index).await else {
             return Ok(());
