@@ -182,7 +182,7 @@ impl JoinRequest {
         let Self { peers, request, .. } = self;
         let result = match peers.ask_at(&address, request, TIMEOUT).await {
             Err(CallError::Refused { refusal: PeerRefusal::NotLeader(Some(leader)), .. }) => {
-                peers.ask_hinted(&leader, request, TIMEOUT).await
+                peers.ask_hinted(&leader, request, &[], TIMEOUT).await
             }
             result => result.map(|(_, response)| response),
         };

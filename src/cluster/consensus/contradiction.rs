@@ -110,6 +110,19 @@ impl Consensus {
         Some(Exclusion::Contradiction { own, leaders: leaders.entry })
     }
 
+    /// Returns what follows a pre-vote request: the last entry that this machine knows to be committed.
+    pub(crate) fn committed_landmark(&self) -> Vec<u8> {
+        let Some(committed) = self.last_committed() else { return Vec::new() };
+        let read = self.network.landmarks.at_or_before(committed.index);
+        read.filter(|read| read.entry == committed).unwrap_or(Landmark::at(committed)).encode()
+    }
+
+    /// Returns whether the history of this machine has an entry, as far as it can tell.
+    pub(crate) fn has_committed(&self, other: Landmark) -> bool {
+        let is_reached = self.last_committed().is_some_and(|own| own.index >= other.entry.index);
+        is_reached && self.contradicted_by(other).is_none()
+    }
+
     /// Returns a committed entry that cannot be in one log with this one.
     fn contradicted_by(&self, other: Landmark) -> Option<LogId> {
         let committed = self.last_committed()?;

@@ -236,7 +236,7 @@ impl Consensus {
         for node in self.other_voters().into_iter().filter(|node| *node != leader) {
             let response = self.peers.ask(node, &pre_vote, &[], RESPONSE_TIMEOUT).await;
             if let Ok(Response::PreVote { following: Some(hint), .. }) = response {
-                return self.peers.ask_hinted(&hint, request, RESPONSE_TIMEOUT).await;
+                return self.peers.ask_hinted(&hint, request, &[], RESPONSE_TIMEOUT).await;
             }
         }
         direct

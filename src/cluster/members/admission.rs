@@ -27,7 +27,7 @@ use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use super::Members;
-use crate::peers::{PeerRefusal, Request, Response};
+use crate::peers::{Landmark, PeerRefusal, Request, Response};
 
 /// How long a machine counts as a member without a new look at the state.
 const MEMBER_EXPIRES_AFTER: Duration = Duration::from_secs(1);
@@ -150,13 +150,24 @@ impl Members {
     /// Checks the sender of a pre-vote request, which any machine may send, and the address that it
     /// reports. Fails if the machine was removed, or another process of it runs at its known
     /// address.
-    pub async fn check_candidate(&self, from: NodeId, address: &str) -> Result<(), PeerRefusal> {
+    ///
+    /// Only a history that has what the sender has committed can have removed it. The first machine of a cluster, on a
+    /// copy from when it was alone, also leads, and has never known the others.
+    pub async fn check_candidate(
+        &self,
+        from: NodeId,
+        address: &str,
+        committed: Option<Landmark>,
+    ) -> Result<(), PeerRefusal> {
         if self.is_member(from) {
             if let Some(known) = self.known_duplicate(from, address) {
                 return Err(PeerRefusal::DuplicateMember(known));
             }
             self.verify_in_background(from, address);
-        } else if self.confirm_leadership().await && !self.is_member(from) {
+        } else if self.confirm_leadership().await
+            && !self.is_member(from)
+            && committed.is_none_or(|entry| self.consensus.has_committed(entry))
+        {
             return Err(PeerRefusal::Removed);
         }
         Ok(())

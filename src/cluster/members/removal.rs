@@ -236,12 +236,13 @@ impl Members {
     async fn was_removed(&self) -> bool {
         let address = Arc::from(self.identity.machine.peer_address());
         let request = &Request::PreVote { last: None, address };
+        let committed = &self.consensus.committed_landmark();
         let mut asking = FuturesUnordered::new();
         for node in self.others() {
-            asking.push(self.peers.ask(node, request, &[], LEADER_RESPONSE_TIMEOUT).boxed());
+            asking.push(self.peers.ask(node, request, committed, LEADER_RESPONSE_TIMEOUT).boxed());
         }
         for hint in &self.hints {
-            let asked = self.peers.ask_at(hint, request, LEADER_RESPONSE_TIMEOUT);
+            let asked = self.peers.ask_at_with(hint, request, committed, LEADER_RESPONSE_TIMEOUT);
             asking.push(asked.map_ok(|(_, response)| response).boxed());
         }
         let mut leaders = Vec::new();
@@ -253,7 +254,9 @@ impl Members {
                 {
                     leaders.push(leader.clone());
                     let asked = async move {
-                        self.peers.ask_hinted(&leader, request, LEADER_RESPONSE_TIMEOUT).await
+                        self.peers
+                            .ask_hinted(&leader, request, committed, LEADER_RESPONSE_TIMEOUT)
+                            .await
                     };
                     asking.push(asked.boxed());
                 }

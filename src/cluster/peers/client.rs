@@ -314,7 +314,18 @@ impl Peers {
         request: &Request,
         timeout: Duration,
     ) -> Result<(NodeId, Response), CallError> {
-        self.ask_of(NodeId::NONE, address, request, timeout).await
+        self.ask_at_with(address, request, &[], timeout).await
+    }
+
+    /// Like [`Self::ask_at`], with a payload after the request.
+    pub(crate) async fn ask_at_with(
+        &self,
+        address: &str,
+        request: &Request,
+        payload: &[u8],
+        timeout: Duration,
+    ) -> Result<(NodeId, Response), CallError> {
+        self.ask_of(NodeId::NONE, address, request, payload, timeout).await
     }
 
     /// Sends a request to the leader at the address that another machine reports. The address is
@@ -328,6 +339,7 @@ impl Peers {
         &self,
         hint: &LeaderHint,
         request: &Request,
+        payload: &[u8],
         timeout: Duration,
     ) -> Result<Response, CallError> {
         let hints = &self.inner.hints;
@@ -337,7 +349,7 @@ impl Peers {
             let source = io::Error::new(io::ErrorKind::InvalidInput, text);
             return Err(CallError::NotSent { to: Arc::from(hint.node.to_string()), source });
         }
-        let responded = self.ask_of(hint.node, &hint.address, request, timeout).await;
+        let responded = self.ask_of(hint.node, &hint.address, request, payload, timeout).await;
         if is_from_expected(&responded) {
             hints.confirm(hint);
         }
@@ -350,10 +362,11 @@ impl Peers {
         node: NodeId,
         address: &str,
         request: &Request,
+        payload: &[u8],
         timeout: Duration,
     ) -> Result<(NodeId, Response), CallError> {
         let to = Arc::<str>::from(address);
-        let body = encoding::encode_request(request, &[]);
+        let body = encoding::encode_request(request, payload);
         let timeout = timeout.max(self.min_timeout);
         let connected = tokio::time::timeout(timeout, self.connect(node, &to)).await;
         let stream = connected.map_err(|_| not_connected(&to))??;

@@ -57,5 +57,4 @@ pub use request::{HistoryPart, HistoryRequest, MemberAction, Request, Secret};
 pub(crate) use response::{Acknowledgement, LogPosition, Status};
 pub use response::{Appended, LeaderHint, Response};
 pub use server::{Handler, Incoming, serve, serve_at};
-pub(crate) use standing::Landmark;
-pub use standing::Standing;
+pub use standing::{Landmark, Standing};

@@ -68,7 +68,8 @@ pub enum Request {
     Acknowledged,
     /// Ask for the last entry in the receiver's log. Earlier versions refuse this request.
     LastEntry,
-    /// Ask for a pre-vote (Raft dissertation, section 9.6), and for the current leader.
+    /// Ask for a pre-vote (Raft dissertation, section 9.6), and for the current leader. The sender's last committed
+    /// entry may follow the message.
     #[serde(rename = "wouldVote")]
     PreVote {
         /// The sender's last entry.

@@ -37,7 +37,7 @@ impl Standing {
 
 /// An entry by which two logs are compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Landmark {
+pub struct Landmark {
     pub(crate) entry: LogId,
     /// The time of its batch, if that is known. A machine that has forgotten its vote can lead twice in one
     /// term, and then gives two entries the same id. No erasure changes the time.
@@ -52,6 +52,15 @@ impl Landmark {
     /// Returns the landmark of an entry of which only the id is known.
     pub(crate) fn at(entry: LogId) -> Self {
         Self { entry, time: None }
+    }
+
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        encode(self, &[])
+    }
+
+    /// Decodes what follows a pre-vote request; `None` if its sender is of an earlier release, or has committed nothing.
+    pub fn decode(payload: &[u8]) -> Option<Self> {
+        decode(payload).ok().map(|(landmark, _)| landmark)
     }
 
     /// Returns whether no log can contain both entries. It has one at each index, and its leaders never go back.

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use etcd_cluster::consensus::{CheckpointHeader, Role};
 use etcd_cluster::peers::{
-    Handler, Incoming, PeerRefusal, ProposalError, Request, Response, Standing, decode_vote,
+    Handler, Incoming, Landmark, PeerRefusal, ProposalError, Request, Response, Standing,
+    decode_vote,
 };
 use etcd_cluster::publishing::published::Published;
 use etcd_cluster::reads_and_writes::precedence::has_space;
@@ -55,7 +56,9 @@ impl Handler for Node {
             }
             Request::Acknowledged => Ok(Response::Acknowledged(consensus.acknowledged_by(sender))),
             Request::LastEntry => Ok(Response::LastEntry(consensus.last_entry())),
-            Request::PreVote { last, address } => self.pre_vote(sender, last, &address).await,
+            Request::PreVote { last, address } => {
+                self.pre_vote(sender, last, &address, Landmark::decode(&incoming.payload)).await
+            }
             Request::Checkpoint { vote, applied, index, event, bytes } => {
                 let offer = CheckpointHeader { applied, index, event, bytes };
                 consensus.install(&mut incoming, vote, offer).await
@@ -130,9 +133,10 @@ impl Node {
         from: NodeId,
         last: Option<LogId>,
         address: &Arc<str>,
+        committed: Option<Landmark>,
     ) -> Result<Response, PeerRefusal> {
         let Inner { consensus, members, .. } = &*self.inner;
-        members.check_candidate(from, address).await?;
+        members.check_candidate(from, address, committed).await?;
         // A machine with a suspicious entry counts as one with an empty log.
         let is_suspect = consensus.leader_validation.suspects(from);
         Ok(consensus.pre_vote(from, last.filter(|_| !is_suspect)).await)

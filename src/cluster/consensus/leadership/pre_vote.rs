@@ -32,7 +32,9 @@ impl PreVotes {
     /// Returns whether a member would vote for a log that ends with this entry.
     pub(super) async fn ask(&self, node: NodeId, last: Option<LogId>) -> bool {
         let timeout = self.consensus.timing.election.0;
-        let response = self.consensus.peers.ask(node, &self.request(last), &[], timeout).await;
+        let committed = self.consensus.committed_landmark();
+        let response =
+            self.consensus.peers.ask(node, &self.request(last), &committed, timeout).await;
         // A new machine may respond at the address of one that has lost its disk.
         if is_from_expected(&response) {
             self.consensus.liveness.reached(node);
@@ -45,9 +47,10 @@ impl PreVotes {
         let peers = &self.consensus.peers;
         let timeout = self.consensus.timing.election.0;
         let request = self.request(last);
+        let committed = self.consensus.committed_landmark();
         let mut asking = FuturesUnordered::new();
         for address in self.configured.iter() {
-            let asked = peers.ask_at(address, &request, timeout);
+            let asked = peers.ask_at_with(address, &request, &committed, timeout);
             asking.push(async move { (address, asked.await) });
         }
         while let Some((address, response)) = asking.next().await {
@@ -62,7 +65,7 @@ impl PreVotes {
         let hint = lock(&self.leader_hint).take();
         // Other machines may still take this one for the leader.
         if let Some(leader) = hint.filter(|leader| leader.node != self.consensus.me) {
-            self.process_response(peers.ask_hinted(&leader, &request, timeout).await);
+            self.process_response(peers.ask_hinted(&leader, &request, &committed, timeout).await);
         }
     }
 

@@ -116,9 +116,9 @@ async fn hint_is_limited_and_not_stored() {
     timeout::begin();
     let peers = peers_with(Busy);
     let hint = |bytes| LeaderHint { node: NodeId(2), address: Arc::from("x".repeat(bytes)) };
-    let result = peers.ask_hinted(&hint(HINT_BYTES), &Request::Barrier, TIMEOUT).await;
+    let result = peers.ask_hinted(&hint(HINT_BYTES), &Request::Barrier, &[], TIMEOUT).await;
     assert!(matches!(result, Err(CallError::Lost { .. })), "{result:?}");
-    let result = peers.ask_hinted(&hint(HINT_BYTES + 1), &Request::Barrier, TIMEOUT).await;
+    let result = peers.ask_hinted(&hint(HINT_BYTES + 1), &Request::Barrier, &[], TIMEOUT).await;
     assert!(matches!(result, Err(CallError::NotSent { .. })), "{result:?}");
     assert_eq!(peers.address(NodeId(2)).as_deref(), Some("machine2:1"));
 }
@@ -142,11 +142,11 @@ async fn hinted_address_must_belong_to_the_leader() {
         node: NodeId(node),
         address: Arc::from(format!("elsewhere{number}:1")),
     };
-    let result = peers.ask_hinted(&hint(2, 0), &request, TIMEOUT).await;
+    let result = peers.ask_hinted(&hint(2, 0), &request, &[], TIMEOUT).await;
     assert!(matches!(result, Err(CallError::Refused { refusal: PeerRefusal::Removed, .. })));
     // Machine 2 responds at every address, where machine 3 is expected.
     for number in 0..100 {
-        let result = peers.ask_hinted(&hint(3, number), &request, TIMEOUT).await;
+        let result = peers.ask_hinted(&hint(3, number), &request, &[], TIMEOUT).await;
         let is_refused =
             matches!(result, Err(CallError::Refused { refusal: PeerRefusal::Removed, .. }));
         assert!(result.is_err() && !is_refused, "{result:?}");
