@@ -131,9 +131,12 @@ impl Consensus {
         own.find(|own| own.contradicts(other)).map(|own| own.entry)
     }
 
-    /// Returns the last entry that this machine knows to be committed. After a start, only its checkpoint may tell.
+    /// Returns the last entry that this machine knows to be committed.
+    ///
+    /// The commit point of the log may not survive a crash. The checkpoint does, and so do the changes of the members,
+    /// of which all but the last one are committed.
     fn last_committed(&self) -> Option<LogId> {
-        self.committed().max(self.published.applied())
+        self.committed().max(self.published.applied()).max(self.last_committed_change())
     }
 
     /// Asks a leader of release 0.8.0 for a committed entry, and excludes this machine if its log contradicts that.

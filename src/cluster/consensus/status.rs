@@ -12,7 +12,7 @@ use openraft::{BasicNode, ServerState};
 
 use super::engine::Consensus;
 use super::quorum;
-use super::types::{to_membership, to_vote};
+use super::types::{to_log_id, to_membership, to_vote};
 use crate::peers::{LeaderHint, PeerRefusal};
 
 /// A machine that has been silent for this long is missing. It has received several requests within
@@ -208,6 +208,11 @@ impl Consensus {
     /// Returns the members of the group without a change that is not committed yet.
     pub(crate) fn committed_membership(&self) -> Membership {
         to_membership(self.server_metrics.borrow_watched().committed_membership_config.membership())
+    }
+
+    /// Returns the entry of the last committed change of the members.
+    pub(super) fn last_committed_change(&self) -> Option<LogId> {
+        self.server_metrics.borrow_watched().committed_membership_config.log_id().map(to_log_id)
     }
 
     /// Returns whether a machine has a vote.
