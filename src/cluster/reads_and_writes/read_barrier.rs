@@ -21,7 +21,7 @@ use etcd_base::util::error_chain::ErrorChain;
 use etcd_base::util::lock::lock;
 use etcd_base::util::rate_limit::RateLimit;
 use etcd_base::util::task;
-use etcd_log::{LogId, RaftIndex, Term, Vote};
+use etcd_log::{Check, LogId, RaftIndex, Term, Vote};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
@@ -39,6 +39,9 @@ pub const ROUND_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// From this duration on, a round counts as slow, as in etcd.
 const SLOW_ROUND: Duration = Duration::from_millis(500);
+
+/// How long a comparison waits for a follower that lags. Later reads have to wait for the same entry anyway.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The entry that must be applied before a read.
 type Passed = Result<ReadIndex, Unavailable>;
@@ -108,7 +111,9 @@ pub struct Barrier {
 impl Barrier {
     /// Starts the barrier's task.
     pub fn start(consensus: Consensus, peers: Peers, published: StateReader) -> Self {
+        let agreed = Arc::new(Mutex::new(None));
         let comparison = Comparison {
+            agreed: Arc::clone(&agreed),
             consensus: consensus.clone(),
             peers: peers.clone(),
             published: published.clone(),
@@ -117,7 +122,7 @@ impl Barrier {
         let comparisons = Rounds::start(consensus.clone(), move || comparison.clone().run());
         let asked = consensus.clone();
         let rounds = Rounds::start(consensus.clone(), move || round(asked.clone(), peers.clone()));
-        Self { rounds, comparisons, agreed: Arc::default(), consensus, published }
+        Self { rounds, comparisons, agreed, consensus, published }
     }
 
     /// Waits until the published state contains every write that was answered before this call.
@@ -140,11 +145,10 @@ impl Barrier {
     /// Compares the state with that of the leader of an index. Returns another index if that has failed.
     async fn compare(&self, index: ReadIndex, deadline: Instant) -> Passed {
         let compared = tokio::time::timeout_at(deadline, self.comparisons.next()).await;
-        if let Ok(leader) = compared.map_err(|_| unavailable(&self.consensus))? {
-            *lock(&self.agreed) = Some(leader);
-            if index.leader == Some(leader) {
-                return Ok(index);
-            }
+        if let Ok(leader) = compared.map_err(|_| unavailable(&self.consensus))?
+            && index.leader == Some(leader)
+        {
+            return Ok(index);
         }
         self.pause(deadline).await?;
         self.reach(Duration::ZERO, deadline).await
@@ -206,6 +210,8 @@ impl Barrier {
 /// The comparison of the state of a follower with that of its leader.
 #[derive(Clone)]
 struct Comparison {
+    /// Noted here, since the reads that have asked for the comparison may have given up.
+    agreed: Arc<Mutex<Option<Vote>>>,
     consensus: Consensus,
     peers: Peers,
     published: StateReader,
@@ -213,24 +219,66 @@ struct Comparison {
 }
 
 impl Comparison {
-    /// Returns the leader, if it has the same state after the last entry that is applied here.
+    /// Returns the leader, if it has the same state as this machine.
     async fn run(self) -> Result<Vote, Unavailable> {
         let leader = self.consensus.followed().ok_or(Unavailable::NoLeader)?;
-        let entry = self.published.applied().ok_or(Unavailable::NoLeader)?.index;
-        let request = Request::StateAfter { entry };
-        let check = match self.peers.ask(leader.node, &request, &[], CHECK_TIMEOUT).await {
-            Ok(Response::StateAfter { check: Some(check) }) => check,
-            // An earlier version cannot tell.
-            Err(CallError::Refused { refusal: PeerRefusal::NotUnderstood(_), .. }) => {
-                return Ok(leader);
-            }
-            Ok(_) | Err(_) => return Err(Unavailable::NoLeader),
-        };
+        if let Some(check) = self.leaders_state(leader).await? {
+            self.compare(&check)?;
+        }
+        *lock(&self.agreed) = Some(leader);
+        Ok(leader)
+    }
 
+    /// Returns the state of the leader after the last entry that is applied here, or after a later one. Returns
+    /// `None` if it is of an earlier release, which cannot tell.
+    async fn leaders_state(&self, leader: Vote) -> Result<Option<Check>, Unavailable> {
+        let entry = self.published.applied().ok_or(Unavailable::NoLeader)?.index;
+        match self.ask(leader, &Request::StateAfter { entry }).await? {
+            Some(Response::StateAfter { check: Some(check) }) => Ok(Some(check)),
+            Some(Response::StateAfter { check: None }) => self.later_state(leader, entry).await,
+            Some(_) => Err(Unavailable::NoLeader),
+            None => Ok(None),
+        }
+    }
+
+    /// Returns the current state of the leader, once this machine has applied as much. A leader only remembers its
+    /// latest states, and under heavy writes a slow or distant follower is always behind all of them.
+    async fn later_state(
+        &self,
+        leader: Vote,
+        entry: RaftIndex,
+    ) -> Result<Option<Check>, Unavailable> {
+        let request = Request::Outline { entry: None, is_linearizable: false };
+        let check = match self.ask(leader, &request).await? {
+            // An earlier state would also agree with a longer history.
+            Some(Response::Outline(outline)) => outline.state.filter(|it| it.entry >= Some(entry)),
+            Some(_) => None,
+            None => return Ok(None),
+        };
+        let check = check.ok_or(Unavailable::NoLeader)?;
+
+        let upto = check.entry;
+        let has_applied = |now: &Published| now.applied.map(|id| id.index) >= upto;
+        let applied = tokio::time::timeout(CATCH_UP_TIMEOUT, self.published.wait_for(has_applied));
+        applied.await.map_err(|_| Unavailable::NoLeader)?;
+        Ok(Some(check))
+    }
+
+    /// Returns the response of the leader; `None` if it does not know the request.
+    async fn ask(&self, leader: Vote, request: &Request) -> Result<Option<Response>, Unavailable> {
+        match self.peers.ask(leader.node, request, &[], CHECK_TIMEOUT).await {
+            Ok(response) => Ok(Some(response)),
+            Err(CallError::Refused { refusal: PeerRefusal::NotUnderstood(_), .. }) => Ok(None),
+            Err(_) => Err(Unavailable::NoLeader),
+        }
+    }
+
+    /// Fails unless this machine has had the same state after the entry of a check.
+    fn compare(&self, check: &Check) -> Result<(), Unavailable> {
         let now = self.published.now();
         // Without a record of that entry, any state would agree.
-        now.state.check_after(entry).ok_or(Unavailable::NoLeader)?;
-        if let Err(diverged) = now.state.compare(&check) {
+        check.entry.and_then(|entry| now.state.check_after(entry)).ok_or(Unavailable::NoLeader)?;
+        if let Err(diverged) = now.state.compare(check) {
             if self.log_limit.is_due() {
                 tracing::error!(
                     "refusing linearizable reads, as the state differs from the leader's: {}",
@@ -239,7 +287,7 @@ impl Comparison {
             }
             return Err(Unavailable::NoLeader);
         }
-        Ok(leader)
+        Ok(())
     }
 }
 
