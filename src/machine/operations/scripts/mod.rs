@@ -24,6 +24,7 @@
 //! The second command records all outputs again. Compare the changes with the claims.
 
 mod args;
+mod checkpoints;
 mod cluster;
 mod disk;
 mod hints;
