@@ -12,12 +12,16 @@ use super::Members;
 use super::probes::TIMEOUT;
 use crate::peers::{Request, Response};
 
+/// What a leader reports of a voter that is down. The last two stop a member, and stand in place of the first.
+const ABSENT: [Code; 3] =
+    [Code::MachineUnreachable, Code::MachineSetBack, Code::MachineContradicts];
+
 /// What the leader knows of a voter that has not responded to this machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LeaderView {
     /// The leader reaches it, or it is the leader and this machine hears it.
     Running,
-    /// The leader reports it as unreachable.
+    /// The leader reports it as unreachable, or as one that must stay out.
     Reported,
     /// There is no leader, or it does not say.
     Unknown,
@@ -85,7 +89,7 @@ impl Members {
             return LeaderView::Unknown;
         };
         let mut of_voter = conditions.iter().filter(|condition| *condition.machine == *name);
-        if of_voter.any(|condition| condition.is_any(&[Code::MachineUnreachable])) {
+        if of_voter.any(|condition| condition.is_any(&ABSENT)) {
             LeaderView::Reported
         } else {
             LeaderView::Running
