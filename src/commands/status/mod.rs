@@ -307,13 +307,16 @@ fn leader_misses_a_listed_machine(machines: &[MachineRow]) -> bool {
     reported.iter().any(|it| it.is_any(&[Code::MachineUnreachable]) && responds(&it.machine))
 }
 
-/// Returns what the listed machines report. One without its files refuses its leader, and that is no second fault.
+/// Returns what the listed machines report. One that must stay out is unreachable for that reason, which is no second
+/// fault, and starting it would not help.
 fn reported_by(machines: &[MachineRow]) -> Vec<Condition> {
+    const STAYS_OUT: [Code; 3] =
+        [Code::FilesVanished, Code::MachineSetBack, Code::MachineContradicts];
     let mut reported: Vec<_> = machines.iter().flat_map(conditions_of).collect();
-    let without_files = reported.iter().filter(|it| it.is_any(&[Code::FilesVanished]));
-    let without_files: BTreeSet<_> = without_files.map(|it| it.machine.clone()).collect();
+    let staying_out = reported.iter().filter(|it| it.is_any(&STAYS_OUT));
+    let staying_out: BTreeSet<_> = staying_out.map(|it| it.machine.clone()).collect();
     reported.retain(|it| {
-        !(it.is_any(&[Code::MachineUnreachable]) && without_files.contains(&it.machine))
+        !(it.is_any(&[Code::MachineUnreachable]) && staying_out.contains(&it.machine))
     });
     reported
 }
