@@ -19,7 +19,7 @@ pub(super) fn conditions(name: &str, facts: &ProbeFacts) -> Vec<Condition> {
                 "the cluster that this one was restored from still runs at {}",
                 facts.replaced_at.join(", ")
             ),
-            "stop those machines, save the writes that they have accepted since, and start them with -C and empty directories",
+            "if this cluster replaces that one, stop those machines, save the writes that they have accepted since, and start them with -C and empty directories; after a trial, take their addresses out of -C",
         ));
     }
 

@@ -39,11 +39,14 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// What this machine knows of the entries in its history.
 pub(super) struct Landmarks {
     read: Box<dyn Fn(RaftIndex) -> Option<Landmark> + Send + Sync>,
+    reads_disk: Box<dyn Fn(RaftIndex) -> bool + Send + Sync>,
     pub(super) terms: Terms,
 }
 
 impl Landmarks {
     pub(super) fn new(log: impl LogStorage, terms: Terms) -> Self {
+        let cached = log.clone();
+        let reads_disk = Box::new(move |index| cached.reads_disk(index));
         let read = move |index: RaftIndex| {
             if index > log.state().last?.index {
                 return None;
@@ -53,7 +56,12 @@ impl Landmarks {
             let entries = entries.unwrap_or_default();
             entries.first().filter(|entry| entry.id.index == index).map(|entry| Landmark::of(entry))
         };
-        Self { read: Box::new(read), terms }
+        Self { read: Box::new(read), reads_disk, terms }
+    }
+
+    /// Returns the entry at an index, if that needs no disk.
+    pub(super) fn in_memory(&self, index: RaftIndex) -> Option<Landmark> {
+        if (self.reads_disk)(index) { None } else { (self.read)(index) }
     }
 
     /// Returns the entry at an index, or else the last known one before it.
@@ -64,7 +72,7 @@ impl Landmarks {
 
 impl Default for Landmarks {
     fn default() -> Self {
-        Self { read: Box::new(|_| None), terms: Terms::default() }
+        Self { read: Box::new(|_| None), reads_disk: Box::new(|_| false), terms: Terms::default() }
     }
 }
 
@@ -113,7 +121,8 @@ impl Consensus {
     /// Returns what follows a pre-vote request: the last entry that this machine knows to be committed.
     pub(crate) fn committed_landmark(&self) -> Vec<u8> {
         let Some(committed) = self.last_committed() else { return Vec::new() };
-        let read = self.network.landmarks.at_or_before(committed.index);
+        // Without the disk, which may hang.
+        let read = self.network.landmarks.in_memory(committed.index);
         read.filter(|read| read.entry == committed).unwrap_or(Landmark::at(committed)).encode()
     }
 
