@@ -24,8 +24,8 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::acknowledged::Acknowledged;
-use super::contradiction::Landmarks;
 use super::delivery::Deliveries;
+use super::landmarks::Landmarks;
 use super::leadership::OfficeStatus;
 use super::liveness::Liveness;
 use super::message_validation::check_response_vote;

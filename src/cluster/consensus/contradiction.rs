@@ -21,66 +21,17 @@
 //! 0.8.0 or has itself installed a later checkpoint (`terms`). Entries that the member does not know to be committed
 //! are replaced as usual.
 
-use std::fmt;
 use std::time::Duration;
 
-use etcd_base::util::blocking::busy;
-use etcd_log::{LogId, LogStorage, NodeId, RaftIndex, Vote};
+use etcd_log::{LogId, NodeId, RaftIndex, Vote};
 
 use super::connection::{Connection, RpcResult, unexpected};
 use super::engine::Consensus;
 use super::exclusion::Exclusion;
-use super::terms::Terms;
 use crate::peers::{Landmark, PeerRefusal, Request, Response, ResponsePart, decode_entries};
 
 /// How long the other machine may take to respond. A leader waits 3 s for the response to its offer of a checkpoint.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// What this machine knows of the entries in its history.
-pub(super) struct Landmarks {
-    read: Box<dyn Fn(RaftIndex) -> Option<Landmark> + Send + Sync>,
-    reads_disk: Box<dyn Fn(RaftIndex) -> bool + Send + Sync>,
-    pub(super) terms: Terms,
-}
-
-impl Landmarks {
-    pub(super) fn new(log: impl LogStorage, terms: Terms) -> Self {
-        let cached = log.clone();
-        let reads_disk = Box::new(move |index| cached.reads_disk(index));
-        let read = move |index: RaftIndex| {
-            if index > log.state().last?.index {
-                return None;
-            }
-            let entries = busy(log.reads_disk(index), || log.entries(index..index.next(), 1));
-            // Other readers report an entry that is damaged.
-            let entries = entries.unwrap_or_default();
-            entries.first().filter(|entry| entry.id.index == index).map(|entry| Landmark::of(entry))
-        };
-        Self { read: Box::new(read), reads_disk, terms }
-    }
-
-    /// Returns the entry at an index, if that needs no disk.
-    pub(super) fn in_memory(&self, index: RaftIndex) -> Option<Landmark> {
-        if (self.reads_disk)(index) { None } else { (self.read)(index) }
-    }
-
-    /// Returns the entry at an index, or else the last known one before it.
-    pub(super) fn at_or_before(&self, index: RaftIndex) -> Option<Landmark> {
-        (self.read)(index).or_else(|| self.terms.at_or_before(index).map(Landmark::at))
-    }
-}
-
-impl Default for Landmarks {
-    fn default() -> Self {
-        Self { read: Box::new(|_| None), reads_disk: Box::new(|_| false), terms: Terms::default() }
-    }
-}
-
-impl fmt::Debug for Landmarks {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Landmarks").field("terms", &self.terms).finish_non_exhaustive()
-    }
-}
 
 impl Connection {
     /// Fails unless the member may get a checkpoint. That says nothing of the entries that it replaces, so the member

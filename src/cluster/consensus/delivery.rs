@@ -15,9 +15,6 @@ use std::sync::Mutex;
 use etcd_base::util::lock::lock;
 use etcd_log::NodeId;
 
-use super::engine::Consensus;
-use super::quorum;
-
 /// The number of appends in a row that must be lost. A single one can have used a connection that had died.
 const MAX_LOST: u32 = 2;
 
@@ -43,20 +40,8 @@ impl Deliveries {
         lock(&self.0).clear();
     }
 
-    fn fails(&self, node: NodeId) -> bool {
+    /// Returns whether a follower has lost several appends in a row.
+    pub(super) fn fails(&self, node: NodeId) -> bool {
         lock(&self.0).get(&node).is_some_and(|lost| *lost >= MAX_LOST)
-    }
-}
-
-impl Consensus {
-    /// Returns whether a member responds to this leader, but does not get its entries.
-    pub fn is_undelivered(&self, node: NodeId) -> bool {
-        self.network.deliveries.fails(node) && self.hears(node)
-    }
-
-    /// Returns whether a majority, including this leader, responds and gets its entries.
-    pub fn delivers_to_majority(&self) -> bool {
-        let works = |node| node == self.me || (self.hears(node) && !self.is_undelivered(node));
-        quorum::has_majority(&self.membership().voters, None, works)
     }
 }

@@ -16,8 +16,8 @@ use tokio::sync::oneshot;
 
 use super::incoming_checkpoints::IncomingCheckpoints;
 use super::permanent_failure::{PermanentFailure, fatal};
-use super::purge::Unreadable;
 use super::types::{TypeConfig, from_entry, from_log_id, from_vote, to_entry, to_log_id, to_vote};
+use super::unreadable::Unreadable;
 use super::unsynced::Unsynced;
 
 /// The size of the entries in one message to another machine.

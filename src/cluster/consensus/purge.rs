@@ -6,43 +6,23 @@
 //! While a new machine fetches older history, it purges nothing that it can read. Otherwise, as the leader, it could
 //! send a checkpoint that replaces the log of a follower with that history.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use etcd_base::util::error_chain::ErrorChain;
-use etcd_base::util::rate_limit::RateLimit;
-use etcd_log::{LogError, NodeId, RaftIndex};
+use etcd_log::{NodeId, RaftIndex};
 use etcd_storage::checkpoint::{CheckpointDistance, CheckpointFile};
 use openraft::LogIdOptionExt as _;
 use openraft::async_runtime::WatchReceiver as _;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 
 use super::engine::Consensus;
 use super::send_checkpoint::PIECE_TIMEOUT;
 use super::sent_checkpoints::OwnCheckpoints;
+use super::unreadable::Unreadable;
 
 /// The bounds of the time after which a checkpoint is requested again. It doubles in between.
 const FIRST_PAUSE: Duration = Duration::from_millis(250);
 const LAST_PAUSE: Duration = Duration::from_mins(1);
-
-/// The entries that could not be read for other machines. Clones share the state.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Unreadable {
-    upto: watch::Sender<RaftIndex>,
-    log_limit: Arc<RateLimit>,
-}
-
-impl Unreadable {
-    /// Notes a failed read, and the last entry of the damaged file.
-    pub(super) fn note(&self, upto: RaftIndex, error: &LogError) {
-        self.upto.send_replace(upto);
-        if self.log_limit.is_due() {
-            let error = ErrorChain(error);
-            tracing::error!("cannot read entries, sending a checkpoint instead: {error}");
-        }
-    }
-}
 
 impl Consensus {
     /// Notifies openraft of each new checkpoint, and purges the entries up to the previous one,

@@ -13,8 +13,8 @@ use openraft::async_runtime::WatchReceiver as _;
 use openraft::raft::{AppendEntriesRequest, AppendError, VoteRequest};
 use tokio::sync::OwnedSemaphorePermit;
 
+use super::checks::Misfit;
 use super::engine::{Consensus, MAX_APPENDS};
-use super::exclusion::Misfit;
 use super::incoming_checkpoints::{CheckpointHeader, ReceiveError};
 use super::leadership::Event;
 use super::message_validation::{Append, LocalState, check_last_entry};

@@ -16,22 +16,22 @@ use tokio::time::Instant;
 
 use super::backlog::{Backlog, apply_committed};
 use super::connection::{Connections, Network};
-use super::contradiction::Landmarks;
 use super::engine::{
     Consensus, ConsensusError, ConsensusParts, MAX_APPENDS, MAX_HEARTBEATS, failed,
 };
 use super::environment::{Environment, NodeIdentity};
 use super::exclusion::Exclusions;
 use super::incoming_checkpoints::IncomingCheckpoints;
+use super::landmarks::Landmarks;
 use super::leader_validation::LeaderValidation;
 use super::leadership::{self, Inbox};
 use super::log_store::{LogStart, LogStore};
 use super::message_validation::{MessageValidator, check_stored_vote};
-use super::purge::Unreadable;
 use super::read_index::ReadQuorum;
 use super::snapshot::Checkpoints;
 use super::state_machine::StateMachine;
 use super::timing::Timing;
+use super::unreadable::Unreadable;
 use crate::peers::Peers;
 use crate::publishing::published::StateReader;
 

@@ -106,6 +106,17 @@ impl Consensus {
         self.liveness.has_responded(node, self.timing.election.1)
     }
 
+    /// Returns whether a member responds to this leader, but does not get its entries.
+    pub fn is_undelivered(&self, node: NodeId) -> bool {
+        self.network.deliveries.fails(node) && self.hears(node)
+    }
+
+    /// Returns whether a majority, including this leader, responds and gets its entries.
+    pub fn delivers_to_majority(&self) -> bool {
+        let works = |node| node == self.me || (self.hears(node) && !self.is_undelivered(node));
+        quorum::has_majority(&self.membership().voters, None, works)
+    }
+
     /// Returns whether a member of the group has not answered the heartbeats of this leader for long.
     pub fn is_silent(&self, node: NodeId) -> bool {
         let within = MISSING_AFTER.max(2 * self.timing.election.1);
