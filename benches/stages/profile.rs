@@ -14,7 +14,7 @@ pub(crate) const STAGES: [(&str, &[&str]); 4] = [
     ("writing the log", &["log-writer", "(*raftNode).start"]),
     (
         "sending to both followers",
-        &["ReplicationCore", "consensus::pipeline", "(*streamWriter).run"],
+        &["ReplicationCore", "consensus::replication::pipeline", "(*streamWriter).run"],
     ),
 ];
 

@@ -9,7 +9,7 @@
 //!
 //! | for | the stream | is applied in |
 //! |---|---|---|
-//! | a running machine | the entries that Raft commits | `src/cluster/consensus/state_machine.rs` |
+//! | a running machine | the entries that Raft commits | `src/cluster/consensus/local_log/state_machine.rs` |
 //! | its start | the entries after its checkpoint | the same function |
 //! | a replay beside it | the entries on its disk | `src/cluster/publishing/replay.rs` |
 //! | a tool, or a test of yours | the batches of a recording or a directory | `src/commands/log/walk.rs`, `read_model/replay.rs` |

@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
-use etcd_cluster::consensus::log_store::LogStore;
-use etcd_cluster::consensus::snapshot::Checkpoints;
-use etcd_cluster::consensus::state_machine::StateMachine;
+use etcd_cluster::consensus::checkpoints::snapshot::Checkpoints;
+use etcd_cluster::consensus::local_log::log_store::LogStore;
+use etcd_cluster::consensus::local_log::state_machine::StateMachine;
 use etcd_cluster::consensus::types::TypeConfig;
 use etcd_cluster::publishing::published;
 use etcd_log::{LogStorage, MemoryLog, NodeId, Wal, WalOptions};

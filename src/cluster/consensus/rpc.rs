@@ -13,15 +13,15 @@ use openraft::async_runtime::WatchReceiver as _;
 use openraft::raft::{AppendEntriesRequest, AppendError, VoteRequest};
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::checks::Misfit;
+use super::checkpoints::incoming_checkpoints::{CheckpointHeader, ReceiveError};
+use super::checkpoints::snapshot::{Snapshot, meta_of};
 use super::engine::{Consensus, MAX_APPENDS};
-use super::incoming_checkpoints::{CheckpointHeader, ReceiveError};
+use super::exclusion::checks::Misfit;
 use super::leadership::Event;
-use super::message_validation::{Append, LocalState, check_last_entry};
-use super::snapshot::{Snapshot, meta_of};
 use super::types::{
     SnapshotData, TypeConfig, from_entry, from_log_id, from_vote, to_log_id, to_vote,
 };
+use super::validation::message_validation::{Append, LocalState, check_last_entry};
 use crate::peers::{Appended, Incoming, PeerRefusal, Response, Standing, decode_entries};
 
 /// How long an append waits for committed entries to be applied first. The leader expects a

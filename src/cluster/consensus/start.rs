@@ -14,24 +14,24 @@ use openraft::{BasicNode, Config, Raft, SnapshotPolicy};
 use tokio::sync::{RwLock, Semaphore, mpsc, watch};
 use tokio::time::Instant;
 
-use super::backlog::{Backlog, apply_committed};
-use super::connection::{Connections, Network};
+use super::checkpoints::incoming_checkpoints::IncomingCheckpoints;
+use super::checkpoints::snapshot::Checkpoints;
 use super::engine::{
     Consensus, ConsensusError, ConsensusParts, MAX_APPENDS, MAX_HEARTBEATS, failed,
 };
 use super::environment::{Environment, NodeIdentity};
 use super::exclusion::Exclusions;
-use super::incoming_checkpoints::IncomingCheckpoints;
-use super::landmarks::Landmarks;
-use super::leader_validation::LeaderValidation;
+use super::exclusion::landmarks::Landmarks;
 use super::leadership::{self, Inbox};
-use super::log_store::{LogStart, LogStore};
-use super::message_validation::{MessageValidator, check_stored_vote};
+use super::local_log::log_store::{LogStart, LogStore};
+use super::local_log::state_machine::StateMachine;
+use super::local_log::unreadable::Unreadable;
 use super::read_index::ReadQuorum;
-use super::snapshot::Checkpoints;
-use super::state_machine::StateMachine;
+use super::replication::backlog::{Backlog, apply_committed};
+use super::replication::connection::{Connections, Network};
 use super::timing::Timing;
-use super::unreadable::Unreadable;
+use super::validation::leader_validation::LeaderValidation;
+use super::validation::message_validation::{MessageValidator, check_stored_vote};
 use crate::peers::Peers;
 use crate::publishing::published::StateReader;
 
@@ -159,7 +159,7 @@ impl Consensus {
         task::spawn(self.clone().purge_checkpointed(distance, written));
         task::spawn(self.clone().purge_unreadable(unreadable));
         task::spawn(leadership::run(self.clone(), inbox, hints));
-        task::spawn(super::round_trip::run(self.clone()));
+        task::spawn(super::contact::round_trip::run(self.clone()));
         task::spawn(self.clone().repair_checkpoints(checkpoints));
     }
 

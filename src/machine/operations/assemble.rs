@@ -8,8 +8,8 @@ use etcd_base::retention_types::Settings;
 use etcd_base::util::blocking::busy;
 use etcd_base::util::error_chain::ErrorChain;
 use etcd_base::util::task;
-use etcd_cluster::consensus::snapshot::Checkpoints;
-use etcd_cluster::consensus::state_machine::StateMachine;
+use etcd_cluster::consensus::checkpoints::snapshot::Checkpoints;
+use etcd_cluster::consensus::local_log::state_machine::StateMachine;
 use etcd_cluster::consensus::{
     Consensus, ConsensusError, ConsensusOptions, Environment, LeaderValidation, NodeIdentity,
 };

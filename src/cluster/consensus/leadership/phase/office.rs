@@ -27,7 +27,7 @@ use tokio::time::Instant;
 
 use super::facts::Facts;
 use super::messages::{Effect, Job, Notice, StepDownReason};
-use crate::consensus::unsynced::DELAY_PERIOD;
+use crate::consensus::local_log::unsynced::DELAY_PERIOD;
 
 /// The number of consecutive beats without a majority after which a leader steps down.
 const MAX_MISSED: u32 = 3;
