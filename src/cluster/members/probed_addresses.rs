@@ -87,27 +87,32 @@ impl Members {
 
     /// Asks at the addresses of `-C` and of these voters, all at the same time.
     pub(super) async fn ask_addresses(&self, voters: &BTreeSet<NodeId>) -> Answers {
-        let mut addresses = self.listed_addresses();
-        for address in voters.iter().filter_map(|node| self.peers.address(*node)) {
-            // The log knows whether the machine uses TLS.
-            addresses.remove(without_scheme(&address));
-            addresses.insert(address.to_string());
+        // Each address has the machine that must respond there, or none if any may.
+        let listed = self.listed_addresses().into_iter();
+        let mut addresses: BTreeMap<_, _> = listed.map(|address| (address, NodeId::NONE)).collect();
+        for node in voters {
+            if let Some(address) = self.peers.address(*node) {
+                // The log knows whether the machine uses TLS.
+                addresses.remove(without_scheme(&address));
+                addresses.insert(address.to_string(), *node);
+            }
         }
-        let responders = join_all(addresses.iter().map(|address| self.identify(address))).await;
+        let asking = addresses.iter().map(|(address, node)| self.identify(*node, address));
+        let responders = join_all(asking).await;
 
         let mut answers = Answers::default();
         answers.replaces.extend(&lock(&self.inner.probes).replaces);
-        for (address, responder) in addresses.iter().zip(responders) {
+        for (address, responder) in addresses.keys().zip(responders) {
             answers.note(address, responder);
         }
         answers
     }
 
-    async fn identify(&self, address: &str) -> Responder {
+    async fn identify(&self, node: NodeId, address: &str) -> Responder {
         self.look_up(address).await;
-        let mut exchange = self.exchange_outlines(address, false).await;
+        let mut exchange = self.exchange_outlines(node, address, false).await;
         if exchange.as_ref().is_ok_and(|it| it.compare() == Comparison::NeedsBarriers) {
-            exchange = self.exchange_outlines(address, true).await;
+            exchange = self.exchange_outlines(node, address, true).await;
         }
         match exchange {
             Ok(exchange) if exchange.compare() == Comparison::Split => Responder::Split,
@@ -119,6 +124,7 @@ impl Members {
     /// Fails with what responds instead, unless that is a machine of this cluster with an outline.
     async fn exchange_outlines(
         &self,
+        expected: NodeId,
         address: &str,
         is_linearizable: bool,
     ) -> Result<Exchange, Responder> {
@@ -126,11 +132,12 @@ impl Members {
         let before = self.outline(None, false).await;
         let request = Request::Outline { entry: last_entry(&before), is_linearizable };
         let timeout = TIMEOUT + self.consensus.timing.for_links(CONFIRMATION_TIMEOUT);
-        let (node, theirs) = match self.peers.ask_at(address, &request, timeout).await {
-            Ok((node, Response::Outline(theirs))) => (node, *theirs),
-            Ok(_) => return Err(Responder::Unknown),
-            Err(error) => return Err(responder_of(&error)),
-        };
+        let (node, theirs) =
+            match self.peers.ask_of(expected, address, &request, &[], timeout).await {
+                Ok((node, Response::Outline(theirs))) => (node, *theirs),
+                Ok(_) => return Err(Responder::Unknown),
+                Err(error) => return Err(responder_of(&error)),
+            };
         let after = self.outline(last_entry(&theirs), is_linearizable).await;
         Ok(Exchange { before, theirs, after, has_same_id: node == self.consensus.me() })
     }

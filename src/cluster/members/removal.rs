@@ -242,7 +242,8 @@ impl Members {
             asking.push(self.peers.ask(node, request, committed, LEADER_RESPONSE_TIMEOUT).boxed());
         }
         for hint in &self.hints {
-            let asked = self.peers.ask_at_with(hint, request, committed, LEADER_RESPONSE_TIMEOUT);
+            let asked =
+                self.peers.ask_of(NodeId::NONE, hint, request, committed, LEADER_RESPONSE_TIMEOUT);
             asking.push(asked.map_ok(|(_, response)| response).boxed());
         }
         let mut leaders = Vec::new();

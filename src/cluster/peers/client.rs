@@ -314,18 +314,7 @@ impl Peers {
         request: &Request,
         timeout: Duration,
     ) -> Result<(NodeId, Response), CallError> {
-        self.ask_at_with(address, request, &[], timeout).await
-    }
-
-    /// Like [`Self::ask_at`], with a payload after the request.
-    pub(crate) async fn ask_at_with(
-        &self,
-        address: &str,
-        request: &Request,
-        payload: &[u8],
-        timeout: Duration,
-    ) -> Result<(NodeId, Response), CallError> {
-        self.ask_of(NodeId::NONE, address, request, payload, timeout).await
+        self.ask_of(NodeId::NONE, address, request, &[], timeout).await
     }
 
     /// Sends a request to the leader at the address that another machine reports. The address is
@@ -357,7 +346,7 @@ impl Peers {
     }
 
     /// Sends a request to a machine at an address; `node` is zero if any machine may respond.
-    async fn ask_of(
+    pub(crate) async fn ask_of(
         &self,
         node: NodeId,
         address: &str,

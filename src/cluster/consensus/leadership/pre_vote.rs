@@ -50,7 +50,7 @@ impl PreVotes {
         let committed = self.consensus.committed_landmark();
         let mut asking = FuturesUnordered::new();
         for address in self.configured.iter() {
-            let asked = peers.ask_at_with(address, &request, &committed, timeout);
+            let asked = peers.ask_of(NodeId::NONE, address, &request, &committed, timeout);
             asking.push(async move { (address, asked.await) });
         }
         while let Some((address, response)) = asking.next().await {
