@@ -89,7 +89,7 @@ fn member_with_lost_writes_stops_and_they_can_be_saved() {
     assert_node1_stays_out(&mut cluster);
     let condition = until_condition(cluster.server(1), "node1", "machine-contradicts");
     assert!(condition["remedy"].as_str().unwrap().contains("keep its directory"), "{condition}");
-    let status = crate::support::etcd(&["status", "-u", &cluster.server(1).url]).output().unwrap();
+    let status = etcd(&["status", "-u", &cluster.server(1).url]).output().unwrap();
     let status = String::from_utf8_lossy(&status.stdout);
     assert!(!status.contains("unreachable at"), "{status}");
 

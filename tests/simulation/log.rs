@@ -21,6 +21,7 @@ use super::real_log::RealDisk;
 /// The contents of a machine's disk, across crashes: all writes in order, and how many of them are
 /// synced.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a fault of its own")]
 pub(crate) struct Disk {
     written: Vec<Write>,
     synced: usize,

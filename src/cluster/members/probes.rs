@@ -81,9 +81,9 @@ impl Members {
             tokio::time::sleep(pause).await;
 
             let voters = self.probed_voters();
-            let (missed, answers) =
+            let (silent, answers) =
                 tokio::join!(self.probe_links(&voters), self.ask_addresses(&voters));
-            misses.count(&missed);
+            misses.count(&silent);
             self.log_ignored(&answers, &mut ignored);
             let found = ProbeFacts {
                 missed_voters: self.describe_misses(&misses),

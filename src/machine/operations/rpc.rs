@@ -11,7 +11,7 @@ use etcd_cluster::peers::{
 use etcd_cluster::publishing::published::Published;
 use etcd_cluster::reads_and_writes::precedence::has_space;
 use etcd_cluster::reads_and_writes::proposer;
-use etcd_log::{Check, ClusterId, Command, LogId, LogTime, MemberRole, NodeId, RaftIndex, Vote};
+use etcd_log::{ClusterId, Command, LogId, LogTime, MemberRole, NodeId, RaftIndex, UserName, Vote};
 
 use super::handle::{Inner, Node};
 
@@ -51,9 +51,7 @@ impl Handler for Node {
                 consensus.vote(sender, vote, last, Some(leader)).await
             }
             Request::TakeOver { vote, last } => consensus.take_over(sender, vote, last).await,
-            Request::OnlyHears { leader } => {
-                Ok(Response::OnlyHears(consensus.is_leader_unreachable(leader).await))
-            }
+            Request::OnlyHears { leader } => Ok(self.report_unreachable(leader).await),
             Request::Acknowledged => Ok(Response::Acknowledged(consensus.acknowledged_by(sender))),
             Request::LastEntry => Ok(Response::LastEntry(consensus.last_entry())),
             Request::PreVote { last, address } => {
@@ -77,9 +75,7 @@ impl Handler for Node {
             Request::KnownAuthorities => self.known_authorities().await,
             // On a peer port with TLS, these requests are answered before they get here.
             Request::Admit { .. } | Request::Authorities { .. } => Err(without_tls()),
-            Request::Leave { name, by } => {
-                self.logging_lost_history(&name, Box::pin(members.handle_leave(&name, by))).await
-            }
+            Request::Leave { name, by } => self.remove_for(&name, by).await,
             Request::Move { machine } => members.handle_move(sender, machine).await,
             Request::Removed => members.handle_removal_notice().await,
             Request::Knows { node } => Ok(members.handle_knows(sender, node).await),
@@ -90,9 +86,7 @@ impl Handler for Node {
             Request::Status => Ok(Response::Status(members.own_status())),
             Request::Details => Ok(Response::Details(Box::new(self.details()))),
             Request::DataLimit => Ok(self.inner.data_limits.response()),
-            Request::StateAfter { entry } => {
-                Ok(Response::StateAfter { check: self.state_after(entry).await })
-            }
+            Request::StateAfter { entry } => Ok(self.state_after(entry).await),
             Request::Outline { entry, is_linearizable } => {
                 Ok(Response::Outline(Box::new(members.outline(entry, is_linearizable).await)))
             }
@@ -122,6 +116,18 @@ impl Node {
         } else {
             Err(PeerRefusal::UnknownMachine)
         }
+    }
+
+    async fn report_unreachable(&self, leader: NodeId) -> Response {
+        Response::OnlyHears(self.inner.consensus.is_leader_unreachable(leader).await)
+    }
+
+    async fn remove_for(
+        &self,
+        name: &Arc<str>,
+        by: Option<UserName>,
+    ) -> Result<Response, PeerRefusal> {
+        self.logging_lost_history(name, Box::pin(self.inner.members.handle_leave(name, by))).await
     }
 
     fn log_time(&self) -> Response {
@@ -209,10 +215,11 @@ impl Node {
 
     /// Returns the check of the state after an entry. Returns `None` if the entry is not applied
     /// here soon, or its state is no longer known.
-    async fn state_after(&self, entry: RaftIndex) -> Option<Check> {
+    async fn state_after(&self, entry: RaftIndex) -> Response {
         let has_applied = |now: &Published| now.applied.map(|id| id.index) >= Some(entry);
         let applied = self.inner.published.wait_for(has_applied);
-        tokio::time::timeout(proposer::CHECK_TIMEOUT, applied).await.ok()??.state.check_after(entry)
+        let now = tokio::time::timeout(proposer::CHECK_TIMEOUT, applied).await.ok().flatten();
+        Response::StateAfter { check: now.and_then(|now| now.state.check_after(entry)) }
     }
 
     /// Logs a warning if the leader's clock is ahead of this machine's: keys expire by the leader's

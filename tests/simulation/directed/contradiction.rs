@@ -222,7 +222,8 @@ fn restored(original: &MachineStorage, name: &str, mut log: Vec<Arc<Entry>>) -> 
     let alone = Payload::Membership(Membership { voters: vec![[node].into()], nodes });
     let batch = |commands| Payload::Batch(Arc::new(Batch::new(state.position().time, commands)));
     let mut commands = vec![Command::Sync { cluster, format: state.format() }];
-    commands.extend(state.machines().iter().map(|it| Command::Leave { name: it.name.clone() }));
+    commands
+        .extend(state.machines().iter().map(|it| Command::Leave { name: Arc::clone(&it.name) }));
     let term = log.last().unwrap().id.term.next();
     for payload in [alone, batch(vec![Command::Skip {}]), batch(commands)] {
         let index = log.last().unwrap().id.index.next();

@@ -27,7 +27,7 @@ pub(super) fn check_phases(state: &Leadership, before: OfficeStatus, facts: &Fac
         election::Stage::AligningClock { poll, .. } | election::Stage::PreVoting { poll, .. } => {
             assert_eq!(poll.outcome(), Outcome::Open, "{state:?}");
         }
-        stage => assert!(!matches!(stage, election::Stage::Won), "{state:?}"),
+        other => assert!(!matches!(other, election::Stage::Won), "{state:?}"),
     }
     if let unreachable_leader::Stage::Polling(_, poll) = &state.unreachable_leader.stage {
         assert_eq!(poll.outcome(), Outcome::Open, "{state:?}");
@@ -49,7 +49,7 @@ pub(super) fn check_effects(
     let answers = effects.iter().filter(|effect| matches!(effect, Effect::Answer(_)));
     assert_eq!(answers.count(), usize::from(is_question), "{effects:?}");
 
-    let stage = state.handover.as_ref().map(|handover| handover.stage);
+    let handover_stage = state.handover.as_ref().map(|handover| handover.stage);
     for effect in effects {
         let is_allowed = match effect {
             // A leader that has stepped down sends nothing.
@@ -61,7 +61,7 @@ pub(super) fn check_effects(
             // Only a leader pauses its proposals, and it asks its successor only within that pause.
             Effect::Start(Job::PauseProposals { .. }) => state.office.vote().is_some(),
             Effect::Start(Job::AskToTakeOver { successor, .. }) => {
-                stage == Some(handover::Stage::Asking(*successor))
+                handover_stage == Some(handover::Stage::Asking(*successor))
             }
             // A leader is not its own successor.
             Effect::Start(Job::PrepareSuccessor(node)) => *node != facts.me,
