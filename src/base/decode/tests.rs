@@ -66,12 +66,13 @@ fn pod_has_the_fields_that_the_api_server_returns() {
 #[ignore = "slow_computing: needs Go and Python, and downloads k8s.io/api"]
 fn table_is_current_and_decodes_each_kind_as_kubernetes_does() {
     let run = |program: &str, args: &[&str]| {
-        let output = Command::new(program).args(args).output().unwrap();
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+        let output = Command::new(program).args(args).current_dir(root).output().unwrap();
         assert!(output.status.success(), "{output:?}");
         String::from_utf8(output.stdout).unwrap()
     };
     let table = include_str!("kubernetes/schema.txt");
-    assert!(run("ops/kubernetes_schema.py", &[]) == table, "run ops/kubernetes_schema.py");
+    assert!(run("python3", &["ops/kubernetes_schema.py"]) == table, "run ops/kubernetes_schema.py");
     let version = table.split([' ', ':']).find(|word| word.starts_with("v0.")).unwrap();
     let samples = Path::new(run("go", &["env", "GOMODCACHE"]).trim())
         .join(format!("k8s.io/api@{version}/testdata/HEAD"));
