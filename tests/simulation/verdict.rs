@@ -133,6 +133,9 @@ impl Simulation {
         } else if condition.is_any(&[Code::NoLeader, Code::MachineUnreachable, Code::LinkBroken]) {
             faults.iter().any(|fault| !is_harmless(fault))
                 || self.names.iter().any(|it| !self.runs(it))
+        } else if condition.is_any(&[Code::ClusterSplit]) {
+            // Until the next digest in the log stops such a machine, it serves another state.
+            self.world.is_any_machine_damaged()
         } else if condition.is_any(&[Code::NotErased]) {
             // It outlasts its fault until the next attempt has succeeded. The end of a run waits for that.
             !erasures::are_done(&self.world)
