@@ -36,12 +36,9 @@ fn machine_that_is_down_for_a_minute_is_logged_once() {
         simulation.for_some_time(Fault::Crash(vec![follower.clone()]), Duration::from_mins(1));
 
         let logged = std::fs::read_to_string(log.path()).unwrap();
-        let [absence, checkpoint] = logged.lines().collect::<Vec<_>>()[..] else {
-            panic!("{logged}")
-        };
+        // By its end, the machine needs a checkpoint. But none is sent before it has responded.
+        let [absence] = logged.lines().collect::<Vec<_>>()[..] else { panic!("{logged}") };
         assert!(absence.contains(&format!("machine {follower} is unreachable")), "{logged}");
-        // By then, the leader has purged the entries that the machine needs.
-        assert!(checkpoint.contains("cannot send a checkpoint"), "{logged}");
         simulation.finish_and_check();
     });
 }
