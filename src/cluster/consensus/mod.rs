@@ -6,6 +6,18 @@
 //!                       └─────▶ StateMachine              apply, publish
 //! ```
 //!
+//! Start at `engine.rs`, which has the handle; `rpc.rs` answers other machines, and `read_index.rs` confirms reads.
+//!
+//! | folder | subject |
+//! |---|---|
+//! | `leadership` | when this machine campaigns, leads, steps down and hands over |
+//! | `contact` | which machines respond, and how fast |
+//! | `replication` | how a leader sends entries and checkpoints |
+//! | `local_log` | this machine's log and state, as openraft uses them |
+//! | `checkpoints` | receiving and repairing checkpoints, and purging the log behind them |
+//! | `validation` | what is refused before openraft sees it |
+//! | `exclusion` | a directory that has forgotten entries, contradicts the cluster, or runs twice |
+//!
 //! openraft's types do not leave this folder. A single machine is a Raft group of one voter, not a
 //! special case.
 //!
