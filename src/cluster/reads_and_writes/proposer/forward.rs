@@ -19,10 +19,11 @@ use etcd_base::util::task;
 use etcd_log::{Command, NodeId};
 use tokio::time::Instant;
 
-use super::{
-    BATCH_TIMEOUT, LEADERSHIP_LOST_TIMEOUT, Packed, ProposerContext, Queued, RETRY, Recipient,
-    Task, refuse_all, respond_to_all, written_size,
-};
+use super::batch_loop::{BATCH_TIMEOUT, LEADERSHIP_LOST_TIMEOUT};
+use super::pack::Packed;
+use super::queue::Queued;
+use super::recipient::{Recipient, refuse_all, respond_to_all};
+use super::{ProposerContext, RETRY, Task, written_size};
 use crate::consensus::{Applied, Consensus};
 use crate::peers::{
     CallError, LogPosition, PeerRefusal, ProposalError, Request, Response, transfer_time,

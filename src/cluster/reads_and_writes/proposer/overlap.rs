@@ -24,13 +24,14 @@ use futures_util::StreamExt as _;
 use futures_util::stream::FuturesOrdered;
 use tokio::time::{Instant, sleep, sleep_until};
 
+use super::batch_loop::result_of;
 use super::clock_reading::Reading;
 use super::gather::SLOW;
 use super::growth::is_ample;
 use super::pack::Packed;
 use super::queue::Queued;
 use super::recipient::Recipient;
-use super::{BATCH_COMMANDS, RETRY, Task, result_of};
+use super::{BATCH_COMMANDS, RETRY, Task};
 use crate::reads_and_writes::large_command::BATCH_DELETIONS;
 
 /// The most batches in flight. Those that queue for a disk or a fast link share its next sync or message.
