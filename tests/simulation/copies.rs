@@ -9,7 +9,8 @@
 use std::sync::Arc;
 
 use super::Simulation;
-use super::machine::{self, MachineStorage};
+use super::machine;
+use super::machine_storage::MachineStorage;
 
 /// A second process of a machine.
 pub(crate) struct MachineCopy {

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use super::Simulation;
 use super::faults::Fault;
-use super::machine::MachineStorage;
+use super::machine_storage::MachineStorage;
 
 /// The time between two steps, in milliseconds. Half of them copy the disks.
 const PAUSE: (u64, u64) = (500, 3000);

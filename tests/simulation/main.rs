@@ -47,6 +47,7 @@ mod linearizability;
 mod links;
 mod log;
 mod machine;
+mod machine_storage;
 mod marks;
 mod members;
 mod operator;

@@ -12,7 +12,7 @@ use etcd_log::{Entry, LogReader, NodeId, RaftIndex, Retain, Wal, WalOptions};
 use tempfile::TempDir;
 
 use super::dice::Dice;
-use super::machine::memory_dir;
+use super::machine_storage::memory_dir;
 
 /// The size of the entries that are read at once and cached: so small that most reads use the disk.
 const READ_BYTES: usize = 16 << 10;

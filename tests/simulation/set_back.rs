@@ -13,7 +13,7 @@ use std::sync::Arc;
 use etcd_log::RaftIndex;
 
 use super::Simulation;
-use super::machine::MachineStorage;
+use super::machine_storage::MachineStorage;
 
 /// The storage of a machine at an earlier time.
 pub(crate) struct OlderCopy {

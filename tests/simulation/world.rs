@@ -25,7 +25,7 @@ use super::health::{MachineView, Probes};
 use super::linearizability::Operation;
 use super::linearizability::order::IndexedResponse;
 use super::links::Links;
-use super::machine::MachineStorage;
+use super::machine_storage::MachineStorage;
 
 /// A world. Clones share its state.
 #[derive(Clone)]

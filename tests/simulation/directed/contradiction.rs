@@ -13,7 +13,8 @@ use futures_util::future::try_join_all;
 use super::TIMEOUT;
 use crate::config::Config;
 use crate::faults::Fault;
-use crate::machine::{self, Identity, MachineStorage};
+use crate::machine;
+use crate::machine_storage::{Identity, MachineStorage};
 use crate::{Simulation, in_own_process, trace_text};
 
 /// How long a machine stays down, so that the others elect a leader without it.
@@ -261,7 +262,7 @@ fn stale_addresses_leave_a_cluster_healthy() {
         let stored = Arc::new(world.stored("m1").empty());
         let identity = Identity { cluster: ClusterId(3), founder: true, node: NodeId(3) };
         *stored.identity.lock().unwrap() = Some(identity);
-        let stale = vec![stored.address("other"), stored.address("nobody")];
+        let stale = vec![stored.address("other"), stored.address("silent")];
         simulation.sim.host("other", move || {
             machine::run_copy(world.clone(), "other".into(), "other".into(), Arc::clone(&stored))
         });

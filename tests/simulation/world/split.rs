@@ -135,7 +135,9 @@ impl World {
         });
         let sound: BTreeSet<_> = hosts.iter().filter_map(|it| self.id_of(it)).collect();
         if is_majority(&sound, consensus) {
-            return Err(format!("nobody has removed it, and {hosts:?} have forgotten nothing"));
+            return Err(format!(
+                "its removal was not requested, and {hosts:?} have forgotten nothing"
+            ));
         }
         Ok(())
     }

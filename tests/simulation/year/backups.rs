@@ -22,7 +22,7 @@ use super::cluster::TIMEOUT;
 use super::host::{BACKUP_INTERVAL, CHECK_INTERVAL, SEGMENT};
 use super::model::{GUARD, key};
 use super::volume::bytes_in;
-use crate::machine::memory_dir;
+use crate::machine_storage::memory_dir;
 
 #[expect(deprecated, reason = "a classic key is faster")]
 static KEY: LazyLock<Identity> = LazyLock::new(Identity::generate);

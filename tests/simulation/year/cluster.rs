@@ -19,7 +19,7 @@ use super::volume::{Volume, bytes_in};
 use crate::config::Config;
 use crate::dice::Dice;
 use crate::links::Links;
-use crate::machine::EPOCH;
+use crate::machine_storage::EPOCH;
 use crate::processes::Processes;
 
 /// The length of a turn, and so the latency of links and disks.

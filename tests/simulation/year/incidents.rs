@@ -15,7 +15,7 @@ use super::host::{DISTANCE, RESERVE, SEGMENT};
 use super::volume::bytes_in;
 use super::{DAY, Year};
 use crate::dice::Dice;
-use crate::machine::memory_dir;
+use crate::machine_storage::memory_dir;
 
 pub(super) type Incident = (&'static str, fn(&mut Year));
 

@@ -32,7 +32,7 @@ use std::{env, thread};
 use etcd_log::{Command, KeyRange, Retain};
 
 use crate::dice::Dice;
-use crate::machine::EPOCH;
+use crate::machine_storage::EPOCH;
 use crate::seeds::{ALONE, number, on_all_cores, run_in_child};
 use crate::{marks, timeout};
 use cluster::{Cluster, Setup};

@@ -11,7 +11,7 @@ use memchr::memmem;
 use tempfile::TempDir;
 
 use super::host::SEGMENT;
-use crate::machine::memory_dir;
+use crate::machine_storage::memory_dir;
 
 /// Sparse files beside the data directory. Their lengths are the size of the volume, and what another
 /// program takes of it.
