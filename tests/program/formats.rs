@@ -96,16 +96,32 @@ fn later_log_format_raises_the_format_of_the_node_file() {
 /// This program refuses the data of its successors.
 #[test]
 fn future_log_format_is_refused() {
-    // A release build cannot enable a future log format.
-    if !IS_DEV_BUILD {
-        return;
+    for dir in upgraded(&[], 10) {
+        require_log_format(dir.path(), 11);
+        assert_refused_as_future(dir.path());
     }
-    let dirs = upgraded(&FUTURE, 11);
-    for dir in dirs.iter().map(TempDir::path) {
-        let expected = unreadable(dir, 11, 10, VERSION);
-        assert_eq!(error_line_in(&refused(dir, &[])), expected);
-        assert_eq!(error_line_in(&refusal(&["log", "show", "-d", text(dir)])), expected);
+
+    // Only a build for tests can put the future format in force itself.
+    if IS_DEV_BUILD {
+        for dir in upgraded(&FUTURE, 11) {
+            assert_refused_as_future(dir.path());
+        }
     }
+}
+
+/// Raises the log format that `node.json` requires, as a successor would.
+fn require_log_format(dir: &Path, format: u32) {
+    let path = dir.join("node.json");
+    let mut node: Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
+    node["logFormat"] = format.into();
+    fs::write(&path, node.to_string()).unwrap();
+}
+
+/// Checks that a start and `etcd log show` refuse a directory that requires log format 11.
+fn assert_refused_as_future(dir: &Path) {
+    let expected = unreadable(dir, 11, 10, VERSION);
+    assert_eq!(error_line_in(&refused(dir, &[])), expected);
+    assert_eq!(error_line_in(&refusal(&["log", "show", "-d", text(dir)])), expected);
 }
 
 /// The error for a directory that requires a later log format, which a version reads.
