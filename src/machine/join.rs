@@ -22,8 +22,11 @@ use etcd_cluster::peers::{
 use etcd_log::{ClusterId, LogFormat, Machine, MemberRole, NodeId};
 use etcd_projections::State;
 
-/// The first and the maximum pause after all addresses have failed.
-pub const PAUSES: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
+/// The first pause after all addresses have failed.
+pub const MIN_PAUSE: Duration = Duration::from_millis(50);
+
+/// The maximum pause after all addresses have failed.
+pub const MAX_PAUSE: Duration = Duration::from_secs(1);
 
 /// How long a response may take, including the election of a leader.
 const TIMEOUT: Duration = Duration::from_secs(15);
@@ -101,14 +104,14 @@ pub async fn ask_until_response<T, F>(
 where
     F: Future<Output = Result<T, CallError>>,
 {
-    let (mut pause, max) = PAUSES;
+    let mut pause = MIN_PAUSE;
     let log_limit = RateLimit::every(LOG_INTERVAL);
     loop {
         if let Some(response) = ask_each(through, &ask, &log_limit).await? {
             return Ok(response);
         }
         tokio::time::sleep(pause).await;
-        pause = (2 * pause).min(max);
+        pause = (2 * pause).min(MAX_PAUSE);
     }
 }
 

@@ -71,7 +71,8 @@ impl Members {
         let is_linearizable =
             is_linearizable && self.barrier.confirm(CONFIRMATION_TIMEOUT).await.is_ok();
         let replaces = lock(&self.inner.probes).replaces.clone();
-        let (leader, term) = (self.consensus.leader(), self.consensus.term());
+        let leader = self.consensus.leader();
+        let term = self.consensus.term();
         let now = self.published.now();
         Outline {
             process: self.peers.process(),

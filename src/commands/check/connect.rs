@@ -35,7 +35,8 @@ pub(super) async fn open(
     options: Option<&Options>,
     report: &mut Report,
 ) -> Option<(Endpoint, Vec<Member>)> {
-    let (tls, mut failures) = (tls_for(connection, options), Vec::new());
+    let tls = tls_for(connection, options);
+    let mut failures = Vec::new();
     for url in urls_to_try(connection, options) {
         let tls = match &tls {
             Err(error) if url.starts_with("https://") || url.starts_with("unixs://") => {

@@ -105,7 +105,8 @@ impl ValueFile {
             None => return Err(io::ErrorKind::StorageFull.into()),
         };
         open.file.write_all_at(&compressed, offset)?;
-        let (state, compressed_length) = (Arc::clone(&self.state), compressed.len());
+        let state = Arc::clone(&self.state);
+        let compressed_length = compressed.len();
         Ok(Slot { state, offset, compressed_length, length: value.len(), is_text: value.is_text() })
     }
 

@@ -22,7 +22,8 @@ pub(super) fn redact_entry(
 
     assert_eq!(new.time, old.time, "a redacted entry keeps its time");
     assert_eq!(new.commands.len(), old.commands.len(), "a redacted entry keeps its commands");
-    for (index, (old, new)) in (before.0 + 1..).zip(old.commands.iter().zip(&new.commands)) {
+    let pairs = old.commands.iter().zip(&new.commands);
+    for (index, (old, new)) in (before.0 + 1..).zip(pairs) {
         // The message must not show the values.
         assert!(
             keeps_uncovered_values(erasures, Index(index), old, new),

@@ -136,7 +136,8 @@ mod tests {
     /// A member on another history keeps acknowledging the entries that both have.
     #[test]
     fn refusal_counts_for_its_leader_until_a_further_entry_is_acknowledged() {
-        let (acknowledged, node) = (Acknowledged::default(), NodeId(2));
+        let acknowledged = Acknowledged::default();
+        let node = NodeId(2);
         let leader = |term| Vote { term: Term(term), node: NodeId(1), committed: true };
         let id = |index| LogId { term: Term(1), node: NodeId(1), index: RaftIndex(index) };
         let refuses = |term| acknowledged.refused_by(node, leader(term)).is_some();

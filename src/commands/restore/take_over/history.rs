@@ -201,7 +201,8 @@ impl<'s> Revisions<'s> {
         if self.compact_at == Some(revision) {
             self.put_deleted(Revision(revision.0 - 1))?;
         }
-        let (pending, bytes) = (&self.pending, record.key.len() + record.value.len());
+        let pending = &self.pending;
+        let bytes = record.key.len() + record.value.len();
         let is_full = pending.changes.len() >= MAX_COUNT || pending.bytes + bytes > MAX_BYTES;
         if revision != pending.revision || is_full || pending.expected.contains_key(&key) {
             self.flush()?;

@@ -18,7 +18,8 @@ async fn checkpoint_is_not_acknowledged_before_its_last_entry_is_synced() {
     timeout::begin();
     let mut cluster = Cluster::default();
     cluster.start(3).await;
-    let (leader, follower) = (cluster.node(LEADER).unwrap(), cluster.node(FOLLOWER).unwrap());
+    let leader = cluster.node(LEADER).unwrap();
+    let follower = cluster.node(FOLLOWER).unwrap();
     let vote = follower.inner.consensus.vote_for_reads().unwrap();
 
     // The follower gets an entry together with its commit.

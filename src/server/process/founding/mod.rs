@@ -58,7 +58,7 @@ use etcd_cluster::peers::{
     CallError, Connect, PeerRefusal, Peers, Request, Response, SAME_PROTOCOL,
 };
 use etcd_log::ClusterId;
-use etcd_machine::join::{Accepted, Applicant, JoinRefused, JoinRequest, PAUSES};
+use etcd_machine::join::{Accepted, Applicant, JoinRefused, JoinRequest, MAX_PAUSE, MIN_PAUSE};
 use etcd_storage::directory::restored_file::RestoreOrigin;
 use futures_util::future::join_all;
 
@@ -138,8 +138,7 @@ impl<'a> Search<'a> {
 
     async fn ask_until_decided(&self) -> Result<BootstrapMode, JoinRefused> {
         let mut rounds = FoundingRounds::new(self.machine.process(), self.list);
-        let (shortest, longest) = PAUSES;
-        let mut pause = shortest;
+        let mut pause = MIN_PAUSE;
         loop {
             let (responses, failures) = self.ask_all().await;
             match rounds.decide(&responses) {
@@ -164,11 +163,11 @@ impl<'a> Search<'a> {
                     }
                     self.machine.set_waiting(true);
                 }
-                Decision::Confirm => pause = shortest,
+                Decision::Confirm => pause = MIN_PAUSE,
                 Decision::Wait => self.report(&responses, &failures)?,
             }
             tokio::time::sleep(pause).await;
-            pause = (2 * pause).min(longest);
+            pause = (2 * pause).min(MAX_PAUSE);
         }
     }
 

@@ -50,7 +50,7 @@ pub(super) enum Stage {
     PreVoting { poll: Poll, begun: Instant, last: Option<LogId> },
     /// A majority would. The rules decide what follows, in the same step.
     Won,
-    /// openraft is told to ask for votes.
+    /// openraft has been asked to request votes.
     Campaigning,
     /// This machine never campaigns again.
     Out,
