@@ -1,26 +1,23 @@
-//! The client side of the peer protocol: the address of each machine, and a pool of idle
-//! connections.
+//! The client side of the peer protocol: requests to other machines, on idle connections from the
+//! pool (`address_book`) or on new ones.
 //!
 //! The timeout of a request applies to connecting, and then again to sending and to the response, for as long as they
 //! make no progress. Otherwise, on a long link, no request would succeed on a new connection, and none would ever
 //! reach the pool.
 
-use std::collections::HashMap;
 use std::fmt;
 use std::io;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_base::metrics::Metrics;
 use etcd_base::util::blocking::{LARGE_BYTES, busy};
-use etcd_base::util::lock::lock;
 use etcd_base::util::task;
 use etcd_log::{ClusterId, NodeId};
 use futures_util::FutureExt as _;
-use tokio::io::AsyncReadExt as _;
 use tokio::time::Instant;
 
+use super::address_book::{AddressBook, Route};
 use super::conversation::{Conversation, ResponsePart};
 use super::encoding;
 use super::error::CallError;
@@ -33,9 +30,6 @@ use super::refusal::PeerRefusal;
 use super::request::Request;
 use super::response::{LeaderHint, Response};
 use super::transfer::with_timeout;
-
-/// The maximum number of idle connections to a machine: two for each batch in flight, and a few more.
-const IDLE: usize = 20;
 
 /// How long connecting may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -64,29 +58,9 @@ struct Inner {
     process: u64,
     cluster: ClusterId,
     network: Arc<dyn Connect>,
-    book: Mutex<HashMap<NodeId, Peer>>,
-    /// Counts the calls of [`Peers::renew_connections`]: a connection of an earlier generation is not
-    /// reused.
-    generation: AtomicU64,
-    /// The names of the machines, from the log.
-    names: Mutex<HashMap<NodeId, Arc<str>>>,
+    book: AddressBook,
     hints: UnconfirmedHints,
     metrics: Metrics,
-}
-
-/// The address of a machine, and the idle connections to it.
-struct Peer {
-    address: Arc<str>,
-    idle: Vec<Box<dyn Stream>>,
-}
-
-/// What a connection was opened for. It is reused only while all of this is current.
-#[derive(Clone)]
-struct Route {
-    node: NodeId,
-    to: Arc<str>,
-    name: Option<Arc<str>>,
-    generation: u64,
 }
 
 type Connected = Result<Box<dyn Stream>, CallError>;
@@ -111,9 +85,7 @@ impl Peers {
                 process,
                 cluster,
                 network,
-                book: Mutex::default(),
-                generation: AtomicU64::new(0),
-                names: Mutex::default(),
+                book: AddressBook::default(),
                 hints: UnconfirmedHints::default(),
                 metrics,
             }),
@@ -139,47 +111,33 @@ impl Peers {
 
     /// Returns how metrics name another machine: by its id until its name is known.
     pub(crate) fn label_of(&self, node: NodeId) -> Arc<str> {
-        self.name(node).unwrap_or_else(|| node.to_string().into())
+        self.inner.book.name(node).unwrap_or_else(|| node.to_string().into())
     }
 
     /// Records the address of a machine: `host:port`.
     pub fn learn(&self, node: NodeId, address: &str) {
-        if node == self.inner.me {
-            return;
-        }
-        let mut book = lock(&self.inner.book);
-        let peer = book.get(&node);
-        if peer.is_none_or(|peer| *peer.address != *address) {
-            book.insert(node, Peer { address: Arc::from(address), idle: Vec::new() });
+        if node != self.inner.me {
+            self.inner.book.set_address(node, address);
         }
     }
 
     /// Records the name of a machine. With TLS, its certificate must be issued for this name.
     pub(crate) fn set_name(&self, node: NodeId, name: &Arc<str>) {
-        let before = lock(&self.inner.names).insert(node, Arc::clone(name));
-        if before.as_ref() != Some(name) {
-            // The idle connections were not checked against the new name.
-            self.drop_idle(node);
-            if node != self.inner.me {
-                self.inner.metrics.add_machine(name);
-            }
+        let has_changed = self.inner.book.set_name(node, name);
+        if has_changed && node != self.inner.me {
+            self.inner.metrics.add_machine(name);
         }
     }
 
     /// Stops the reuse of all existing connections, for example after the certificates have
     /// changed. Requests in progress complete on their connections.
     pub fn renew_connections(&self) {
-        self.inner.generation.fetch_add(1, Ordering::Relaxed);
-        lock(&self.inner.book).values_mut().for_each(|peer| peer.idle.clear());
-    }
-
-    fn generation(&self) -> u64 {
-        self.inner.generation.load(Ordering::Relaxed)
+        self.inner.book.renew_connections();
     }
 
     /// Returns the address of a machine.
     pub fn address(&self, node: NodeId) -> Option<Arc<str>> {
-        lock(&self.inner.book).get(&node).map(|peer| Arc::clone(&peer.address))
+        self.inner.book.address(node)
     }
 
     /// Sends a request to a machine, followed by `payload`, and waits up to `timeout` for the
@@ -206,7 +164,7 @@ impl Peers {
         let is_heartbeat = matches!(request, Request::Pulse { .. })
             || (matches!(request, Request::Append { .. }) && payload.is_empty());
         // Metrics are labelled by name, which is unknown until the log contains it.
-        if let Some(name) = self.name(node) {
+        if let Some(name) = self.inner.book.name(node) {
             metrics.sent(&name, body.len());
             match &response {
                 Ok(_) if is_heartbeat => metrics.round_trip(&name, begun.elapsed()),
@@ -230,8 +188,8 @@ impl Peers {
         conversation.timeout = timeout;
         let response = self.exchange(&mut conversation, request, body).await;
         match &response {
-            Ok(_) => self.put_back(&route, conversation.stream),
-            Err(error) if error.has_stalled() => self.drop_idle(node),
+            Ok(_) => self.inner.book.put_back(&route, conversation.stream),
+            Err(error) if error.has_stalled() => self.inner.book.drop_idle(node),
             Err(_) => {}
         }
         response
@@ -265,18 +223,18 @@ impl Peers {
     /// had no effect if it is cancelled.
     pub(crate) async fn connect_ahead(&self, node: NodeId) -> Result<(), CallError> {
         let route = self.route(node)?;
-        let stream = match self.take_idle(node) {
+        let stream = match self.inner.book.take_idle(node) {
             Some(stream) => stream,
             None => self.connect(node, &route.to).await?,
         };
-        self.put_back(&route, stream);
+        self.inner.book.put_back(&route, stream);
         Ok(())
     }
 
     /// Returns an idle connection, or a new one. A handshake that exceeds `timeout` continues for a
     /// later request.
     async fn stream_for(&self, route: &Route, timeout: Duration) -> Connected {
-        if let Some(stream) = self.take_idle(route.node) {
+        if let Some(stream) = self.inner.book.take_idle(route.node) {
             return Ok(stream);
         }
         let this = self.clone();
@@ -298,7 +256,7 @@ impl Peers {
         if conversation.send(FrameKind::Request, &body).await.is_ok()
             && conversation.response().await.is_ok()
         {
-            self.put_back(&route, conversation.stream);
+            self.inner.book.put_back(&route, conversation.stream);
         }
     }
 
@@ -407,13 +365,14 @@ impl Peers {
         &self,
         node: NodeId,
         request: &Request,
+        payload: &[u8],
         timeout: Duration,
     ) -> Result<Conversation, CallError> {
         let to = self.address(node).ok_or_else(|| unknown(node))?;
         let stream = self.connect(node, &to).await?;
         let mut conversation = self.conversation(node, &to, stream);
         conversation.timeout = timeout.max(self.min_timeout);
-        conversation.send(FrameKind::Request, &encoding::encode_request(request, &[])).await?;
+        conversation.send(FrameKind::Request, &encoding::encode_request(request, payload)).await?;
         Ok(conversation)
     }
 
@@ -425,7 +384,7 @@ impl Peers {
 
     /// Connects to a machine; `node` is zero if any machine may respond.
     async fn connect(&self, node: NodeId, to: &Arc<str>) -> Connected {
-        let name = self.name(node);
+        let name = self.inner.book.name(node);
         let connecting = self.inner.network.connect(to, name.as_deref());
         let connected = with_timeout(CONNECT_TIMEOUT.max(self.min_timeout), connecting).await;
         connected
@@ -433,43 +392,8 @@ impl Peers {
             .map_err(|source| CallError::NotSent { to: Arc::clone(to), source })
     }
 
-    /// Takes an idle connection that is still open.
-    fn take_idle(&self, node: NodeId) -> Option<Box<dyn Stream>> {
-        loop {
-            let mut stream = lock(&self.inner.book).get_mut(&node)?.idle.pop()?;
-            // An idle connection is readable only if it was closed, or carries unexpected data.
-            if stream.read_u8().now_or_never().is_none() {
-                return Some(stream);
-            }
-        }
-    }
-
-    /// Closes the idle connections to a machine: if one timed out, the others may be dead, too.
-    fn drop_idle(&self, node: NodeId) {
-        if let Some(peer) = lock(&self.inner.book).get_mut(&node) {
-            peer.idle.clear();
-        }
-    }
-
     fn route(&self, node: NodeId) -> Result<Route, CallError> {
-        let to = self.address(node).ok_or_else(|| unknown(node))?;
-        Ok(Route { node, to, name: self.name(node), generation: self.generation() })
-    }
-
-    /// Returns a connection to the pool, unless its route is outdated.
-    fn put_back(&self, route: &Route, stream: Box<dyn Stream>) {
-        if let Some(peer) = lock(&self.inner.book).get_mut(&route.node)
-            && peer.address == route.to
-            && self.name(route.node) == route.name
-            && self.generation() == route.generation
-            && peer.idle.len() < IDLE
-        {
-            peer.idle.push(stream);
-        }
-    }
-
-    fn name(&self, node: NodeId) -> Option<Arc<str>> {
-        lock(&self.inner.names).get(&node).cloned()
+        self.inner.book.route(node).ok_or_else(|| unknown(node))
     }
 }
 

@@ -13,6 +13,7 @@
 //! members are refused before their body is parsed. Each frame has a timeout once it has begun,
 //! and each member has connection slots of its own (`connection_slots`).
 
+mod address_book;
 mod client;
 mod connection_slots;
 mod conversation;

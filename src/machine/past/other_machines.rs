@@ -187,7 +187,7 @@ impl OtherMachines {
         request: &HistoryRequest,
     ) -> Result<Received, EventsError> {
         let message = Request::History(request.clone());
-        let conversation = self.peers.open_stream(node, &message, SILENCE).await?;
+        let conversation = self.peers.open_stream(node, &message, &[], SILENCE).await?;
         let mut receiving = Receiving { node, request, conversation, last: None };
         let first = ProgressTimeout::begin(SEARCH_TIMEOUT).wait(receiving.receive()).await;
         let mut item = first.map_err(|_| receiving.conversation.timed_out())??;

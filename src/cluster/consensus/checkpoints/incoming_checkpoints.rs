@@ -403,7 +403,7 @@ mod tests {
         let vote = Vote { term, ..Vote::default() };
         let (index, event) = (Index(5), EventNumber(5));
         let request = Request::Checkpoint { vote, applied, index, event, bytes };
-        peers.open_stream(NodeId(2), &request, PIECE_TIMEOUT).await.unwrap()
+        peers.open_stream(NodeId(2), &request, &[], PIECE_TIMEOUT).await.unwrap()
     }
 
     async fn refusal(conversation: &mut Conversation) -> PeerRefusal {

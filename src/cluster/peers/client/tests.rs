@@ -1,6 +1,7 @@
 //! Tests of requests to other machines.
 
 use etcd_base::util::timeout;
+use tokio::io::AsyncReadExt as _;
 
 use super::*;
 use crate::peers::hints::HINT_BYTES;

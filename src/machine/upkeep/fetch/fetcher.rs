@@ -281,7 +281,7 @@ impl<L: LogStorage> Fetcher<L> {
     ) -> Result<Arc<NamedTempFile>, FetchError> {
         let Context { peers, stored, .. } = &self.context;
         let request = Request::Fetch { part: HistoryPart::Checkpoint(point.entry), erased };
-        let conversation = peers.open_stream(source, &request, SILENCE).await?;
+        let conversation = peers.open_stream(source, &request, &[], SILENCE).await?;
         download(conversation, &stored.checkpoints, &stored.disk).await
     }
 

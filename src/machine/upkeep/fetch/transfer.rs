@@ -156,7 +156,7 @@ pub(super) async fn ask_entries(
     node: NodeId,
     request: &Request,
 ) -> Result<(Conversation, Oldest), FetchError> {
-    let mut conversation = peers.open_stream(node, request, SILENCE).await?;
+    let mut conversation = peers.open_stream(node, request, &[], SILENCE).await?;
     let oldest = match conversation.next().await? {
         ResponsePart::Piece(oldest) => oldest,
         ResponsePart::Response(response) => return Err(conversation.unexpected(&response).into()),
