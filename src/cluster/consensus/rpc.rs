@@ -17,6 +17,7 @@ use super::checkpoints::incoming_checkpoints::{CheckpointHeader, ReceiveError};
 use super::checkpoints::snapshot::{Snapshot, meta_of};
 use super::engine::{Consensus, MAX_APPENDS};
 use super::exclusion::checks::Misfit;
+use super::exclusion::term_table::TermTable;
 use super::leadership::Event;
 use super::types::{
     SnapshotData, TypeConfig, from_entry, from_log_id, from_vote, to_log_id, to_vote,
@@ -306,7 +307,8 @@ impl Consensus {
             // sender leads.
             return Ok(Response::Installed { vote: self.known_vote() });
         }
-        let compared = self.compare_before_checkpoint(vote).await;
+        let terms = TermTable::decode(&incoming.payload);
+        let compared = self.compare_before_checkpoint(vote, &terms).await;
         compared.map_err(|refusal| self.refuse(vote, refusal))?;
         self.heard(vote);
         let failed = |error: ReceiveError| {
@@ -332,7 +334,7 @@ impl Consensus {
                 if this.check_offer(vote, applied)? {
                     return Ok(this.known_vote());
                 }
-                this.install_received(vote, data).await
+                this.install_received(vote, data, terms).await
             })
             .await
         };
@@ -369,7 +371,12 @@ impl Consensus {
         }
     }
 
-    async fn install_received(&self, vote: Vote, data: SnapshotData) -> Result<Vote, PeerRefusal> {
+    async fn install_received(
+        &self,
+        vote: Vote,
+        data: SnapshotData,
+        terms: TermTable,
+    ) -> Result<Vote, PeerRefusal> {
         let applied = data.applied;
         self.incoming_checkpoints.note_format(&data).await.map_err(|error| {
             tracing::error!("cannot install a checkpoint: {}", ErrorChain(&error));
@@ -383,6 +390,7 @@ impl Consensus {
         if (known.term, known.node) <= (vote.term, vote.node) {
             self.unsynced.wait_for(applied.index, ()).await;
             self.check_durable(applied)?;
+            self.network.landmarks.terms.table().inherit(terms);
             self.network.landmarks.terms.save().await;
         }
         // A checkpoint that arrived too late was not installed, but its file is as good as any

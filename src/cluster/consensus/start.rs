@@ -78,6 +78,7 @@ impl Consensus {
             required_format: stored.checkpoints.required_format().clone(),
         };
         let landmarks = Landmarks::new(log.clone(), state_machine.terms.clone());
+        landmarks.start_from(options.published.applied());
         let network = Arc::new(Network::new(peers.clone(), clock, timing).with(landmarks));
         let (config, connections) = (config(&timing), Connections(Arc::clone(&network)));
         let distance = state_machine.writer.distance();

@@ -4,8 +4,9 @@
 //! only copy of acknowledged writes, so its log must stay as it is.
 //!
 //! ```text
-//! entries ────────────────────────────┐
-//! before a checkpoint: an empty append ┴─▶ refused (`message_validation`) ─▶ the leader confirms it (`standing`)
+//! entries ──────────────────────────────┐
+//! before a checkpoint: an empty append ─┼─▶ refused ─▶ the leader confirms it (`standing`)
+//! with its offer: the table of terms ───┘
 //! ```
 //!
 //! The history of the majority continues. A leader that no majority follows excludes no member. So if the member with
@@ -17,15 +18,16 @@
 //! (`read_barrier`), and the next digest in the log stops the member. That does not exclude it, since a digest
 //! also differs if only the state in memory is damaged.
 //!
-//! *Limits*: a checkpoint is installed unchecked if the leader has deleted the member's last entry, and either is of release
-//! 0.8.0 or has itself installed a later checkpoint (`terms`). Entries that the member does not know to be committed
-//! are replaced as usual.
+//! *Limits*: release 0.8.0 keeps no table of terms. So a checkpoint is installed unchecked if the leader has deleted the
+//! member's last entry, and has applied it with that release, or has got it in a checkpoint of that release. Entries
+//! that the member does not know to be committed are replaced as usual.
 
 use std::time::Duration;
 
 use etcd_log::{LogId, NodeId, RaftIndex, Vote};
 
 use super::Exclusion;
+use super::term_table::TermTable;
 use crate::consensus::engine::Consensus;
 use crate::consensus::replication::connection::{Connection, RpcResult, unexpected};
 use crate::peers::{Landmark, PeerRefusal, Request, Response, ResponsePart, decode_entries};
@@ -113,19 +115,21 @@ impl Consensus {
         }
     }
 
-    /// Refuses the checkpoint of a leader of release 0.8.0 that has another entry in the place of the last committed one.
+    /// Refuses the checkpoint of a leader whose history contradicts the committed entries. `terms` is its table.
     pub(in crate::consensus) async fn compare_before_checkpoint(
         &self,
         vote: Vote,
+        terms: &TermTable,
     ) -> Result<(), PeerRefusal> {
-        if self.exclusions.sends_standing(vote) {
-            return Ok(());
-        }
         let Some(committed) = self.last_committed() else { return Ok(()) };
-        // The checkpoint may be what tells this machine the address of the leader, so silence is no reason to refuse it.
-        let Some(leaders) = self.fetch_landmark(vote.node, committed.index).await else {
-            return Ok(());
+        let suspect = if terms.last().is_some() {
+            self.network.landmarks.terms.table().first_contradiction(terms)
+        } else {
+            // A leader of release 0.8.0 sends no table. Its checkpoint may be what tells this machine its address, so
+            // silence is no reason to refuse it.
+            self.fetch_landmark(vote.node, committed.index).await
         };
+        let Some(leaders) = suspect else { return Ok(()) };
         match self.contradicted_by(leaders) {
             Some(here) => Err(PeerRefusal::Differs { from: vote.node, found: leaders.entry, here }),
             None => Ok(()),
@@ -136,7 +140,8 @@ impl Consensus {
     async fn fetch_landmark(&self, node: NodeId, index: RaftIndex) -> Option<Landmark> {
         let fetching = async {
             let request = Request::Entries { from: index, upto: index };
-            let mut stream = self.peers.open_stream(node, &request, RESPONSE_TIMEOUT).await.ok()?;
+            let opening = self.peers.open_stream(node, &request, &[], RESPONSE_TIMEOUT);
+            let mut stream = opening.await.ok()?;
             let _oldest = stream.next().await.ok()?;
             let ResponsePart::Piece(piece) = stream.next().await.ok()? else { return None };
             decode_entries(&piece).ok()?.first().map(Landmark::of)

@@ -31,6 +31,7 @@ pub(super) mod checks;
 pub(super) mod contradiction;
 pub(super) mod landmarks;
 pub(super) mod standing;
+pub(super) mod term_table;
 pub(super) mod terms;
 
 use std::sync::{Arc, Mutex};

@@ -23,6 +23,7 @@ use crate::consensus::exclusion::terms::Terms;
 use crate::consensus::types::{
     RaftBatch, SnapshotData, TypeConfig, from_log_id, from_stored, to_log_id, to_membership,
 };
+use crate::peers::Landmark;
 use crate::publishing::published::{Published, Publisher};
 
 /// An entry with more changes than this takes long to apply: about a millisecond.
@@ -119,7 +120,11 @@ impl StateMachine {
         entry: Synced<&EntryOf<TypeConfig>>,
     ) -> Result<Option<State>, ApplyError> {
         let id = to_log_id(entry.log_id);
-        self.terms.note_applied(id);
+        let time = match &entry.payload {
+            EntryPayload::Normal(RaftBatch(batch)) => Some(batch.time),
+            EntryPayload::Blank | EntryPayload::Membership(_) => None,
+        };
+        self.terms.table().note_applied(Landmark { entry: id, time });
         if let EntryPayload::Membership(membership) = &entry.payload {
             self.membership = (Some(id), to_membership(membership));
         }
@@ -233,7 +238,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             .map_err(|too_new| fatal(self.permanent_failure.noted(too_new)))?;
         self.membership = membership;
         self.writer.note_covered(&state);
-        self.terms.note_installed(applied);
+        self.terms.begin_with(applied);
         self.publisher.install(state, applied);
         let mut data = SnapshotData { checkpoint: None, ..snapshot };
         // The file gets this name once the log continues after it.

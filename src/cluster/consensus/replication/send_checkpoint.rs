@@ -61,10 +61,12 @@ impl Connection {
         };
         let response_timeout = self.network.timing.for_links(RESPONSE_TIMEOUT);
         let peers = &self.network.peers;
-        let mut conversation = peers.open_stream(self.target, &request, PIECE_TIMEOUT).await?;
-        if let ResponsePart::Response(response) =
-            next_within(response_timeout, &mut conversation).await?
-        {
+        let terms = self.network.landmarks.terms.table().encode();
+        let opening = peers.open_stream(self.target, &request, &terms, PIECE_TIMEOUT);
+        let mut conversation = opening.await?;
+        let accepting =
+            next_within(response_timeout + transfer_time(terms.len()), &mut conversation);
+        if let ResponsePart::Response(response) = accepting.await? {
             return installed(vote, &conversation, &response);
         }
         loop {
