@@ -6,6 +6,7 @@
 //! get KEY…   ring   log        applied values; the events in memory; the entries not shown yet
 //! read_vote                    the vote that it would send with a read
 //! excluded                     the machines that are excluded, and those that a leader reports for their history
+//! acknowledged                 the last entry that each other machine has acknowledged to this one
 //! expired                      how many keys have expired at which logged time
 //! checkpoint                   writes a checkpoint of the applied state, and shows its index
 //! ```
@@ -98,6 +99,14 @@ pub(super) fn excluded(cluster: &Cluster) -> Vec<String> {
         }
     }
     lines
+}
+
+pub(super) fn acknowledged(cluster: &Cluster, node: &Node) -> Vec<String> {
+    let line = |other: NodeId| {
+        let last = node.inner.consensus.acknowledged_by(other)?;
+        Some(format!("n{} has acknowledged {}", other.0, last.entry))
+    };
+    cluster.names().into_iter().filter_map(line).collect()
 }
 
 pub(super) fn read_vote(node: &Node) -> Vec<String> {

@@ -140,6 +140,7 @@ impl Runner<'_> {
             "get" => return inspect::get(&cluster.node(args.on)?, args),
             "read_vote" => return Ok(inspect::read_vote(&cluster.node(args.on)?)),
             "excluded" => return Ok(inspect::excluded(cluster)),
+            "acknowledged" => return Ok(inspect::acknowledged(cluster, &cluster.node(args.on)?)),
             "ring" => return Ok(inspect::ring(&cluster.node(args.on)?)),
             "expired" => return Ok(inspect::expired(&cluster.node(args.on)?)),
             "log" => return Ok(inspect::log(cluster.host(args.on))),
