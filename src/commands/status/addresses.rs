@@ -86,11 +86,13 @@ async fn fill(address: &mut Address, client: &mut Client) -> Option<()> {
     if !barrier.is_ok() {
         return None;
     }
-    let list = client.send_once(&get("/v1/machines")).await.ok()?;
+    // Behind a load balancer, the next response may come from a machine that lags.
     let position = Position {
-        index: list.header("x-etcd-index").parse().ok()?,
-        entry: ["x-etcd-time", "x-raft-index", "x-raft-term"].map(|it| list.header(it).to_owned()),
+        index: barrier.header("x-etcd-index").parse().ok()?,
+        entry: ["x-etcd-time", "x-raft-index", "x-raft-term"]
+            .map(|it| barrier.header(it).to_owned()),
     };
+    let list = client.send_once(&get("/v1/machines")).await.ok()?;
     address.first = Some(View { position, members: list.is_ok().then(|| list.body.to_vec()) });
     Some(())
 }
