@@ -56,7 +56,18 @@ fn set_founder_back(cluster: &mut Cluster) {
 #[test]
 #[ignore = "slow_cluster"]
 fn founder_on_a_copy_from_when_it_was_alone_is_reported_on_both_sides() {
-    let mut cluster = Cluster::start(1, &[]);
+    assert_founder_on_a_copy_is_reported(&[]);
+}
+
+#[test]
+#[ignore = "slow_cluster"]
+fn founder_on_a_copy_is_also_reported_over_tls() {
+    let secret = run(&["ca", "create"]);
+    assert_founder_on_a_copy_is_reported(&["--peer-auto-tls", "--cluster-secret", secret.trim()]);
+}
+
+fn assert_founder_on_a_copy_is_reported(args: &[&str]) {
+    let mut cluster = Cluster::start(1, args);
     set_founder_back(&mut cluster);
     let condition = until_condition(cluster.server(0), "node1", "cluster-split");
     assert!(condition["facts"].as_str().unwrap().contains(&cluster.peer_address(1)), "{condition}");
@@ -139,6 +150,18 @@ fn firewall_between_the_followers_is_a_problem_wherever_one_asks() {
 
     cluster.heal(1);
     cluster.heal(2);
+    until_healthy(cluster.server(0));
+}
+
+#[test]
+#[ignore = "slow_cluster"]
+fn follower_whose_large_packets_are_dropped_is_a_problem() {
+    let cluster = Cluster::start_behind_proxies(3, &[]);
+    cluster.make_leader(0, 0);
+    cluster.drop_large(1);
+    until_condition(cluster.server(0), "node2", "link-broken");
+
+    cluster.heal(1);
     until_healthy(cluster.server(0));
 }
 

@@ -77,7 +77,7 @@ fn of_member(Member { name, peer_url, fault }: &Member) -> Condition {
         MemberFault::Unreachable => Code::MachineUnreachable.of(
             name,
             format!("unreachable at {peer_url}"),
-            "start it, or remove it if it cannot return",
+            "start it, or remove it if it cannot return; if it runs already, ask it with etcd status",
         ),
         MemberFault::Undelivered => Code::MachineStuck.of(
             name,

@@ -16,6 +16,9 @@ use crate::peers::{Request, Response};
 const ABSENT: [Code; 3] =
     [Code::MachineUnreachable, Code::MachineSetBack, Code::MachineContradicts];
 
+/// Makes a probe longer than a packet of Ethernet. A link that drops such packets would elect a leader, and carry no entries.
+const PADDING: [u8; 2 << 10] = [0; _];
+
 /// What the leader knows of a voter that has not responded to this machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LeaderView {
@@ -74,7 +77,7 @@ impl Members {
         if let Some(address) = self.peers.address(node) {
             self.look_up(&address).await;
         }
-        self.peers.ask(node, &Request::Process, &[], TIMEOUT).await.is_ok()
+        self.peers.ask(node, &Request::Process, &PADDING, TIMEOUT).await.is_ok()
     }
 
     async fn ask_leader_about(&self, node: NodeId) -> LeaderView {
