@@ -10,6 +10,7 @@
 //! | `mirror` | recording the changes of an etcd | changes that it has missed are marked as a gap |
 //! | `past` | earlier events and states, from the event store: watches, history, the plan of an undo | no event is skipped or repeated; no file is changed |
 //! | `upkeep` | trimming, fetching and erasing history; refilling the event store | nothing else deletes history |
+//! | `command_text` | commands as people read them | no secret hash |
 //! | `etcd_client` | a client of etcd v3, for the mirror and the commands `check` and `undo --write-to` | keys are read in bounded pieces |
 #![allow(
     missing_docs,
@@ -18,6 +19,7 @@
     reason = "only this program uses the crate"
 )]
 
+pub mod command_text;
 pub mod etcd_client;
 pub mod join;
 pub mod mirror;

@@ -8,8 +8,6 @@
 //!
 //! Only `import` and `fork` write logs, and only new ones. All tools leave their input unchanged.
 
-mod accounts;
-mod action;
 pub(crate) mod args;
 mod bisect;
 mod diff;
@@ -55,7 +53,6 @@ use etcd_storage::directory::recovery::RecoveryError;
 
 use crate::shared::{RequestError, TrustError};
 
-pub(crate) use action::Action;
 pub(crate) use bisect::{Condition, bisect};
 pub(crate) use diff::{DiffQuery, diff};
 pub(crate) use divergence::first_difference;

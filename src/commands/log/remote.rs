@@ -27,13 +27,13 @@ use serde::Deserialize;
 use tokio_stream::StreamExt as _;
 
 use super::ToolError;
-use super::action::Action;
 use super::diff::{DiffQuery, write_change};
 use super::history::HistoryQuery;
 use super::show::Selection;
 use super::text::write_lines;
 use crate::shared::client::{SERVER_TIMEOUT_SECONDS, ask, follower, lines, read_request, streamed};
 use crate::shared::sentence::sentence;
+use etcd_machine::command_text::Action;
 
 /// Whether to follow new events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,26 +8,20 @@ use std::net::IpAddr;
 use etcd_base::util::clock::Clock;
 use etcd_base::util::point_in_time::PointInTime;
 use etcd_base::util::scope::Scope;
-use etcd_log::{
-    Batch, Command, KeyPath, LogId, LogTime, Machine, NodeId, Payload, Restore, Stage,
-    StagedRestore, Subject, UserName,
-};
-use etcd_projections::{
-    Account, Commit, Position, Refusal, Success, TreeChange, TreeEvent, lease_key, machine_key,
-    member_key, quota_key,
-};
+use etcd_log::{Batch, Command, KeyPath, LogId, LogTime, NodeId, Payload, UserName};
+use etcd_machine::command_text::{Action, CommandText, EventText, key_of_command};
+use etcd_projections::{Commit, Position, Refusal, Success, TreeChange, TreeEvent};
 use etcd_storage::events::{Origin, Record};
 use serde::Serialize;
 
 use super::ToolError;
-use super::action::Action;
 use super::erased::hide_erased;
 use super::log_path::LogPath;
 use super::proposers::Proposers;
 use super::source::OpenedLog;
 use super::span::{Span, report_last};
 use super::style::OutputStyle;
-use super::text::{CommandText, EventText, ResultText, write_json};
+use super::text::{ResultText, write_json};
 use super::walk::{AppliedEntry, Walk};
 
 /// The arguments of `show`.
@@ -320,32 +314,5 @@ impl<'a> EntryLine<'a> {
             None => Cow::Borrowed(command),
         });
         Self { raft, term, node, index: index.0, time, command, event, refused, client }
-    }
-}
-
-fn key_of_command(command: &Command) -> Option<KeyPath> {
-    if let Subject::Key(key) = command.class().subject {
-        return Some(key.clone());
-    }
-    match command.inner() {
-        Command::Restore(Restore { key, .. }) => Some(key.clone()),
-        Command::Stage(Stage { key, .. }) | Command::RestoreStaged(StagedRestore { key, .. }) => {
-            Some(key.clone().unwrap_or_else(KeyPath::root))
-        }
-        Command::Revert(revert) => revert.changes.first().map(|change| change.key().clone()),
-        Command::Sync { .. } | Command::Upgrade { .. } => {
-            KeyPath::clean(etcd_projections::CLUSTER_KEY).ok()
-        }
-        Command::User { name, .. } => Some(Account::User(name.clone()).key()),
-        Command::Role { name, .. } => Some(Account::Role(name.clone()).key()),
-        Command::Token { id, .. } => Some(Account::Token(*id).key()),
-        Command::Auth { .. } => Some(Account::Enabled.key()),
-        Command::Quota { prefix, .. } => quota_key(prefix),
-        Command::Erase(erase) => KeyPath::from_bytes(erase.range.start()),
-        Command::Lease { id, .. } => Some(lease_key(*id)),
-        Command::Member { node, .. } => Some(member_key(*node)),
-        Command::Join(Machine { name, .. }) | Command::Leave { name } => machine_key(name),
-        // The events that follow have its keys.
-        _ => None,
     }
 }

@@ -19,13 +19,13 @@ use etcd_projections::{TreeChange, is_reserved};
 use serde::Serialize;
 
 use super::ToolError;
-use super::action::Action;
 use super::log_path::LogPath;
 use super::progress::Progress;
 use super::show::{CommitLine, commit_lines};
 use super::source::OpenedLog;
 use super::style::OutputStyle;
 use super::text::write_json;
+use etcd_machine::command_text::Action;
 
 /// The number of busiest keys and directories to list.
 const BUSIEST: usize = 10;

@@ -13,6 +13,7 @@ use etcd_base::util::scope::Scope;
 use etcd_base::util::task;
 use etcd_follow::{Client, ClientError};
 use etcd_log::{KeyPath, NodeId, UserName};
+use etcd_machine::command_text::Action;
 use etcd_storage::directory::lock::is_in_use;
 
 use super::log_arg::{LOG_HELP, LogFlag};
@@ -23,7 +24,7 @@ use crate::flags::values::{parse_limit, with_client_port};
 use crate::flags::when::WhenParser;
 use crate::keys::{self, Reading};
 use crate::log::{
-    self, Action, Condition, DiffQuery, Following, HistoryQuery, LogPath, OutputStyle, Selection,
+    self, Condition, DiffQuery, Following, HistoryQuery, LogPath, OutputStyle, Selection,
     ToolError, remote,
 };
 use crate::shared::{KeyName, admin_client, warn_of_clock_gap, warn_of_unknown_key};

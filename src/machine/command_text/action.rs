@@ -8,7 +8,7 @@ use etcd_projections::{TreeChange, TreeEvent, unknown_variant};
 
 /// The action of a command or an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Action {
+pub enum Action {
     Set,
     Create,
     TestAndSet,
@@ -85,7 +85,7 @@ const NAMES: [(Action, &str); 34] = [
 impl Action {
     /// Returns the action of a command.
     #[deny(clippy::wildcard_enum_match_arm)]
-    pub(super) fn of_command(command: &Command) -> Self {
+    pub fn of_command(command: &Command) -> Self {
         match command {
             Command::Set { .. } => Self::Set,
             Command::Create { .. } => Self::Create,
@@ -138,7 +138,7 @@ impl Action {
 
     /// Returns the action of an event whose command is unknown: set, delete or expire.
     #[deny(clippy::wildcard_enum_match_arm)]
-    pub(super) fn of_event(event: &TreeEvent) -> Self {
+    pub fn of_event(event: &TreeEvent) -> Self {
         match &event.change {
             TreeChange::Set { .. } => Self::Set,
             TreeChange::Delete { .. } | TreeChange::DeleteDir => Self::Delete,
@@ -149,12 +149,12 @@ impl Action {
     }
 
     /// Returns the name of the action.
-    pub(super) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         NAMES.iter().find(|(action, _)| *action == self).map_or("", |(_, name)| name)
     }
 
     /// Returns whether this action can be recognised from an event alone.
-    pub(crate) fn is_of_events(self) -> bool {
+    pub fn is_of_events(self) -> bool {
         matches!(self, Self::Set | Self::Delete | Self::Expire)
     }
 }
