@@ -23,14 +23,26 @@ pub struct Replay<S> {
 /// be held here alone.
 #[derive(Clone)]
 pub struct SecondState {
-    partial: PartialState<ValueFile>,
+    held: Held,
     live: StateReader,
+}
+
+#[derive(Clone)]
+enum Held {
+    Partial(PartialState<ValueFile>),
+    /// A served replay keeps whole states in memory, in place of checkpoints.
+    Whole(State),
 }
 
 impl SecondState {
     /// Returns the state before the first entry.
     pub fn new(values: ValueFile, live: StateReader) -> Self {
-        Self { partial: PartialState::new(values).with_log_end(live.index()), live }
+        Self { held: Held::Partial(PartialState::new(values).with_log_end(live.index())), live }
+    }
+
+    /// Continues from a state in memory, with all its values and its ring.
+    pub fn whole(state: State, live: StateReader) -> Self {
+        Self { held: Held::Whole(state), live }
     }
 
     /// Restores the state of a checkpoint. The inner error is that of the temporary file.
@@ -46,23 +58,33 @@ impl SecondState {
         let items = items.map(|item| live.share(item));
         let partial = PartialState::from_checkpoint(header, items, entry, values)?;
         Ok(partial.map(|partial| Self {
-            partial: partial.with_log_end(live.index()),
+            held: Held::Partial(partial.with_log_end(live.index())),
             live: live.clone(),
         }))
     }
 
     /// Returns the state. It may lack values.
     pub fn state(&self) -> &State {
-        self.partial.state()
+        match &self.held {
+            Held::Partial(partial) => partial.state(),
+            Held::Whole(state) => state,
+        }
     }
 
     /// Applies the next entry.
     pub fn apply(&mut self, entry: &Entry) -> Result<Vec<Commit>, ReplayError> {
-        let commits = self.partial.replay_entry(entry)??;
+        let partial = match &mut self.held {
+            Held::Partial(partial) => partial,
+            // Its log was checked when it was copied, and has other numbers of entries than the state knows.
+            Held::Whole(state) => {
+                return Ok(entry.batch().map(|batch| state.commit(batch)).unwrap_or_default());
+            }
+        };
+        let commits = partial.replay_entry(entry)??;
         let live = self.live.now();
         for event in commits.iter().flat_map(|commit| &commit.changes).map(KeyChange::event) {
             if event.change.value().is_some_and(|value| value.len() < ValueFile::LONG_BYTES) {
-                self.partial.share(&event.key, live.state.tree());
+                partial.share(&event.key, live.state.tree());
             }
         }
         Ok(commits)

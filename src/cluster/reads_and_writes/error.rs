@@ -89,6 +89,9 @@ pub enum WriteError {
     /// The cluster is a mirror of the etcd with these URLs. It was not proposed.
     #[error("this is a mirror: write to {0}")]
     Mirror(Arc<str>),
+    /// The machine is a served replay. It was not proposed.
+    #[error("this is a replay, which cannot be changed")]
+    Replay,
     /// It was proposed, and its outcome is not known.
     #[error("outcome unknown: the write may or may not have happened")]
     Unknown,

@@ -3,7 +3,7 @@
 
 use etcd_base::util::point_in_time::Bound;
 use etcd_log::{Index, Payload};
-use etcd_projections::{Redaction, Survey};
+use etcd_projections::{Erasures, Redaction, Survey};
 
 use super::ToolError;
 use super::source::OpenedLog;
@@ -17,8 +17,14 @@ pub(super) fn hide_erased(
 ) -> Result<Walk, ToolError> {
     let mut newest = source.walk_from_newest()?;
     newest.go(None)?;
-    let erasures = newest.into_state().tree().erasures();
+    hide_values_of(&newest.into_state().tree().erasures(), start)
+}
 
+/// As [`hide_erased`], given the erasures at the end of the log.
+pub(super) fn hide_values_of(
+    erasures: &Erasures,
+    start: impl Fn() -> Result<Walk, ToolError>,
+) -> Result<Walk, ToolError> {
     let mut ahead = start()?;
     let erasures = erasures.after(ahead.position().index);
     if erasures.is_empty() {

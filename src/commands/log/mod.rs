@@ -71,7 +71,7 @@ pub(super) use remote::write_net_change;
 pub use replay::replay;
 pub(super) use replay::{StateAt, newest_state, state_at};
 pub(super) use revision::bound_of;
-pub(crate) use serve::{SERVED_EVENTS, serve};
+pub(crate) use serve::serve;
 pub(crate) use show::{Selection, show};
 pub(crate) use stats::stats;
 pub(crate) use style::OutputStyle;
@@ -241,6 +241,9 @@ pub enum ToolError {
     /// The runtime for requests cannot be started.
     #[error("cannot start threads")]
     Start(#[source] io::Error),
+    /// The machine of a served replay cannot be started.
+    #[error(transparent)]
+    Serve(Box<etcd_server::process::ServeError>),
     /// The port for a served state cannot be opened.
     #[error("cannot listen on {address}")]
     Listen {

@@ -11,6 +11,7 @@ use super::mirror_gaps::MirrorGaps;
 use super::progress::Progress;
 use super::source::OpenedLog;
 use super::span::report_last;
+use super::walk::{AppliedEntry, Walk};
 
 /// Replays a log up to a point in time, with a ring of `ring` events.
 ///
@@ -20,11 +21,22 @@ use super::span::report_last;
 /// command, it is replayed to its end, with a warning.
 pub fn replay(from: &LogPath, to: Option<PointInTime>, ring: usize) -> Result<State, ToolError> {
     let source = OpenedLog::open(from)?;
+    replay_with(&source, source.walk(ring)?, to, |_, _| Ok(()))
+}
+
+/// As [`replay`], from a given start. Passes each entry to `visit`, with the state after it.
+pub(super) fn replay_with(
+    source: &OpenedLog,
+    walk: Walk,
+    to: Option<PointInTime>,
+    mut visit: impl FnMut(AppliedEntry, &State) -> Result<(), ToolError>,
+) -> Result<State, ToolError> {
     let bound = to.map(|to| source.bound(to)).transpose()?;
-    let walk = source.walk(ring)?;
-    let mut walk = walk.shown(Progress::of("replay", &source));
+    let mut walk = walk.shown(Progress::of("replay", source));
     walk.check_start(to, bound)?;
-    walk.go(bound)?;
+    while let Some(entry) = walk.next(bound)? {
+        visit(entry, walk.state())?;
+    }
     match walk.check_end(to, bound) {
         Err(ToolError::NotReached { point: point @ PointInTime::Index(_), newest }) => {
             report_last(point, newest);
@@ -32,7 +44,7 @@ pub fn replay(from: &LogPath, to: Option<PointInTime>, ring: usize) -> Result<St
         checked => checked?,
     }
     if to.is_some() {
-        MirrorGaps::of(&source, walk.state()).check("To", to, walk.position())?;
+        MirrorGaps::of(source, walk.state()).check("To", to, walk.position())?;
     } else if walk.state().tree().mirror().is_some_and(|mirror| !mirror.is_complete()) {
         tracing::warn!("the log ends in a gap of the mirror: its source has never had this state");
     }

@@ -1,55 +1,88 @@
-//! `etcd log replay --serve`: serves a past state over HTTP, for reading with curl.
+//! `etcd log replay --serve`: replays a log into a read-only machine, and serves that.
 //!
 //! It listens on loopback only, because requests are not authenticated.
 
-use std::convert::Infallible;
 use std::io::Write;
-use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::Arc;
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 
-use etcd_base::util::accept::accept;
-use etcd_base::util::rate_limit::RateLimit;
-use etcd_base::util::task;
-use etcd_projections::{Position, State};
-use etcd_server::api::v1::frozen;
-use hyper::server::conn::http1;
-use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
-use tokio::net::TcpListener;
+use etcd_base::util::point_in_time::PointInTime;
+use etcd_log::{NodeId, Payload};
+use etcd_machine::operations::{ReplayCollector, ServedReplay};
+use etcd_projections::{Position, State, WatchRing};
+use etcd_server::process::serve_replay;
 
 use super::ToolError;
+use super::erased::hide_values_of;
+use super::log_path::LogPath;
+use super::mirror_gaps::MirrorGaps;
+use super::replay::replay_with;
+use super::source::OpenedLog;
+use super::walk::Walk;
 
-/// The capacity of the ring of a served state, from which all watches are answered. Only
-/// [`WatchRing::MAX_BYTES`](etcd_projections::WatchRing::MAX_BYTES) bounds it.
-pub(crate) const SERVED_EVENTS: usize = usize::MAX;
-
-/// Serves a state on a local port until the process ends. Port 0 stands for any free one.
+/// Serves a log up to a point in time on a local port, until the process ends. Port 0 stands for any free one.
 ///
 /// # Errors
 ///
-/// If the port is not available, or the output cannot be written.
-pub(crate) async fn serve(state: State, port: u16, out: &mut dyn Write) -> Result<(), ToolError> {
+/// If the log cannot be replayed, the port is not available, or the output cannot be written.
+pub(crate) fn serve(
+    from: LogPath,
+    to: Option<PointInTime>,
+    port: u16,
+    out: &mut dyn Write,
+) -> Result<(), ToolError> {
+    let replay = collect_without_erased(&OpenedLog::open(&from)?, to)?;
+    // This frees the copy of a pipe.
+    drop(from);
+
     let requested = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     let failed = |source| ToolError::Listen { address: requested, source };
-    let listener = TcpListener::bind(requested).await.map_err(failed)?;
+    let listener = TcpListener::bind(requested).map_err(failed)?;
     let address = listener.local_addr().map_err(failed)?;
-    let Position { index, time, .. } = state.position();
-    writeln!(out, "serving the state after index {index}, at {time}")?;
-    writeln!(out, "read it with curl http://{address}/v1/keys/?recursive=true (Ctrl-C stops)")?;
+    let Position { index, time, .. } = replay.position();
+    // In one write, since a program may stop reading once it has the address.
+    let greeting = format!(
+        "serving the state after index {index}, at {time}\n\
+         read it with curl http://{address}/v1/keys/?recursive=true (Ctrl-C stops)\n\
+         or step through its log in a browser: http://{address}\n"
+    );
+    out.write_all(greeting.as_bytes())?;
     out.flush()?;
-    let (state, no_room) = (Arc::new(state), RateLimit::default());
-    loop {
-        let stream = accept(&listener, "connections", &no_room).await;
-        let state = Arc::clone(&state);
-        let service = service_fn(move |request| {
-            let state = Arc::clone(&state);
-            async move { Ok::<_, Infallible>(frozen::respond(&state, request).await) }
-        });
-        let mut http = http1::Builder::new();
-        http.timer(TokioTimer::new());
-        // An aborted connection is not worth a message.
-        task::spawn(
-            async move { drop(http.serve_connection(TokioIo::new(stream), service).await) },
-        );
+    serve_replay(replay, listener).map_err(|error| ToolError::Serve(Box::new(error)))
+}
+
+/// Replays a log. If it has erasures, even after that point, the files may still have their values, and the replay is
+/// repeated without them.
+fn collect_without_erased(
+    source: &OpenedLog,
+    to: Option<PointInTime>,
+) -> Result<ServedReplay, ToolError> {
+    let start = || source.walk(WatchRing::DEFAULT_CAPACITY);
+    let walk = start()?;
+    let first = walk.position().index;
+    let (collector, state) = collect(source, walk, to)?;
+    let erasures = match to {
+        Some(_) => MirrorGaps::with_newest(source, &state).0.newest().tree().erasures(),
+        None => state.tree().erasures(),
+    };
+    if erasures.last() <= first {
+        return Ok(collector.finish(state)?);
     }
+
+    drop((collector, state));
+    let (collector, state) = collect(source, hide_values_of(&erasures, start)?, to)?;
+    Ok(collector.finish(state)?)
+}
+
+fn collect(
+    source: &OpenedLog,
+    walk: Walk,
+    to: Option<PointInTime>,
+) -> Result<(ReplayCollector, State), ToolError> {
+    let mut collector = ReplayCollector::begin(walk.state())?;
+    let state = replay_with(source, walk, to, |entry, state| {
+        let Payload::Batch(batch) = entry.payload else { return Ok(()) };
+        let proposer = entry.id.map_or(NodeId::NONE, |id| id.node);
+        Ok(collector.push(batch, proposer, &entry.commits, state)?)
+    })?;
+    Ok((collector, state))
 }

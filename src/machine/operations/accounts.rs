@@ -38,6 +38,10 @@ pub struct OwnAccount {
 impl Client {
     /// Returns the account of the client as this machine knows it, so that it needs no leader.
     pub fn own_account(&self) -> Result<OwnAccount, Denied> {
+        if self.node.is_replay() {
+            let readable = vec![KeyPath::top()];
+            return Ok(OwnAccount { user: None, is_root: true, may_write: false, readable });
+        }
         let access = self.node.access();
         let user = self.principal.name(&access).filter(|_| access.is_enabled());
         if user.is_none() {
@@ -98,7 +102,8 @@ impl Client {
     /// no permission.
     pub async fn auth_status(&self, timeout: Duration) -> Result<(bool, EventNumber), Unavailable> {
         let now = self.node.inner.reads.state(Freshness::Linearizable, timeout).await?;
-        Ok((now.state.access().is_enabled(), now.state.access().changed()))
+        let access = now.state.access();
+        Ok((access.is_enabled() && !self.node.is_replay(), access.changed()))
     }
 
     /// Returns a session token for a password; `None` while authentication is disabled.

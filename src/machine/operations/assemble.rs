@@ -15,7 +15,7 @@ use etcd_cluster::consensus::{
 };
 use etcd_cluster::peers::Peers;
 use etcd_cluster::publishing::log_clock::LogClock;
-use etcd_cluster::publishing::published;
+use etcd_cluster::publishing::published::{self, StateReader};
 use etcd_cluster::reads_and_writes::data_limit::Limits;
 use etcd_log::{LogId, LogStorage, LogTime, RaftIndex};
 use etcd_projections::State;
@@ -23,14 +23,15 @@ use etcd_storage::backup::BackupTask;
 use etcd_storage::checkpoint::{Checkpoint, CheckpointDistance, CheckpointFile, CheckpointWriter};
 use etcd_storage::directory::clock_file::ClockFile;
 use etcd_storage::directory::disk_space::DiskSpace;
+use etcd_storage::directory::log_stream::LogSource;
 use etcd_storage::directory::machine_storage::MachineStorage;
 use etcd_storage::erasure_pass::{LogFiles, Progress};
 use etcd_storage::events::{EventStore, EventWriter};
 use tokio::sync::mpsc;
 
+use super::handle::Foundation;
 use super::{Node, PeerAutoTls};
-use crate::upkeep::BackfillSource;
-use crate::upkeep::{Situation, Trimmer};
+use crate::upkeep::{BackfillSource, Situation, Trimmer, Upkeep, UpkeepOptions};
 
 /// The parts of a machine.
 #[derive(Debug)]
@@ -141,12 +142,56 @@ pub async fn start<L: LogStorage>(
     .await?;
     parts.events = parts.events.filter(|_| stores_events);
     let clock_file = parts.clock_file.take();
-    let node = Node::start(parts, trimmer, consensus.clone(), peers, reader, log_clock);
+    let node = start_tasks(parts, trimmer, consensus.clone(), peers, reader, log_clock);
     node.maintain_backup(reached);
     if let Some(file) = clock_file {
         task::spawn(node.clone().store_clock(file, stored_clock));
     }
     Ok((node, consensus))
+}
+
+/// Starts the tasks of a machine, on top of its consensus engine.
+fn start_tasks<L: LogStorage>(
+    parts: NodeParts<L>,
+    trimmer: Trimmer<L>,
+    consensus: Consensus,
+    peers: Peers,
+    published: StateReader,
+    log_clock: LogClock,
+) -> Node {
+    let foundation = Foundation {
+        identity: parts.identity,
+        environment: parts.environment,
+        limits: parts.limits,
+        disk: parts.stored.disk.clone(),
+        log: LogSource::new(parts.stored.log.clone()),
+        events: parts.events.clone(),
+        peer_auto_tls: parts.peer_auto_tls,
+        backup_task: parts.backup_task.clone(),
+        consensus: consensus.clone(),
+        peers: peers.clone(),
+        published: published.clone(),
+        log_clock: log_clock.clone(),
+        is_replay: false,
+    };
+    let node = Node::on(foundation, |shutdown| {
+        Upkeep::start(UpkeepOptions {
+            events: parts.events,
+            stored: parts.stored,
+            backfill: parts.backfill,
+            trimmer,
+            backup: parts.backup_task,
+            published,
+            clock: log_clock,
+            consensus,
+            peers,
+            shutdown,
+        })
+    });
+    task::spawn(node.clone().log_cluster_events());
+    task::spawn(node.clone().enforce_retention());
+    task::spawn(node.clone().measure_leader_lag());
+    node
 }
 
 /// Returns a time that both the log and the clock have reached. A new machine has only its clock.

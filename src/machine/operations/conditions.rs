@@ -19,7 +19,7 @@ use super::Node;
 impl Node {
     /// Returns the conditions of this machine now, the most severe first.
     pub fn conditions(&self) -> Vec<Condition> {
-        health::conditions(&self.facts())
+        if self.is_replay() { Vec::new() } else { health::conditions(&self.facts()) }
     }
 
     /// Returns what sets the data limit of the cluster.

@@ -8,38 +8,36 @@ use etcd_base::metrics::Metrics;
 use etcd_base::util::rate_limit::RateLimit;
 use etcd_base::util::task;
 use etcd_cluster::authentication::Logins;
-use etcd_cluster::consensus::{Consensus, Environment};
+use etcd_cluster::consensus::{Consensus, Environment, NodeIdentity};
 use etcd_cluster::members::{Members, MembersContext};
 use etcd_cluster::peers::Peers;
 use etcd_cluster::publishing::log_clock::LogClock;
 use etcd_cluster::publishing::published::{Published, StateGuard, StateReader};
 use etcd_cluster::publishing::recent_commits::Receipt;
 use etcd_cluster::publishing::summary::Summary;
-use etcd_cluster::reads_and_writes::data_limit::DataLimits;
+use etcd_cluster::reads_and_writes::data_limit::{DataLimits, Limits};
 use etcd_cluster::reads_and_writes::error::{Unavailable, WriteError};
 use etcd_cluster::reads_and_writes::precedence::is_renewal;
 use etcd_cluster::reads_and_writes::proposed::Proposed;
 use etcd_cluster::reads_and_writes::proposer::{Proposer, ProposerContext};
 use etcd_cluster::reads_and_writes::shutdown::Shutdown;
 use etcd_log::{
-    ClusterId, Command, IdempotentCommand, LogFormat, LogStorage, LogTime, Machine, MemberRole,
-    NodeId, RequestId,
+    ClusterId, Command, IdempotentCommand, LogFormat, LogTime, Machine, MemberRole, NodeId,
+    RequestId,
 };
 use etcd_storage::backup::BackupTask;
 use etcd_storage::directory::disk_space::DiskSpace;
 use etcd_storage::directory::log_stream::LogSource;
-use etcd_storage::directory::machine_storage::MachineStorage;
 use etcd_storage::events::EventStore;
 use tokio::sync::watch as latest;
 use tokio::time::Instant;
 
-use super::assemble::NodeParts;
 use super::certificate_authority::PeerAutoTls;
 use super::condition_log::LoggedConditions;
 use super::reads::Reads;
 use crate::mirror::Recorder;
 use crate::past::{Past, PastOptions};
-use crate::upkeep::{Trimmer, Upkeep, UpkeepOptions};
+use crate::upkeep::Upkeep;
 
 /// The interval at which a machine checks whether it has its vote.
 const VOTE_INTERVAL: Duration = Duration::from_millis(10);
@@ -76,18 +74,30 @@ pub(super) struct Inner {
     pub(super) logged_conditions: Mutex<LoggedConditions>,
     pub(super) metrics: Metrics,
     pub(super) shutdown: latest::Sender<bool>,
+    pub(super) is_replay: bool,
+}
+
+/// What a machine is built on.
+pub(super) struct Foundation {
+    pub(super) identity: NodeIdentity,
+    pub(super) environment: Environment,
+    pub(super) limits: Limits,
+    pub(super) disk: DiskSpace,
+    pub(super) log: LogSource,
+    pub(super) events: Option<EventStore>,
+    pub(super) peer_auto_tls: Option<PeerAutoTls>,
+    pub(super) backup_task: Option<BackupTask>,
+    pub(super) consensus: Consensus,
+    pub(super) peers: Peers,
+    pub(super) published: StateReader,
+    pub(super) log_clock: LogClock,
+    pub(super) is_replay: bool,
 }
 
 impl Node {
-    /// Starts the tasks of a machine, on top of its consensus engine.
-    pub(super) fn start<L: LogStorage>(
-        parts: NodeParts<L>,
-        trimmer: Trimmer<L>,
-        consensus: Consensus,
-        peers: Peers,
-        published: StateReader,
-        log_clock: LogClock,
-    ) -> Self {
+    /// Builds a machine on top of its consensus engine, and starts the tasks that serve requests.
+    pub(super) fn on(parts: Foundation, start_upkeep: impl FnOnce(Shutdown) -> Upkeep) -> Self {
+        let Foundation { disk, log, consensus, peers, published, log_clock, is_replay, .. } = parts;
         let Environment { hints, metrics, .. } = parts.environment;
         let (shutdown, closes) = latest::channel(false);
         let data_limits = DataLimits::new(parts.limits, consensus.clone(), published.clone());
@@ -97,26 +107,23 @@ impl Node {
             peers: peers.clone(),
             published: published.clone(),
             clock: log_clock.clone(),
-            disk: parts.stored.disk.clone(),
+            disk: disk.clone(),
             data_limits: data_limits.clone(),
         };
         let proposer = Proposer::start(context.clone());
-        let reads = Reads::start(context.clone());
-        let MachineStorage { log, disk, .. } = parts.stored.clone();
-        let log = LogSource::new(log);
-        let upkeep = Upkeep::start(UpkeepOptions {
-            events: parts.events.clone(),
-            stored: parts.stored,
-            backfill: parts.backfill,
-            trimmer,
-            backup: parts.backup_task.clone(),
+        let reads = Reads::start(context, is_replay);
+        let upkeep = start_upkeep(closes.clone().into());
+        let past = Past::new(PastOptions {
+            events: parts.events,
+            log: log.clone(),
+            upkeep: upkeep.clone(),
             published: published.clone(),
             clock: log_clock.clone(),
             consensus: consensus.clone(),
             peers: peers.clone(),
             shutdown: closes.clone().into(),
+            is_replay,
         });
-        let past = past_of(&context, parts.events, &log, &upkeep, closes.clone().into());
         let members = Members::start(MembersContext {
             identity: parts.identity,
             hints,
@@ -150,12 +157,14 @@ impl Node {
             logged_conditions: Mutex::default(),
             metrics,
             shutdown,
+            is_replay,
         };
-        let node = Self { inner: Arc::new(inner) };
-        task::spawn(node.clone().log_cluster_events());
-        task::spawn(node.clone().enforce_retention());
-        task::spawn(node.clone().measure_leader_lag());
-        node
+        Self { inner: Arc::new(inner) }
+    }
+
+    /// Returns whether this is a served replay, which can only be read.
+    pub fn is_replay(&self) -> bool {
+        self.inner.is_replay
     }
 
     /// Proposes a command. Returns its commit once it is committed, and applied on this machine.
@@ -179,6 +188,9 @@ impl Node {
         timeout: Duration,
         at: &Proposed,
     ) -> Result<Receipt, WriteError> {
+        if self.is_replay() {
+            return Err(WriteError::Replay);
+        }
         if self.summary().is_mirror {
             self.current().state.tree().permit_on_mirror(&command).map_err(WriteError::Mirror)?;
         }
@@ -261,26 +273,6 @@ impl Node {
     pub fn shutdown(&self) -> Shutdown {
         Shutdown { shutdown: self.inner.shutdown.subscribe() }
     }
-}
-
-/// Returns the reader of the past, for the machine of a proposer.
-fn past_of(
-    machine: &ProposerContext,
-    events: Option<EventStore>,
-    log: &LogSource,
-    upkeep: &Upkeep,
-    shutdown: Shutdown,
-) -> Past {
-    Past::new(PastOptions {
-        events,
-        log: log.clone(),
-        upkeep: upkeep.clone(),
-        published: machine.published.clone(),
-        clock: machine.clock.clone(),
-        consensus: machine.consensus.clone(),
-        peers: machine.peers.clone(),
-        shutdown,
-    })
 }
 
 /// The members of the cluster: see [`etcd_cluster::members`].

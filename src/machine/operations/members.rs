@@ -74,7 +74,19 @@ impl Client {
     ) -> Result<Vec<Member>, ReadError> {
         drop(self.node.inner.reads.state(freshness, timeout).await?);
         self.require_user()?;
-        Ok(self.known_members())
+        Ok(if self.node.is_replay() { vec![self.replay_as_member()] } else { self.known_members() })
+    }
+
+    /// Clients take their endpoints from the members, and must not go from a replay to the cluster of its log.
+    fn replay_as_member(&self) -> Member {
+        let own = &self.node.inner.members.identity.machine;
+        Member {
+            node: own.node,
+            name: Some(Arc::clone(&own.name)),
+            peer_urls: Vec::new(),
+            client_urls: vec![Arc::clone(&own.client_url)],
+            is_learner: false,
+        }
     }
 
     /// Returns the members that this machine knows now. The caller checks the permission.

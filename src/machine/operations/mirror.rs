@@ -124,7 +124,7 @@ impl Client {
         freshness: Freshness,
         timeout: Duration,
     ) -> Result<(), Unavailable> {
-        if freshness != Freshness::Linearizable {
+        if freshness != Freshness::Linearizable || self.node.is_replay() {
             return Ok(());
         }
         let is_followed = self.node.current().state.tree().mirror().map(|it| it.diverged.is_none());

@@ -20,6 +20,7 @@ mod handle;
 mod leader_clock;
 mod leader_lag;
 mod leases;
+mod log_view;
 mod login;
 mod members;
 mod mirror;
@@ -33,6 +34,7 @@ mod retention;
 mod rpc;
 #[cfg(test)]
 mod scripts;
+mod served_replay;
 mod startup_gate;
 mod store_clock;
 mod top;
@@ -47,6 +49,7 @@ pub use login::Visitor;
 pub use members::Member;
 pub use operator::BackUpError;
 pub use reads::Freshness;
+pub use served_replay::{ReplayCollector, ServedReplay};
 pub use transactions::{TxnError, TxnReceipt};
 
 pub use crate::mirror::VerifyError;

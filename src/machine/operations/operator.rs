@@ -8,7 +8,7 @@ use etcd_base::metrics::Metrics;
 use etcd_base::util::blocking::blocking;
 use etcd_cluster::authentication::Principal;
 use etcd_cluster::members::MemberStatus;
-use etcd_cluster::peers::Details;
+use etcd_cluster::peers::{Details, Status};
 use etcd_cluster::reads_and_writes::error::{ReadError, Unavailable};
 use etcd_log::{Alarm, AlarmKind, KeyPath, Machine, MemberRole};
 use etcd_projections::{Denied, Permission, alarms};
@@ -84,7 +84,14 @@ impl Client {
     /// If the client is not authenticated.
     pub async fn list_machines(&self) -> Result<Vec<MemberStatus>, Denied> {
         self.require_user()?;
-        Ok(self.node.inner.members.list().await)
+        let members = &self.node.inner.members;
+        if !self.node.is_replay() {
+            return Ok(members.list().await);
+        }
+        // It knows nothing of the machines in its log.
+        let machine = members.identity.machine.clone();
+        let status = Some(Status { leads: true, ..members.own_status() });
+        Ok(vec![MemberStatus { machine, votes: true, role: MemberRole::Voter, status }])
     }
 
     /// Returns the details of a listed machine; `None` if it does not report them.
@@ -143,12 +150,15 @@ impl Client {
     ///
     /// If it cannot within `timeout`.
     pub async fn until_readable(&self, timeout: Duration) -> Result<(), Unavailable> {
+        if self.node.is_replay() {
+            return Ok(());
+        }
         self.node.inner.reads.barrier.pass(timeout).await
     }
 
     /// Returns whether the machine still waits for its vote. A replica does not. Requires no permission.
     pub fn lacks_vote(&self) -> bool {
-        !self.node.has_vote() && self.node.role() != MemberRole::Replica
+        !self.node.has_vote() && self.node.role() != MemberRole::Replica && !self.node.is_replay()
     }
 
     /// Returns whether the cluster is new, and still refuses writes. Requires no permission.

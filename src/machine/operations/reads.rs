@@ -38,17 +38,32 @@ pub(super) struct Reads {
     pub(super) leader_clock: LeaderClock,
     log_clock: LogClock,
     published: StateReader,
+    /// Whether the machine is a served replay. Its state is always current, and its time stands still.
+    is_replay: bool,
 }
 
 impl Reads {
     /// Starts the tasks that confirm that the state is current.
-    pub(super) fn start(context: ProposerContext) -> Self {
+    pub(super) fn start(context: ProposerContext, is_replay: bool) -> Self {
         let ProposerContext { consensus, peers, published, clock: log_clock, .. } = context.clone();
         let barrier = Barrier::start(consensus.clone(), peers, published.clone());
-        let startup_gate = StartupGate::start(consensus.clone(), barrier.clone());
+        let startup_gate = if is_replay {
+            StartupGate::open()
+        } else {
+            StartupGate::start(consensus.clone(), barrier.clone())
+        };
         let views = Views::new(published.clone(), log_clock.clone());
         let leader_clock = leader_clock::start(context);
-        Self { barrier, views, startup_gate, consensus, leader_clock, log_clock, published }
+        Self {
+            barrier,
+            views,
+            startup_gate,
+            consensus,
+            leader_clock,
+            log_clock,
+            published,
+            is_replay,
+        }
     }
 
     /// Returns a state that is fresh enough, waiting for it up to `timeout`.
@@ -58,7 +73,7 @@ impl Reads {
         timeout: Duration,
     ) -> Result<StateGuard, Unavailable> {
         match freshness {
-            Freshness::Linearizable if self.barrier.is_state_current() => {}
+            Freshness::Linearizable if self.is_replay || self.barrier.is_state_current() => {}
             Freshness::Linearizable if self.consensus.lacks_space_to_catch_up() => {
                 return Err(Unavailable::NoSpace);
             }
@@ -102,7 +117,7 @@ impl Reads {
             PointInTime::Time(time) => *time > newest,
             PointInTime::Ago(_) => true,
         };
-        if !points.iter().flatten().any(needs_clock) {
+        if self.is_replay || !points.iter().flatten().any(needs_clock) {
             return Ok(newest);
         }
         match freshness {

@@ -36,6 +36,11 @@ pub(super) struct StartupGate {
 }
 
 impl StartupGate {
+    /// Returns a gate that holds nothing back.
+    pub(super) fn open() -> Self {
+        Self { is_open: watch::Sender::new(true) }
+    }
+
     /// Closes the gate, and opens it once the state may be served.
     pub(super) fn start(consensus: Consensus, barrier: Barrier) -> Self {
         let (is_open, _) = watch::channel(false);

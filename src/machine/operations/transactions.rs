@@ -115,10 +115,16 @@ impl Client {
     /// Returns the Raft status of this machine. Requires no permission.
     pub fn raft_status(&self) -> RaftStatus {
         let inner = &self.node.inner;
+        let applied = inner.published.applied().map_or(0, |id| id.index.0);
+        if inner.is_replay {
+            // Clients wait for a leader before they read.
+            let leader = Some(inner.consensus.me());
+            return RaftStatus { leader, last: applied, applied, is_learner: false };
+        }
         RaftStatus {
             leader: inner.consensus.leader(),
             last: inner.consensus.last_entry().map_or(0, |id| id.index.0),
-            applied: inner.published.applied().map_or(0, |id| id.index.0),
+            applied,
             is_learner: !self.node.has_vote(),
         }
     }

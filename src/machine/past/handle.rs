@@ -47,6 +47,8 @@ pub struct PastOptions {
     pub peers: Peers,
     /// The signal that the machine is shutting down.
     pub shutdown: Shutdown,
+    /// Whether the machine is a served replay, to whose log nothing is added.
+    pub is_replay: bool,
 }
 
 /// Access to earlier events and states. Clones share it.
@@ -69,6 +71,7 @@ pub struct PastParts {
     pub(super) consensus: Consensus,
     pub(super) others: OtherMachines,
     pub(super) shutdown: Shutdown,
+    pub(super) is_replay: bool,
     pub(super) readable: Mutex<Option<Readable>>,
 }
 
@@ -82,8 +85,9 @@ pub(super) struct Readable {
 
 impl Past {
     pub fn new(options: PastOptions) -> Self {
-        let PastOptions { events, log, upkeep, published, clock, consensus, peers, shutdown } =
-            options;
+        let PastOptions {
+            events, log, upkeep, published, clock, consensus, peers, shutdown, ..
+        } = options;
         let parts = PastParts {
             events,
             upkeep,
@@ -95,6 +99,7 @@ impl Past {
             published,
             consensus,
             shutdown,
+            is_replay: options.is_replay,
             readable: Mutex::default(),
         };
         Self { parts: Arc::new(parts) }

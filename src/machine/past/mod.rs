@@ -14,7 +14,7 @@
 //!
 //! The event store is a projection of the log. The cost of a watch or a history depends on the number of
 //! events at the requested keys, not on the size of the tree or of the log: blocks without such events are skipped.
-//! The stream of commits needs more than events, so it replays the log from a checkpoint (`commits`).
+//! The stream of commits and the view of the log need more than events, so they replay from a checkpoint (`commits`, `log_view`).
 //!
 //! The store has gaps after an upgrade, after damage, and on a new machine. A request then waits until they are
 //! filled, and a watch also reads from another machine (`other_machines`).
@@ -40,6 +40,7 @@ mod handle;
 mod history;
 #[cfg(test)]
 mod laws;
+mod log_view;
 mod mirror_gaps;
 mod moment;
 mod old_events;
@@ -47,7 +48,6 @@ mod other_machines;
 mod range_view;
 mod range_watch;
 mod reader;
-mod replayed_watch;
 mod revert;
 mod revision;
 mod room;
@@ -68,12 +68,14 @@ pub use error::PastError;
 pub(crate) use handle::Past;
 pub(crate) use handle::{PastOptions, in_turn};
 pub use history::{HistoryQuery, PastEvent, PastEvents};
+pub use log_view::{
+    LogEnd, LogFilter, LogPage, LogPoint, LogQuery, LogResult, LogRow, LogStart, ProjectionsAt,
+};
 pub use mirror_gaps::{KnownGaps, check_complete, end_of_listing};
 pub use moment::PointInTime;
 pub use range_view::RangeView;
 pub use range_watch::{RangeLookup, RangeWatch};
 pub use reader::Items;
-pub use replayed_watch::ReplayedWatch;
 pub(crate) use revert::FoundSource;
 pub(crate) use revert::SourceKeys;
 pub use revert::{

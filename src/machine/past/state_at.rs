@@ -163,7 +163,7 @@ impl Past {
         let (sender, replayed) = oneshot::channel();
         spawn_busy(async move {
             let state = match point {
-                StatePoint::Oldest => past.oldest_state().await,
+                StatePoint::Oldest => past.oldest_start().await.map(|start| start.state),
                 StatePoint::At(then) => past.replay_to(then, || sender.is_closed()).await,
             };
             drop(turn);
@@ -185,16 +185,16 @@ impl Past {
     }
 
     /// Returns the state with which the kept history begins.
-    async fn oldest_state(&self) -> Result<SecondState, CommitsError> {
+    pub(super) async fn oldest_start(&self) -> Result<ReplayStart, CommitsError> {
         if self.upkeep.is_fetching() {
             return Err(CommitsError::Fetching);
         }
         let (index, event) = self.upkeep.before_oldest();
         if index == Index(0) {
-            return Ok(self.upkeep.start_of_log().state);
+            return Ok(self.upkeep.start_of_log());
         }
         let position = Position { index, event, time: LogTime::MAX };
-        Ok(self.checkpoint_before(Bookmark { position, ..Bookmark::default() }).await?.state)
+        self.checkpoint_before(Bookmark { position, ..Bookmark::default() }).await
     }
 
     /// Returns all values at a position, once its events are stored. This does not wait for memory, since the replayed

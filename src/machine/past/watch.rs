@@ -48,6 +48,17 @@ pub enum Start {
     After(EventNumber),
 }
 
+impl Start {
+    /// Returns the start in a log that ends at a position, and so never reaches a later one.
+    fn not_beyond(self, end: Position) -> Self {
+        match self {
+            Self::Index(index) if index > end.index => Self::Now,
+            Self::After(event) if event > end.event => Self::Now,
+            start => start,
+        }
+    }
+}
+
 /// The position of a watch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Seen {
@@ -118,6 +129,7 @@ impl Watch {
     ) -> Self {
         let listener = past.published.listen(&filter);
         let now = past.published.position();
+        let start = if past.is_replay { start.not_beyond(now) } else { start };
         let next_event = Cursor::Number(now.event.next());
         let (cursor, first_index, seen) = match start {
             Start::Now => (next_event, FirstIndex::Any, now),
@@ -214,6 +226,7 @@ impl Watch {
             let is_behind = match self.look_up()? {
                 RingLookup::Found(found) => return self.take(found),
                 RingLookup::Behind => true,
+                RingLookup::Nothing if self.past.is_replay => return Err(WatchError::EndOfReplay),
                 RingLookup::Nothing => false,
             };
             if !is_behind {
@@ -222,8 +235,9 @@ impl Watch {
                     () = self.shutdown.begun() => return Err(WatchError::Shutdown),
                 }
             }
+            let notified = (!self.past.is_replay).then_some(notified);
             // Boxed: few watches are behind for long, and otherwise the future of each would be larger.
-            if let Some(found) = Box::pin(self.next_old(Some(notified))).await? {
+            if let Some(found) = Box::pin(self.next_old(notified)).await? {
                 return self.take(found);
             }
         }
@@ -247,6 +261,11 @@ impl Watch {
                 return self.take(found).map(Some);
             }
         }
+    }
+
+    /// Returns whether it is one of a served replay, and so ends by itself.
+    pub fn is_of_replay(&self) -> bool {
+        self.past.is_replay
     }
 
     /// Returns the newest event of this machine.

@@ -13,6 +13,9 @@ pub enum WatchError {
     /// The machine is shutting down.
     #[error("the machine is shutting down")]
     Shutdown,
+    /// The watch has returned all events of a served replay.
+    #[error("the replay has no further event")]
+    EndOfReplay,
     /// The requested history is no longer kept.
     #[error("{cursor} is no longer kept; the oldest command is {oldest}")]
     Gone {

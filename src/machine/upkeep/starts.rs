@@ -12,6 +12,7 @@ use etcd_storage::checkpoint::{self, CheckpointFile};
 use tokio::time::Instant;
 
 use super::handle::Upkeep;
+use super::kept_states::KeptState;
 
 /// How long a wrong checkpoint is ignored. Then it is tried again, as the state of this machine may
 /// have been wrong instead.
@@ -59,6 +60,10 @@ impl Upkeep {
         if first == RaftIndex(0) {
             return (Index(0), EventNumber(0));
         }
+        if let Some(states) = &self.kept_states {
+            let oldest = states.oldest().state.position();
+            return (oldest.index, oldest.event);
+        }
         let (files, wrong) =
             (self.checkpoints.list().unwrap_or_default(), self.wrong_checkpoints.entries());
         let is_valid = |file: &CheckpointFile| !wrong.contains(&file.raft_index);
@@ -83,6 +88,9 @@ impl Upkeep {
         &self,
         position: Position,
     ) -> Result<Option<ReplayStart>, ReplayError> {
+        if let Some(states) = &self.kept_states {
+            return Ok(states.at_or_before(position).map(|kept| self.start_from(kept)));
+        }
         let numbers = (position.index, position.event);
         // The name of a checkpoint has no time, so one with the same numbers may be after a tick.
         match self.newest_start(|file| (file.index, file.event) <= numbers)? {
@@ -109,8 +117,16 @@ impl Upkeep {
 
     /// Returns the state before the first entry.
     pub(crate) fn start_of_log(&self) -> ReplayStart {
+        if let Some(states) = &self.kept_states {
+            return self.start_from(states.oldest());
+        }
         let state = SecondState::new(self.checkpoints.value_file(), self.published.clone());
         ReplayStart { applied: None, state }
+    }
+
+    fn start_from(&self, KeptState { applied, state, .. }: &KeptState) -> ReplayStart {
+        let state = SecondState::whole(state.clone(), self.published.clone());
+        ReplayStart { applied: *applied, state }
     }
 }
 

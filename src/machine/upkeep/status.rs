@@ -11,7 +11,7 @@ use etcd_storage::erasure_pass::LogFiles;
 use tokio::time::Instant;
 
 use super::handle::Upkeep;
-use super::phase::Erasing;
+use super::phase::{Erasing, Phase};
 use super::plan::Loss;
 
 /// What readers need to know of the files.
@@ -27,6 +27,19 @@ pub(super) struct Status {
     pub(super) erasing: Erasing,
     /// Whether history before the base is on its way.
     pub(super) expects_older_history: bool,
+}
+
+impl Status {
+    pub(super) fn before_first_plan(phase: &Phase) -> Self {
+        Self {
+            history: HistoryStatus::default(),
+            points: Vec::new(),
+            disk_for_data: None,
+            refused: None,
+            erasing: phase.erasing.clone(),
+            expects_older_history: false,
+        }
+    }
 }
 
 impl Upkeep {

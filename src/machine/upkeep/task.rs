@@ -7,7 +7,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_base::retention_types::HistoryStatus;
 use etcd_base::util::error_chain::ErrorChain;
 use etcd_base::util::rate_limit::RateLimit;
 use etcd_base::util::task;
@@ -34,8 +33,7 @@ use super::fetch::{BackfillSource, Fetcher};
 use super::handle::{Upkeep, UpkeepParts};
 use super::phase::{Effect, Event, Facts, Job, Notice, Phase, Recorded};
 use super::plan::TrimPlan;
-use super::refill::{RefillQueue, Refiller};
-use super::starts::WrongCheckpoints;
+use super::refill::Refiller;
 use super::status::Status;
 use super::trim::{TrimError, TrimJobs, Trimmed, Trimmer};
 
@@ -122,25 +120,10 @@ impl<L: LogStorage> Task<L> {
         let progress = Progress::read(&stored.checkpoints);
         let phase =
             Phase::new(Recorded { done: progress.done, files: progress.files, unfinished: None });
-        let status = watch::Sender::new(Status {
-            history: HistoryStatus::default(),
-            points: Vec::new(),
-            disk_for_data: None,
-            refused: None,
-            erasing: phase.erasing.clone(),
-            expects_older_history: false,
-        });
-        let parts = UpkeepParts {
-            status: status.subscribe(),
-            // How long the pending erasures have waited is not known.
-            hurried: watch::Sender::new(published.erasures().last()),
-            abandoned_before: watch::Sender::new(None),
-            refill_queue: RefillQueue::default(),
-            wrong_checkpoints: WrongCheckpoints::default(),
-            log: LogSource::new(stored.log.clone()),
-            checkpoints: stored.checkpoints.clone(),
-            published,
-        };
+        let status = watch::Sender::new(Status::before_first_plan(&phase));
+        let log = LogSource::new(stored.log.clone());
+        let parts =
+            UpkeepParts::new(status.subscribe(), log, stored.checkpoints.clone(), published);
         let upkeep = Upkeep { parts: Arc::new(parts) };
         let context = Context { upkeep, stored, events, consensus, peers, shutdown };
 

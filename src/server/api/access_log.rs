@@ -27,13 +27,14 @@ use super::v1::below;
 use super::v1::idempotency::X_REQUEST_ID;
 
 /// The routes that are counted separately; the last one stands for all others.
-pub(super) const ROUTES: [&str; 42] = [
+pub(super) const ROUTES: [&str; 43] = [
     "/v1/keys",
     "/v1/testAndSet",
     "/v1/list",
     "/v1/watch",
     "/v1/history",
     "/v1/diff",
+    "/v1/log",
     "/v1/commits",
     "/v1/feed",
     "/v1/state",

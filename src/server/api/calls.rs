@@ -11,6 +11,7 @@ use hyper::{Request, Response};
 
 use super::access_log::AccessLogEntry;
 use super::clients::Clients;
+use super::served_replay;
 use super::transport::connection_state::ConnectionState;
 use super::transport::grpc::{self, Code, Failure, GrpcBody};
 use super::transport::grpc_request::GrpcRequest;
@@ -49,6 +50,9 @@ async fn call(
     let (method, metadata) = (request.uri().path(), Metadata::of(request.headers()));
     let admitted = clients.admit(metadata.credentials(method).as_deref(), false, true).await;
     let client = admitted.map_err(|error| v3::resumable(method, error.into()))?;
+    if client.is_of_replay() {
+        served_replay::permit_call(method)?;
+    }
     metadata.check_leader(&client)?;
     let settings = StreamSettings {
         notify_interval: clients.port.config.watch_progress_interval,

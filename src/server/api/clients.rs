@@ -240,9 +240,9 @@ impl Clients {
         evicted: G,
     ) -> impl Future<Output = ()> + use<G> {
         let address = stream.address().unwrap_or(self.visitor.address);
-        // The monitoring port reveals no data, so its clients need no authentication.
-        let shows_nothing = self.port.service == Service::Monitoring;
-        let principal = if shows_nothing { Principal::Owner } else { Principal::Anonymous };
+        // The monitoring port reveals no data, and a served replay asks for no login.
+        let is_open = self.port.service == Service::Monitoring || self.port.node.is_replay();
+        let principal = if is_open { Principal::Owner } else { Principal::Anonymous };
         let awaits_authentication = self.port.config.awaits_authentication(&stream);
         self.visitor =
             Arc::new(Visitor { awaits_authentication, ..Visitor::new(address, principal) });

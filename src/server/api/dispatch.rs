@@ -21,7 +21,7 @@ use super::v1::api_request::ApiRequest;
 use super::v1::problem::Problem;
 use super::v1::{self, Reply};
 use super::v3::{self, GatewayError, Metadata};
-use super::{openapi, page};
+use super::{openapi, page, served_replay};
 
 /// The path of the metrics.
 const METRICS: &str = "/metrics";
@@ -87,6 +87,9 @@ async fn route(
         let response = Box::pin(call_gateway(clients, method, request, &mut framing.entry));
         return response.await.map(Reply::Response);
     }
+    if clients.port.node.is_replay() {
+        served_replay::permit_request(request)?;
+    }
     let shown = request.headers().get(header::AUTHORIZATION).map(HeaderValue::as_bytes);
     let is_open =
         is_health_check(path) || (path == METRICS && clients.port.node.has_open_metrics());
@@ -112,6 +115,9 @@ async fn call_gateway(
     let response = async {
         let admitted = clients.admit(metadata.credentials(method).as_deref(), false, true).await;
         let client = admitted.map_err(Failure::from)?;
+        if client.is_of_replay() {
+            served_replay::permit_call(method)?;
+        }
         entry.may_wait = v3::may_wait(method);
         let config = &clients.port.config;
         let settings = (config.watch_progress_interval, config.request_limits.of_method(method));
@@ -146,6 +152,10 @@ impl Framing {
         }
         if let Some(origin) = self.allowed_origin {
             response = response.allow_origin(origin);
+        }
+        if node.is_replay() {
+            let (name, value) = served_replay::HEADER;
+            response = response.with(name, value);
         }
         let response = response.into_http(node, cluster);
         access_log.note(&self.entry, response.status());

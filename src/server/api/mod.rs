@@ -29,6 +29,7 @@ mod page;
 mod peer_port;
 mod reserve_slots;
 pub(crate) mod same_origin;
+mod served_replay;
 mod starting;
 pub mod transport;
 pub mod v1;

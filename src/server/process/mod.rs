@@ -31,6 +31,7 @@ mod prepare;
 mod recovery;
 mod script_lines;
 mod security;
+mod served_replay;
 mod service_manager;
 mod signals;
 mod socket_file;
@@ -42,7 +43,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use etcd_base::memory::Memory;
+use etcd_base::memory::{Memory, MemoryPlan};
 use etcd_base::retention_types::Settings;
 use etcd_base::util::clock::Clock;
 use etcd_base::util::error_chain::ErrorChain;
@@ -66,6 +67,7 @@ use etcd_storage::directory::machine_storage::MachineStorage;
 use etcd_storage::directory::marker::{self, Marker};
 use etcd_storage::directory::recovery::start_state;
 use etcd_storage::events::EventStore;
+use tokio::runtime::Runtime;
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet, block_in_place};
 
@@ -88,6 +90,7 @@ pub use mirror::is_ordinary_store;
 pub use options::{EtcdFeatures, ListenAddresses, Options, TlsOptions};
 pub use prepare::{StartTools, ToolResult};
 pub use security::{client_tls, peer_tls};
+pub use served_replay::serve_replay;
 pub use signals::{survive_file_size_limit, survive_hangup};
 
 /// How long the log may take to close.
@@ -108,19 +111,12 @@ pub fn run(mut options: Options, tools: StartTools) -> Result<(), ServeError> {
     let data_dir = DataDir::open(&options.data_dir)?.with_log_format(options.log_format);
     marker::refuse_unfinished(data_dir.path())?;
     spare_port_of_etcd(&data_dir, &mut options);
-    if let Err(error) = rlimit::increase_nofile_limit(u64::MAX) {
-        tracing::warn!("cannot raise the limit of open files: {error}");
-    }
+    raise_file_limit();
     let plan = *Memory::with_workers(options.workers).plan();
     if let Some(wanted) = options.workers.filter(|wanted| *wanted > plan.workers()) {
         tracing::warn!("--workers is {wanted}, but the memory allows only {}", plan.workers());
     }
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(plan.workers())
-        .max_blocking_threads(plan.blocking_threads())
-        .enable_all()
-        .build()
-        .map_err(system("start threads"))?;
+    let runtime = runtime_for(&plan)?;
     // Abandoned tasks may still write when this function returns, so only the end of the process
     // releases the lock of the directory.
     let data_dir: &'static DataDir = Box::leak(Box::new(data_dir));
@@ -135,6 +131,22 @@ pub fn run(mut options: Options, tools: StartTools) -> Result<(), ServeError> {
         script_lines::log_end(error);
     }
     served
+}
+
+fn raise_file_limit() {
+    if let Err(error) = rlimit::increase_nofile_limit(u64::MAX) {
+        tracing::warn!("cannot raise the limit of open files: {error}");
+    }
+}
+
+/// Starts as many threads as the memory allows.
+fn runtime_for(plan: &MemoryPlan) -> Result<Runtime, ServeError> {
+    tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(plan.workers())
+        .max_blocking_threads(plan.blocking_threads())
+        .enable_all()
+        .build()
+        .map_err(system("start threads"))
 }
 
 /// Resumes the panic of an awaited task.

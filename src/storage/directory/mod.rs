@@ -12,6 +12,7 @@ pub mod file_system;
 pub mod founding_file;
 pub mod identity;
 pub mod lock;
+pub mod log_copy;
 pub mod log_stream;
 pub mod machine_storage;
 pub mod marker;

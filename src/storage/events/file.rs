@@ -2,7 +2,7 @@
 //!
 //! A damaged file is truncated before the damage. The lost events are restored from the log.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -180,7 +180,7 @@ impl EventFile {
 
     /// Deletes the file.
     pub(super) fn remove(&self) -> Result<(), IoError> {
-        fs::remove_file(self.path()).map_err(IoError::at("remove", self.path()))
+        self.file.remove().map_err(IoError::at("remove", self.path()))
     }
 
     /// Returns whether a block may have events at or below a key. Reads only its header.

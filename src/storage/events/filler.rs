@@ -1,7 +1,10 @@
 //! Filling gaps in the event store with the records of a replay.
 
+use std::io;
+use std::ops::Range;
+
 use etcd_log::IoError;
-use etcd_projections::Position;
+use etcd_projections::{KeyTree, Position};
 
 use super::record::Record;
 use super::recorder::Recorder;
@@ -53,5 +56,22 @@ impl EventFiller {
     /// Stores the last records.
     pub fn finish(mut self) {
         self.recorder.finish();
+    }
+
+    /// As [`EventStore::note_listings`].
+    pub fn note_listings(&self, tree: &KeyTree) {
+        self.store.note_listings(tree);
+    }
+
+    /// Stores the last records, and returns the store for readers. Fails unless it has all records of a span, since
+    /// nothing will fill its gaps.
+    pub fn into_complete_store(mut self, span: Range<Position>) -> Result<EventStore, IoError> {
+        self.recorder.finish();
+        let store = self.store.for_replay(span.end);
+        if span.is_empty() || store.ranges().contains(&span) {
+            return Ok(store);
+        }
+        let error = io::Error::other("not all events were stored; set TMPDIR to a larger disk");
+        Err(IoError::at("write temporary files in", &store.dir)(error))
     }
 }

@@ -1,12 +1,15 @@
 //! A limit on the number of open event files. Their total grows with the history, and the file
 //! descriptors are needed for the log and for clients.
+//!
+//! The files of a served replay have no names. They stay open, and their paths only tell them apart.
 
 use std::collections::VecDeque;
-use std::fs::{File, OpenOptions};
+use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, Weak};
 
+use etcd_base::util::files::unnamed_file;
 use etcd_base::util::lock::lock;
 
 /// The maximum number of open files, not counting those being read or written.
@@ -16,6 +19,33 @@ const MAX_FILES: usize = 32;
 #[derive(Clone, Debug, Default)]
 pub(super) struct OpenFiles {
     recent: Arc<Mutex<VecDeque<Weak<NamedFile>>>>,
+    pub(super) naming: Naming,
+}
+
+/// Whether the files of a store are in its directory.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Naming {
+    #[default]
+    Named,
+    Unnamed,
+}
+
+impl Naming {
+    /// Creates a file for reading and writing, which must not exist.
+    pub(super) fn create(self, path: &Path) -> io::Result<File> {
+        match self {
+            Self::Named => File::create_new(path),
+            Self::Unnamed => unnamed_file(),
+        }
+    }
+
+    /// Deletes a file. One without a name ends when it is closed.
+    pub(super) fn remove(self, path: &Path) -> io::Result<()> {
+        match self {
+            Self::Named => fs::remove_file(path),
+            Self::Unnamed => Ok(()),
+        }
+    }
 }
 
 /// A file that is opened on demand.
@@ -27,6 +57,10 @@ pub(super) struct NamedFile {
 }
 
 impl OpenFiles {
+    pub(super) fn unnamed() -> Self {
+        Self { naming: Naming::Unnamed, ..Self::default() }
+    }
+
     /// Returns a handle to the file at this path, without opening it.
     pub(super) fn named(&self, path: &Path) -> Arc<NamedFile> {
         let (path, open_files) = (path.to_owned(), self.clone());
@@ -54,7 +88,12 @@ impl NamedFile {
 
     /// Creates the file, which must not exist.
     pub(super) fn create(self: &Arc<Self>) -> io::Result<()> {
-        self.open_with(OpenOptions::new().read(true).write(true).create_new(true)).map(drop)
+        self.keep(self.open_files.naming.create(&self.path)?);
+        Ok(())
+    }
+
+    pub(super) fn remove(&self) -> io::Result<()> {
+        self.open_files.naming.remove(&self.path)
     }
 
     /// Returns the file, and opens it if necessary.
@@ -62,14 +101,16 @@ impl NamedFile {
         if let Some(file) = &*lock(&self.file) {
             return Ok(Arc::clone(file));
         }
-        self.open_with(OpenOptions::new().read(true).write(true))
+        Ok(self.keep(OpenOptions::new().read(true).write(true).open(&self.path)?))
     }
 
-    fn open_with(self: &Arc<Self>, options: &OpenOptions) -> io::Result<Arc<File>> {
-        let file = Arc::new(options.open(&self.path)?);
+    fn keep(self: &Arc<Self>, file: File) -> Arc<File> {
+        let file = Arc::new(file);
         *lock(&self.file) = Some(Arc::clone(&file));
-        self.open_files.note(self);
-        Ok(file)
+        if self.open_files.naming == Naming::Named {
+            self.open_files.note(self);
+        }
+        file
     }
 }
 

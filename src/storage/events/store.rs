@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use etcd_base::memory::Memory;
 use etcd_base::util::error_chain::ErrorChain;
-use etcd_base::util::files::paths_in;
+use etcd_base::util::files::{paths_in, unnamed_files_place};
 use etcd_base::util::lock::lock;
 use etcd_log::{ClusterId, EventNumber, Index, IoError, LogTime};
 use etcd_projections::{KeyTree, Mirror, Position};
@@ -115,10 +115,30 @@ impl EventStore {
         }
         files.index = Runs::open(&paths, cluster, &files.spans());
         files.expired = Expired::open(&paths, &open_files, cluster);
+        Ok(Self::with(dir, cluster, open_files, files, verified, newest))
+    }
+
+    /// Returns an empty store for the events after a position, whose files have no names.
+    pub fn unnamed(position: Position) -> Self {
+        // No other store can take its files for its own.
+        let cluster = ClusterId(0);
+        let verified = Arc::new(VerifiedIndex::unused(cluster));
+        let dir = unnamed_files_place();
+        Self::with(&dir, cluster, OpenFiles::unnamed(), Files::default(), verified, position)
+    }
+
+    fn with(
+        dir: &Path,
+        cluster: ClusterId,
+        open_files: OpenFiles,
+        files: Files,
+        verified: Arc<VerifiedIndex>,
+        newest: Position,
+    ) -> Self {
         let (files, pending) = (Arc::new(Mutex::new(files)), Pending::new(newest));
         let (dir, pending) = (Arc::from(dir), Arc::new(Mutex::new(pending)));
         let (cache, large, upkeep, masks, compacting, is_failing) = Default::default();
-        Ok(Self {
+        Self {
             dir,
             cluster,
             open_files,
@@ -133,7 +153,7 @@ impl EventStore {
             is_failing,
             write_times: None,
             min_file_bytes: MIN_FILE_BYTES,
-        })
+        }
     }
 
     /// Returns a store that closes its files from this size on, for a simulation in which all sizes are smaller.

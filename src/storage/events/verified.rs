@@ -46,6 +46,11 @@ impl VerifiedIndex {
         Ok(verified)
     }
 
+    /// Returns the index of a store in which nothing is verified later, and which therefore never saves it.
+    pub(super) fn unused(cluster: ClusterId) -> Self {
+        Self { path: PathBuf::new(), cluster, index: 0.into(), saved: 0.into() }
+    }
+
     /// Returns the last verified command.
     pub(super) fn get(&self) -> Index {
         Index(self.index.load(Ordering::Relaxed))

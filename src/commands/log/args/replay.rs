@@ -8,7 +8,6 @@ use etcd_base::util::point_in_time::PointInTime;
 use etcd_projections::WatchRing;
 
 use super::log_arg::{LOG_HELP, LogArg};
-use super::search::wait;
 use crate::flags::values::parse_name;
 use crate::flags::when::WhenParser;
 use crate::log::{self, Fork, Import, LogPath, OutputStyle, Projection, ToolError};
@@ -40,10 +39,7 @@ impl ReplayArgs {
     pub(crate) fn run(self, style: OutputStyle, out: &mut dyn io::Write) -> Result<(), ToolError> {
         let from = self.log.path();
         if let Some(port) = self.serve {
-            let state = log::replay(&from, self.at, log::SERVED_EVENTS)?;
-            // This frees the copy of a pipe.
-            drop(from);
-            return wait(log::serve(state, port, out));
+            return log::serve(from, self.at, port, out);
         }
 
         let state = log::replay(&from, self.at, WatchRing::DEFAULT_CAPACITY)?;

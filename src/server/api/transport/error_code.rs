@@ -84,11 +84,11 @@ codes! {
     CrossSite = "cross-site", FORBIDDEN;
     /// The key does not exist.
     KeyNotFound = "key-not-found", NOT_FOUND;
-    /// The machine, user, role, token or quota does not exist, or the cluster is not a mirror.
+    /// The machine, user, role, token, quota or point of a log does not exist, or the cluster is not a mirror.
     NameNotFound = "name-not-found", NOT_FOUND;
     /// The API has no such path.
     UnknownPath = "unknown-path", NOT_FOUND;
-    /// The path does not support the method. The header `Allow` lists those that it does.
+    /// The path does not support the method, or the machine is a served replay. The header `Allow` lists those that it does.
     MethodNotAllowed = "method-not-allowed", METHOD_NOT_ALLOWED;
     /// The request arrived too slowly.
     RequestTimeout = "request-timeout", REQUEST_TIMEOUT;

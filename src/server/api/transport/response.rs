@@ -30,7 +30,7 @@ pub(crate) type Pieces = Pin<Box<dyn Stream<Item = Result<Frame<Bytes>, Truncate
 /// A body ends before its regular end. Its HTTP/1 connection or its HTTP/2 stream is reset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the client did not read the response in time")]
-pub struct TruncatedBody;
+pub(crate) struct TruncatedBody;
 
 /// The body of a response: complete, or streamed.
 pub(crate) type Body = Either<Full<Bytes>, StreamBody<Pieces>>;
@@ -330,7 +330,7 @@ impl Response {
     }
 
     /// Records the current state. The headers describe it as far as no other state is recorded.
-    pub(in crate::api) fn sent_at(self, position: Position, applied: Option<LogId>) -> Self {
+    fn sent_at(self, position: Position, applied: Option<LogId>) -> Self {
         let applied = self.applied.or(applied).unwrap_or_default();
         Self { position: self.position.or(Some(position)), applied: Some(applied), ..self }
     }

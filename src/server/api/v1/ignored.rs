@@ -75,6 +75,9 @@ pub(super) fn of_watch<B>(
 fn fields_of(route: &str) -> &'static [&'static str] {
     match route {
         "/v1/commits" | "/v1/feed" => &["after", "start", "prefix", "timeout"],
+        "/v1/log" => {
+            &["before", "after", "limit", "prefix", "by", "result", "stale", "min_index", "timeout"]
+        }
         "/v1/state" => &["at", "stale", "min_index", "timeout"],
         "/v1/keys" => {
             &["stale", "raw", "exact", "recursive", "at", "limit", "start", "min_index", "timeout"]

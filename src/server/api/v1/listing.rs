@@ -212,13 +212,6 @@ impl Listing {
         Ok(kind.described(response, position, next.as_deref()))
     }
 
-    /// Responds with the complete listing, from a view that may be held for any time.
-    pub(super) fn complete(&self, view: &TreeView) -> Result<Response, Problem> {
-        let (mut writer, mut out) = (self.writer(view), Vec::new());
-        while !writer.write(&mut out, usize::MAX).map_err(unread)? {}
-        Ok(self.whole((out, writer.next), view))
-    }
-
     /// Returns the listing of a lasting view in pieces.
     pub(super) fn pieces(
         self,

@@ -14,8 +14,6 @@ mod escapes;
 mod event_line;
 pub mod feed_lines;
 mod form;
-pub mod frozen;
-mod frozen_watch;
 pub mod gap_text;
 mod health;
 pub(super) mod idempotency;
@@ -24,6 +22,7 @@ pub mod json;
 mod json_object;
 mod keys;
 mod listing;
+mod log;
 mod machines;
 mod mirror;
 mod past;
@@ -130,6 +129,10 @@ async fn respond(client: &Client, request: &mut ApiRequest) -> Result<Response, 
         ("/v1/top", &Method::GET | &Method::HEAD) => {
             Box::pin(top::top(client, key?, request)).await
         }
+        ("/v1/log", &Method::GET | &Method::HEAD) => {
+            Box::pin(log::route(client, rest, request)).await
+        }
+        ("/v1/log", _) => Err(Problem::method("GET, HEAD")),
         ("/v1/commits", &Method::GET) if rest.is_empty() => {
             Box::pin(commits::commits(client, request, Format::Commits)).await
         }

@@ -111,6 +111,12 @@ impl Problem {
         Self::new(ErrorCode::NameNotFound, NOT_FOUND)
     }
 
+    /// The machine is a served replay, and the request would change something.
+    pub(in crate::api) fn of_replay() -> Self {
+        Self::method("GET, HEAD")
+            .with_text("This Is A Replay, Which Cannot Be Changed: To Write, Use etcd log fork")
+    }
+
     /// The path supports only these methods.
     pub(crate) fn method(allowed: &'static str) -> Self {
         Self::new(ErrorCode::MethodNotAllowed, "Method Not Allowed")
@@ -443,6 +449,7 @@ impl From<WriteError> for Problem {
             WriteError::Mirror(urls) => {
                 Self::new(ErrorCode::Mirror, format!("This Is A Mirror: Write To {urls}"))
             }
+            WriteError::Replay => Self::of_replay(),
             WriteError::OwnerOnly => Self::owner_only(),
             WriteError::Unknown => Self::new(
                 ErrorCode::OutcomeUnknown,

@@ -14,12 +14,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use etcd_cluster::publishing::filter::{Actions, Filter};
 use etcd_log::KeyPath;
-use etcd_machine::operations::{Client, Start, Watch};
+use etcd_machine::operations::{Client, Start, Watch, WatchError};
 use etcd_projections::TreeEvent;
 use futures_util::stream;
 use hyper::Request;
 use hyper::body::Frame;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::json;
 use super::problem::Problem;
@@ -103,6 +103,10 @@ impl SummaryStream {
                 Ok(Ok(event)) => {
                     summary.add(&event);
                     until = self.sent + MIN_INTERVAL;
+                }
+                Ok(Err(WatchError::EndOfReplay)) => {
+                    sleep_until(until).await;
+                    break;
                 }
                 Ok(Err(error)) => {
                     self.is_over = true;

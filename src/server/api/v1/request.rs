@@ -182,17 +182,6 @@ impl Fields {
         Ok(fields)
     }
 
-    /// As [`Self::of_request`], for a body that has been read.
-    pub(super) fn of_body_and_query<B>(
-        body: Vec<u8>,
-        request: &Request<B>,
-    ) -> Result<Self, Problem> {
-        let mut fields = Self { text: body, ..Self::default() };
-        fields.parse_form()?;
-        fields.add_query(request);
-        Ok(fields)
-    }
-
     fn parse_form(&mut self) -> Result<(), Problem> {
         let is_known = |name: &[u8]| NAMES.iter().any(|known| known.as_bytes() == name);
         check_form(&self.text, is_known)?;

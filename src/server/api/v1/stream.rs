@@ -179,7 +179,7 @@ impl EventStream {
     ) -> Result<Response, Problem> {
         let newest = self.watch.newest();
         let mut opening = Opening { first: None, end_of_past: marks_end_of_past.then_some(newest) };
-        let after = match self.watch.seen() {
+        let mut after = match self.watch.seen() {
             Seen::Upto(position) => Some(position.event),
             Seen::NothingBefore(_) => None,
         };
@@ -193,6 +193,11 @@ impl EventStream {
                 Ok(Err(WatchError::Shutdown)) | Err(_) => None,
                 Ok(Err(error)) => return Err(problem(error)),
             };
+        }
+        if after.is_none() && self.watch.is_of_replay() {
+            // A served replay names it for every start.
+            after =
+                opening.first.as_ref().map(|first| EventNumber(first.number.0.saturating_sub(1)));
         }
         self.opening = Some(Box::new(opening));
         let is_sse = self.format == StreamFormat::ServerSentEvents;
@@ -291,10 +296,10 @@ impl EventStream {
     }
 }
 
-/// Returns why a watch has ended; `None` if the machine closes.
+/// Returns why a watch has ended; `None` if the machine closes, or a replay has no further event.
 pub(super) fn end_reason(watch: &mut Watch, error: &WatchError) -> Option<String> {
     Some(match error {
-        WatchError::Shutdown => return None,
+        WatchError::Shutdown | WatchError::EndOfReplay => return None,
         WatchError::Gone { cursor, oldest } => history_expired(*cursor, *oldest),
         WatchError::Restored { cursor, first } => before_restore(*cursor, *first),
         WatchError::Ahead { after, newest } => beyond_newest(*after, *newest),

@@ -46,7 +46,8 @@ pub(super) async fn watch(
     let fields = Fields::of_request(request).await?;
     let start = start(&fields, last_event_id)?;
     let timeout = if waits { fields.timeout()? } else { Some(Duration::ZERO) };
-    let deadline = timeout.map(|timeout| Instant::now() + timeout);
+    // The watch of a served replay never waits, so it only ends with its events.
+    let deadline = timeout.filter(|_| !client.is_of_replay()).map(|it| Instant::now() + it);
     let streams = server_sent_events || fields.flag("stream")?;
     let format = format(&fields, server_sent_events)?;
     let scope = fields.scope(path)?;
@@ -77,7 +78,7 @@ pub(super) async fn begin(
     timeout: Duration,
 ) -> Result<Watch, Problem> {
     let mut watch = client.watch_scope(scope, filter, start, timeout).await?;
-    check_cluster(fields, Some(client.cluster()))?;
+    check_cluster(fields, client.cluster())?;
     match tokio::time::timeout(timeout.min(CONFIRM_TIMEOUT), watch.confirm_start()).await {
         // The watch itself reports a shutdown.
         Ok(Ok(()) | Err(WatchError::Shutdown)) | Err(_) => Ok(watch),
@@ -86,15 +87,15 @@ pub(super) async fn begin(
 }
 
 /// Refuses a request whose `cluster=` names another cluster.
-pub(super) fn check_cluster(fields: &Fields, own: Option<ClusterId>) -> Result<(), Problem> {
+fn check_cluster(fields: &Fields, own: ClusterId) -> Result<(), Problem> {
     let Some(named) = fields.text("cluster")? else { return Ok(()) };
-    if own.is_some_and(|own| named.eq_ignore_ascii_case(&own.to_string())) {
+    if named.eq_ignore_ascii_case(&own.to_string()) {
         return Ok(());
     }
     Err(Problem::new(ErrorCode::HistoryExpired, "Watch: The Position Is From Another Cluster"))
 }
 
-/// Waits for one event. After the timeout, or if the machine closes, the response states where to
+/// Waits for one event. After the timeout, or if no more will follow, the response states where to
 /// continue.
 async fn one(
     watch: &mut Watch,
@@ -118,7 +119,7 @@ async fn one(
             };
             Ok(response.counted(connection))
         }
-        Err(WatchError::Shutdown) => Ok(empty(watch)),
+        Err(WatchError::Shutdown | WatchError::EndOfReplay) => Ok(empty(watch)),
         Err(error) => Err(problem(error)),
     }
 }
@@ -136,7 +137,7 @@ pub(super) fn problem(error: WatchError) -> Problem {
             Problem::new(ErrorCode::HistoryExpired, beyond_newest(after, newest))
         }
         WatchError::Gap(gap) => Problem::new(ErrorCode::MirrorGap, watch_at_gap(&gap)),
-        WatchError::Shutdown => Unavailable::NoLeader.into(),
+        WatchError::Shutdown | WatchError::EndOfReplay => Unavailable::NoLeader.into(),
         WatchError::Denied(denied) => denied.into(),
         WatchError::Unreadable { .. } => unreachable!("only watches of etcd v3 end so"),
         WatchError::NoStore => Problem::past("Watch", PastError::NoStore),
@@ -161,7 +162,7 @@ fn empty(watch: &mut Watch) -> Response {
 }
 
 /// Parses where a watch starts.
-pub(super) fn start(fields: &Fields, last_event_id: Option<EventNumber>) -> Result<Start, Problem> {
+fn start(fields: &Fields, last_event_id: Option<EventNumber>) -> Result<Start, Problem> {
     let after = last_event_id.or(fields.after()?);
     Ok(match (after, fields.index()?) {
         (Some(number), _) => Start::After(number),

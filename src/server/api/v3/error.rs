@@ -74,6 +74,10 @@ const TOO_MANY_LEASES: Failure =
 const NO_SPACE: Failure = Failure(ResourceExhausted, "etcdserver: mvcc: database space exceeded");
 pub(in crate::api) const TOO_MANY_REQUESTS: Failure =
     Failure(ResourceExhausted, "etcdserver: too many requests");
+pub(in crate::api) const READ_ONLY_REPLAY: Failure = Failure(
+    FailedPrecondition,
+    "etcdserver: this is a replay, which cannot be changed; to write, use etcd log fork",
+);
 pub(super) const NO_LEADER: Failure = Failure(IsUnavailable, "etcdserver: no leader");
 /// etcd has no error for the reason.
 const REFUSED: Failure = Failure(FailedPrecondition, "etcdserver: request was refused");
@@ -166,7 +170,7 @@ impl From<LoginError> for Failure {
 impl From<WatchError> for Failure {
     fn from(error: WatchError) -> Self {
         match error {
-            WatchError::Shutdown => STOPPED,
+            WatchError::EndOfReplay | WatchError::Shutdown => STOPPED,
             WatchError::Denied(denied) => denied.into(),
             WatchError::Unreadable { .. }
             | WatchError::Gone { .. }
@@ -197,6 +201,7 @@ impl From<WriteError> for Failure {
             WriteError::UpgradeNotFinished(_) => NOT_CAPABLE,
             WriteError::Denied(denied) => denied.into(),
             WriteError::Mirror(urls) => mirror_of(&urls),
+            WriteError::Replay => READ_ONLY_REPLAY,
             WriteError::OwnerOnly => PERMISSION_DENIED,
             WriteError::Unknown => OUTCOME_UNKNOWN,
         }

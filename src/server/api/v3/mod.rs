@@ -57,7 +57,7 @@ use self::error::REQUEST_TOO_LARGE;
 use self::form::Encoding;
 use super::transport::grpc::{Failure, Parts};
 
-pub(super) use error::{TOO_MANY_REQUESTS, resumable};
+pub(super) use error::{READ_ONLY_REPLAY, TOO_MANY_REQUESTS, resumable};
 pub(super) use form::{GatewayError, Protobuf, describe_problem};
 pub(super) use gateway::{gateway, gateway_method, is_gateway, version};
 pub use limits::RequestLimits;

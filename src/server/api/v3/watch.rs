@@ -386,7 +386,7 @@ impl WatchStream<'_> {
 /// Returns the response with which a watch ends.
 fn canceled(client: &Client, id: i64, error: &WatchError) -> Result<WatchResponse, Failure> {
     match error {
-        WatchError::Shutdown => Err(error::STOPPED),
+        WatchError::EndOfReplay | WatchError::Shutdown => Err(error::STOPPED),
         // A password has changed, or authentication was enabled.
         WatchError::Denied(denied) if denied.by.is_none() => Err(error::AUTHENTICATE_AGAIN),
         WatchError::Denied(_) => {

@@ -9,10 +9,12 @@ use etcd_log::{ClusterId, EventNumber, IoError, NodeId};
 use super::node::{Item, NodeBuilder, NodePlace};
 use super::run::{self, EXTENSION, Run};
 use super::{Effect, EventSpan};
+use crate::events::open_files::Naming;
 
 /// A run that is being written. Its file is deleted unless it is finished.
 pub(super) struct RunBuilder {
     path: PathBuf,
+    naming: Naming,
     out: BufWriter<File>,
     /// The unfinished node of each level, from the leaves up.
     levels: Vec<NodeBuilder>,
@@ -24,12 +26,12 @@ pub(super) struct RunBuilder {
 
 impl RunBuilder {
     /// Creates a file in a directory.
-    pub(super) fn create(dir: &Path) -> Result<Self, IoError> {
+    pub(super) fn create(dir: &Path, naming: Naming) -> Result<Self, IoError> {
         let path = dir.join(format!("keys-{:016x}.{EXTENSION}", NodeId::random().0));
-        let file = File::create_new(&path).map_err(IoError::at("create", &path))?;
+        let file = naming.create(&path).map_err(IoError::at("create", &path))?;
         let (out, last) =
             (BufWriter::with_capacity(64 << 10, file), NodePlace { offset: 0, length: 0 });
-        Ok(Self { path, out, levels: Vec::new(), last, entries: 0, is_finished: false })
+        Ok(Self { path, naming, out, levels: Vec::new(), last, entries: 0, is_finished: false })
     }
 
     /// Adds the next change, in the order of keys and events.
@@ -47,7 +49,8 @@ impl RunBuilder {
     /// Completes the file as the run of some events, and opens it.
     pub(super) fn finish(mut self, cluster: ClusterId, span: EventSpan) -> Result<Run, IoError> {
         let run = self.write_rest(cluster, span).and_then(|()| {
-            Run::open(&self.path, cluster).ok_or_else(|| io::Error::other("cannot read it back"))
+            let run = Run::in_file(self.out.get_ref().try_clone()?, &self.path, cluster);
+            run.ok_or_else(|| io::Error::other("cannot read it back"))
         });
         self.is_finished = run.is_ok();
         run.map_err(IoError::at("write", &self.path))
@@ -93,7 +96,7 @@ impl RunBuilder {
 impl Drop for RunBuilder {
     fn drop(&mut self) {
         if !self.is_finished {
-            run::remove(&self.path);
+            run::remove(&self.path, self.naming);
         }
     }
 }

@@ -78,7 +78,7 @@ impl EventStore {
     pub(in crate::events) fn remove_dropped_runs(&self) {
         let paths = self.files().index.take_dropped();
         for path in paths {
-            run::remove(&path);
+            run::remove(&path, self.open_files.naming);
         }
     }
 
@@ -110,7 +110,7 @@ impl EventStore {
         }
         // Stable, so the events of a key keep their order.
         entries.sort_by_key(|(key, ..)| &keys[key.clone()]);
-        let mut builder = RunBuilder::create(&self.dir)?;
+        let mut builder = RunBuilder::create(&self.dir, self.open_files.naming)?;
         for (key, event, effect) in entries {
             builder.push(&keys[key], event, effect)?;
         }
@@ -132,7 +132,8 @@ impl EventStore {
         let parts: Vec<_> = runs.iter().map(|run| (Arc::clone(run), span)).collect();
         let mut cursor =
             MergedCursor::new(&parts, &Bounds::from(FILE)).map_err(MergeError::Read)?;
-        let mut builder = RunBuilder::create(&self.dir).map_err(MergeError::Write)?;
+        let mut builder =
+            RunBuilder::create(&self.dir, self.open_files.naming).map_err(MergeError::Write)?;
         let mut count = 0;
         while let Some((key, event, effect)) = cursor.entry() {
             if count % STEP_ENTRIES == 0 && must_stop() {

@@ -10,7 +10,7 @@
 //! Children precede their parents. A run without entries has a root of length 0. Runs of format 1 lack
 //! directories and the keys of the system. They are removed like damaged ones, and made again.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 #[cfg(any(test, feature = "test-kits"))]
@@ -23,6 +23,7 @@ use super::EventSpan;
 use super::keys::Bounds;
 use super::node::{Item, NodePlace, NodeReader};
 use crate::events::block::u64_at;
+use crate::events::open_files::Naming;
 
 /// The extension of the files.
 pub(super) const EXTENSION: &str = "index";
@@ -68,7 +69,11 @@ pub(super) fn trailer(
 impl Run {
     /// Opens a run; `None` if it is incomplete or damaged, or belongs to another cluster.
     pub(super) fn open(path: &Path, cluster: ClusterId) -> Option<Self> {
-        let file = File::open(path).ok()?;
+        Self::in_file(File::open(path).ok()?, path, cluster)
+    }
+
+    /// As [`Self::open`], for a file that is open.
+    pub(super) fn in_file(file: File, path: &Path, cluster: ClusterId) -> Option<Self> {
         let end = file.metadata().ok()?.len().checked_sub(TRAILER as u64)?;
         let mut bytes = [0; TRAILER];
         file.read_exact_at(&mut bytes, end).ok()?;
@@ -159,8 +164,8 @@ impl Run {
 }
 
 /// Deletes the file of a run.
-pub(super) fn remove(path: &Path) {
-    if let Err(error) = fs::remove_file(path) {
+pub(super) fn remove(path: &Path, naming: Naming) {
+    if let Err(error) = naming.remove(path) {
         // The next start tries again.
         tracing::debug!("cannot remove {}: {error}", path.display());
     }

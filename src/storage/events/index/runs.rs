@@ -11,6 +11,7 @@ use etcd_log::{ClusterId, EventNumber};
 
 use super::EventSpan;
 use super::run::{self, EXTENSION, Run};
+use crate::events::open_files::Naming;
 
 /// The number of runs that are merged at once.
 const FAN_IN: usize = 8;
@@ -50,7 +51,7 @@ impl Runs {
         for path in paths.iter().filter(|path| path.extension().is_some_and(|it| it == EXTENSION)) {
             match Run::open(path, cluster).filter(is_stored) {
                 Some(run) => found.push(run),
-                None => run::remove(path),
+                None => run::remove(path, Naming::Named),
             }
         }
         // After a crash, a merged run may exist beside its parts.
@@ -58,7 +59,7 @@ impl Runs {
         let mut runs: Vec<Arc<Run>> = Vec::new();
         for run in found {
             if runs.last().is_some_and(|last| last.span.overlaps(run.span)) {
-                run::remove(run.path());
+                run::remove(run.path(), Naming::Named);
             } else {
                 runs.push(Arc::new(run));
             }

@@ -1,0 +1,40 @@
+//! The client's view of the log. Only `root` has it, since it shows every value, those of refusals too.
+
+use std::time::Duration;
+
+use etcd_cluster::reads_and_writes::error::ReadError;
+use etcd_projections::Permission;
+
+use super::client::Client;
+use super::reads::Freshness;
+use crate::past::{CommitsError, LogPage, LogPoint, LogQuery, ProjectionsAt};
+
+impl Client {
+    /// Returns a page of the log. Fails if no state is fresh enough within `timeout`, or the client is not `root`; and
+    /// then if the log cannot be replayed.
+    pub async fn log_page(
+        &self,
+        query: &LogQuery,
+        freshness: Freshness,
+        timeout: Duration,
+    ) -> Result<Result<LogPage, CommitsError>, ReadError> {
+        self.require_root(freshness, timeout).await?;
+        let page = self.node.inner.past.log_page(query).await;
+        // The replay may have taken long.
+        self.permit(Permission::Everything)?;
+        Ok(page)
+    }
+
+    /// Returns the projections after a point of a served replay, which asks for no login.
+    pub async fn projections_at(
+        &self,
+        point: LogPoint,
+    ) -> Result<Option<ProjectionsAt>, CommitsError> {
+        self.node.inner.past.projections_at(point).await
+    }
+
+    /// Returns whether the machine is a served replay. Requires no permission.
+    pub fn is_of_replay(&self) -> bool {
+        self.node.is_replay()
+    }
+}

@@ -1,0 +1,74 @@
+//! The steps of a replayed batch: what happens at each of its points.
+
+use etcd_log::{Batch, Command, KeyPath};
+use etcd_projections::{Commit, KeyChange, Success};
+
+use super::point::LogPoint;
+use crate::command_text::key_of_command;
+
+/// A command with its commit, or the expiries of one logged time. No state exists between those.
+#[derive(Clone, Copy)]
+pub(super) struct Step<'b> {
+    /// `None` for expiries.
+    pub(super) command: Option<&'b Command>,
+    commits: &'b [Commit],
+    pub(super) last: &'b Commit,
+}
+
+impl<'b> Step<'b> {
+    /// Returns the steps of a batch. A tick of the clock in which nothing expires is none.
+    pub(super) fn all_of(batch: &'b Batch, commits: &'b [Commit]) -> impl Iterator<Item = Self> {
+        let mut commands = batch.commands.iter();
+        let runs = commits.chunk_by(|one, next| !one.is_of_command() && !next.is_of_command());
+        runs.filter_map(move |commits| {
+            let last = commits.iter().rfind(|commit| commit.result != Ok(Success::Tick))?;
+            let command = if last.is_of_command() { commands.next() } else { None };
+            Some(Self { command, commits, last })
+        })
+    }
+
+    pub(super) fn point(self) -> LogPoint {
+        let position = self.last.position;
+        LogPoint {
+            index: position.index,
+            expiries: self.command.is_none().then_some(position.event),
+        }
+    }
+
+    /// Returns its changes, those of the system's keys too.
+    pub(super) fn changes(self) -> impl Iterator<Item = &'b KeyChange> + Clone {
+        self.commits.iter().flat_map(|commit| &commit.changes)
+    }
+
+    /// Returns its changes of the values of clients.
+    pub(super) fn client_changes(self) -> impl Iterator<Item = &'b KeyChange> + Clone {
+        self.changes().filter(|change| !change.is_internal())
+    }
+
+    /// Returns the key that stands for it.
+    pub(super) fn key(self) -> Option<KeyPath> {
+        let changed = self.client_changes().chain(self.changes()).next();
+        let own = self.command.and_then(key_of_command);
+        own.or_else(|| changed.map(|change| change.event().key.clone()))
+            .or_else(|| self.unwritten_keys().into_iter().next())
+    }
+
+    /// Returns whether the command names such a key, or the step changes one.
+    pub(super) fn has_key(self, matches: impl Fn(&KeyPath) -> bool) -> bool {
+        self.changes().any(|change| matches(&change.event().key))
+            || self.command.and_then(key_of_command).is_some_and(|key| matches(&key))
+            || self.unwritten_keys().iter().any(matches)
+    }
+
+    /// Returns the keys for which a command without changes has values, such as a refused transaction.
+    fn unwritten_keys(self) -> Vec<KeyPath> {
+        let mut keys = Vec::new();
+        if let Some(command) = self.command.filter(|_| self.last.changes.is_empty()) {
+            command.clone().replace_values(&mut |key, _| {
+                keys.push(key.clone());
+                None
+            });
+        }
+        keys
+    }
+}
