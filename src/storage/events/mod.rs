@@ -97,6 +97,7 @@ pub use index::{
     ChangeCursor, ChangedKey, ChangedKeys, Effect, EventSpan, KeyEvent, LookupError, Subject,
 };
 pub use origin::Origin;
+#[cfg(any(test, feature = "test-kits"))]
 pub(crate) use reader::Chunk;
 pub use reader::{EventGap, EventReader};
 pub use record::Written;
