@@ -8,7 +8,7 @@ use etcd_base::metrics::Metrics;
 use etcd_base::util::blocking::blocking;
 use etcd_cluster::authentication::Principal;
 use etcd_cluster::members::MemberStatus;
-use etcd_cluster::peers::{Details, Status};
+use etcd_cluster::peers::Details;
 use etcd_cluster::reads_and_writes::error::{ReadError, Unavailable};
 use etcd_log::{Alarm, AlarmKind, KeyPath, Machine, MemberRole};
 use etcd_projections::{Denied, Permission, alarms};
@@ -90,7 +90,9 @@ impl Client {
         }
         // It knows nothing of the machines in its log.
         let machine = members.identity.machine.clone();
-        let status = Some(Status { leads: true, ..members.own_status() });
+        let mut status = members.own_status();
+        status.leads = true;
+        let status = Some(status);
         Ok(vec![MemberStatus { machine, votes: true, role: MemberRole::Voter, status }])
     }
 

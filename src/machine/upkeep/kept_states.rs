@@ -2,8 +2,13 @@
 //!
 //! A copy of a state shares all that has not changed since, and at worst takes as much memory as the state. So once
 //! they could exceed their memory, every other one is dropped, and later ones are twice as far apart.
+//!
+//! One further state is kept shortly before the point that was looked at last, since the next look is usually near it.
+
+use std::sync::Mutex;
 
 use etcd_base::memory::Memory;
+use etcd_base::util::lock::lock;
 use etcd_log::{Batch, LogId};
 use etcd_projections::{Position, State};
 
@@ -13,17 +18,21 @@ const MIN_DISTANCE: usize = 2048;
 /// The maximum number of states.
 const MAX_STATES: usize = 256;
 
+/// The most memory for them, however much the computer has.
+const MAX_BYTES: u64 = 1 << 30;
+
 /// States of one log, oldest first. The first one is that before the log, and always stays.
 #[derive(Debug)]
 pub(crate) struct KeptStates {
     states: Vec<KeptState>,
+    recent: Mutex<Option<KeptState>>,
     distance: usize,
     /// The distance from the last one.
     passed: usize,
     memory: Memory,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct KeptState {
     /// The last entry that it contains.
     pub(super) applied: Option<LogId>,
@@ -32,12 +41,18 @@ pub(super) struct KeptState {
     bytes: u64,
 }
 
+impl KeptState {
+    fn of(state: &State, applied: Option<LogId>) -> Self {
+        let bytes = state.footprint() + state.ring().size() as u64;
+        Self { applied, state: state.clone(), bytes }
+    }
+}
+
 impl KeptStates {
     /// Begins with the state before the log.
     pub(crate) fn new(first: &State, applied: Option<LogId>, memory: Memory) -> Self {
-        let mut kept = Self { states: Vec::new(), distance: MIN_DISTANCE, passed: 0, memory };
-        kept.push(first, applied);
-        kept
+        let states = vec![KeptState::of(first, applied)];
+        Self { states, recent: Mutex::default(), distance: MIN_DISTANCE, passed: 0, memory }
     }
 
     /// Notes the state after a batch, and keeps it if one is due.
@@ -46,7 +61,7 @@ impl KeptStates {
         if self.passed < self.distance {
             return;
         }
-        self.push(state, applied);
+        self.states.push(KeptState::of(state, applied));
         self.passed = 0;
         while self.states.len() > 1 && self.takes_too_much() {
             self.states = std::mem::take(&mut self.states).into_iter().step_by(2).collect();
@@ -54,23 +69,28 @@ impl KeptStates {
         }
     }
 
+    /// Keeps a state in place of the last one that was kept this way.
+    pub(super) fn keep_recent(&self, state: &State, applied: LogId) {
+        let replaced = lock(&self.recent).replace(KeptState::of(state, Some(applied)));
+        // Outside the lock, since that may take long.
+        drop(replaced);
+    }
+
     pub(super) fn oldest(&self) -> &KeptState {
         &self.states[0]
     }
 
     /// Returns the newest state that is not after a position.
-    pub(super) fn at_or_before(&self, position: Position) -> Option<&KeptState> {
-        self.states.iter().rfind(|kept| kept.state.position() <= position)
-    }
-
-    fn push(&mut self, state: &State, applied: Option<LogId>) {
-        let bytes = state.footprint() + state.ring().size() as u64;
-        self.states.push(KeptState { applied, state: state.clone(), bytes });
+    pub(super) fn at_or_before(&self, position: Position) -> Option<KeptState> {
+        let recent = lock(&self.recent);
+        let earlier =
+            self.states.iter().chain(&*recent).filter(|it| it.state.position() <= position);
+        earlier.max_by_key(|kept| kept.applied).cloned()
     }
 
     fn takes_too_much(&self) -> bool {
         let bytes: u64 = self.states.iter().map(|kept| kept.bytes).sum();
-        self.states.len() > MAX_STATES || bytes > self.memory.plan().total() / 4
+        self.states.len() > MAX_STATES || bytes > MAX_BYTES.min(self.memory.plan().total() / 4)
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use etcd_base::util::lock::lock;
 use etcd_cluster::publishing::replay::{ReplayError, SecondState};
 use etcd_log::{EventNumber, Index, LogId, RaftIndex};
-use etcd_projections::Position;
+use etcd_projections::{Position, State};
 use etcd_storage::checkpoint::{self, CheckpointFile};
 use tokio::time::Instant;
 
@@ -118,15 +118,21 @@ impl Upkeep {
     /// Returns the state before the first entry.
     pub(crate) fn start_of_log(&self) -> ReplayStart {
         if let Some(states) = &self.kept_states {
-            return self.start_from(states.oldest());
+            return self.start_from(states.oldest().clone());
         }
         let state = SecondState::new(self.checkpoints.value_file(), self.published.clone());
         ReplayStart { applied: None, state }
     }
 
-    fn start_from(&self, KeptState { applied, state, .. }: &KeptState) -> ReplayStart {
-        let state = SecondState::whole(state.clone(), self.published.clone());
-        ReplayStart { applied: *applied, state }
+    /// Lets the next replays of a served replay start from a state, if they are near it.
+    pub(crate) fn keep_recent(&self, state: &State, applied: LogId) {
+        if let Some(states) = &self.kept_states {
+            states.keep_recent(state, applied);
+        }
+    }
+
+    fn start_from(&self, KeptState { applied, state, .. }: KeptState) -> ReplayStart {
+        ReplayStart { applied, state: SecondState::whole(state, self.published.clone()) }
     }
 }
 

@@ -23,6 +23,9 @@ const CHANGES: usize = 100;
 /// The number of listed events of the ring, and of deadlines.
 const LISTED: usize = 10;
 
+/// So many commands before a point, a state is kept for the steps that follow.
+const NEARBY: u64 = 500;
+
 /// A step, and a part of each projection after it.
 #[derive(Debug)]
 pub struct ProjectionsAt {
@@ -99,6 +102,9 @@ impl Past {
                 }
                 _ if is_cut => break,
                 _ => {}
+            }
+            if left > NEARBY && left - part.indexes().min(left) <= NEARBY {
+                self.upkeep.keep_recent(state.state(), entry.id);
             }
         }
         Ok(None)
