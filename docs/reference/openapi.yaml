@@ -673,6 +673,70 @@ paths:
               x-itemSchema: {$ref: '#/components/schemas/TimelinePart'}
         default: {$ref: '#/components/responses/Error'}
 
+  /v1/log:
+    get:
+      operationId: listLog
+      tags: [history]
+      summary: List the commands with their results
+      description: Only for `root`. Refused commands and expiries are listed too. Without `before` or `after`, the newest come first.
+      parameters:
+        - {name: before, in: query, schema: {$ref: '#/components/schemas/LogPoint'}, description: 'The rows before this point, newest first.'}
+        - {name: after, in: query, schema: {$ref: '#/components/schemas/LogPoint'}, description: 'The rows after this point, oldest first.'}
+        - name: limit
+          in: query
+          description: The most rows. More than 1,000 count as 1,000.
+          schema: {type: integer, minimum: 1, default: 100}
+        - {name: prefix, in: query, schema: {type: string}, description: Only rows with a key that begins with this.}
+        - {name: by, in: query, schema: {$ref: '#/components/schemas/Name'}, description: Only the commands of this user.}
+        - {name: result, in: query, schema: {type: string, enum: [done, refused, expired]}, description: Only rows with this result.}
+        - $ref: '#/components/parameters/stale'
+        - $ref: '#/components/parameters/min_index'
+        - $ref: '#/components/parameters/timeout'
+      responses:
+        '200':
+          description: JSON lines. The last one says where to continue.
+          headers:
+            X-Etcd-Index: {$ref: '#/components/headers/X-Etcd-Index'}
+            X-Etcd-Time: {$ref: '#/components/headers/X-Etcd-Time'}
+            X-Etcd-Cluster-Id: {$ref: '#/components/headers/X-Etcd-Cluster-Id'}
+            X-Raft-Index: {$ref: '#/components/headers/X-Raft-Index'}
+            X-Raft-Term: {$ref: '#/components/headers/X-Raft-Term'}
+            X-Etcd-Ignored: {$ref: '#/components/headers/X-Etcd-Ignored'}
+            X-Etcd-Event: {$ref: '#/components/headers/X-Etcd-Event'}
+            X-Etcd-Replay: {$ref: '#/components/headers/X-Etcd-Replay'}
+          content:
+            application/x-ndjson:
+              schema: {$ref: '#/components/schemas/JsonLines'}
+              x-itemSchema:
+                anyOf:
+                  - $ref: '#/components/schemas/LogRow'
+                  - $ref: '#/components/schemas/LogEnd'
+        default: {$ref: '#/components/responses/Error'}
+
+  /v1/log/{point}:
+    get:
+      operationId: getProjections
+      tags: [history]
+      summary: Show the three projections after a point of the log
+      description: Only on a served replay.
+      parameters:
+        - {name: point, in: path, required: true, schema: {$ref: '#/components/schemas/LogPoint'}, description: The point.}
+      responses:
+        '200':
+          description: The row of the point, and a part of each projection.
+          headers:
+            X-Etcd-Index: {$ref: '#/components/headers/X-Etcd-Index'}
+            X-Etcd-Time: {$ref: '#/components/headers/X-Etcd-Time'}
+            X-Etcd-Cluster-Id: {$ref: '#/components/headers/X-Etcd-Cluster-Id'}
+            X-Raft-Index: {$ref: '#/components/headers/X-Raft-Index'}
+            X-Raft-Term: {$ref: '#/components/headers/X-Raft-Term'}
+            X-Etcd-Ignored: {$ref: '#/components/headers/X-Etcd-Ignored'}
+            X-Etcd-Event: {$ref: '#/components/headers/X-Etcd-Event'}
+            X-Etcd-Replay: {$ref: '#/components/headers/X-Etcd-Replay'}
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/Projections'}}
+        default: {$ref: '#/components/responses/Error'}
+
   /v1/top/{key}:
     get:
       operationId: getTop
@@ -1916,6 +1980,7 @@ components:
         the machine starts, and if the HTTP message is refused.
       schema: {$ref: '#/components/schemas/Count'}
     X-Etcd-Time: {schema: {$ref: '#/components/schemas/Time'}, description: The logged time of that state.}
+    X-Etcd-Replay: {schema: {type: boolean}, description: The machine is a served replay. Each of its responses has this header.}
     X-Etcd-Cluster-Id: {schema: {type: string}, description: The cluster in which indexes and event numbers are valid.}
     X-Raft-Index: {schema: {$ref: '#/components/schemas/Count'}, description: The last Raft entry of that state.}
     X-Raft-Term: {schema: {$ref: '#/components/schemas/Count'}, description: The term of that entry.}
@@ -2365,6 +2430,79 @@ components:
         events: {type: integer, description: The number of events since the last line.}
         keys: {type: array, items: {$ref: '#/components/schemas/Key'}, description: Up to 200 of their keys.}
         more: {type: boolean, description: Other keys have changed too.}
+    LogPoint:
+      type: string
+      pattern: '^[0-9]+(\.[0-9]+)?$'
+      description: The index of a command. For expiries, the index before them, a dot, and the number of their last event.
+    LogRow:
+      type: object
+      description: A command, or the expiries of one logged time.
+      required: [point, index, time, action, text, result, revision, changes]
+      properties:
+        point: {$ref: '#/components/schemas/LogPoint'}
+        index: {$ref: '#/components/schemas/Count'}
+        time: {$ref: '#/components/schemas/Time'}
+        action: {type: string, description: 'The kind of command, as `etcd log show --action` names it.'}
+        key: {$ref: '#/components/schemas/Key'}
+        text: {type: string, description: 'The command for people, cut after 300 bytes.'}
+        by: {$ref: '#/components/schemas/Name'}
+        client: {type: string, description: 'The address of the client, if the command has no user.'}
+        result: {type: string, enum: [done, refused, expired]}
+        reason: {type: string, description: 'Why it was refused, or that the conditions of a transaction have failed.'}
+        revision: {$ref: '#/components/schemas/Count'}
+        changes: {type: integer, description: How many keys of clients it has changed.}
+    LogEnd:
+      type: object
+      minProperties: 1
+      properties:
+        next: {$ref: '#/components/schemas/LogPoint'}
+        end: {type: boolean, description: The log ends in this direction.}
+        oldest: {type: integer, description: The commands before this one are no longer kept.}
+    LogEvent:
+      type: object
+      required: [event, index, action, key]
+      properties:
+        event: {$ref: '#/components/schemas/Count'}
+        index: {$ref: '#/components/schemas/Count'}
+        action: {type: string, enum: [SET, DELETE, EXPIRE]}
+        key: {$ref: '#/components/schemas/Key'}
+        value: {type: string}
+        prevValue: {type: string}
+        expiration: {$ref: '#/components/schemas/Time'}
+        dir: {type: boolean}
+        erased: {type: boolean}
+        prevErased: {type: boolean}
+        isCut: {type: boolean, description: Only the first KiB of a value is shown.}
+    Projections:
+      type: object
+      required: [command, tree, ring, expiry]
+      properties:
+        command: {$ref: '#/components/schemas/LogRow'}
+        tree:
+          type: object
+          properties:
+            keys: {type: integer, description: The number of keys and directories.}
+            changed: {type: integer, description: The number of changes at this point.}
+            changes: {type: array, items: {$ref: '#/components/schemas/LogEvent'}, description: The first 100 of them.}
+        ring:
+          type: object
+          properties:
+            length: {type: integer}
+            capacity: {type: integer}
+            events: {type: array, items: {$ref: '#/components/schemas/LogEvent'}, description: 'The last 10, oldest first.'}
+        expiry:
+          type: object
+          properties:
+            length: {type: integer, description: The number of deadlines.}
+            next:
+              type: array
+              description: The first 10, each of a key or of a lease.
+              items:
+                type: object
+                properties:
+                  key: {$ref: '#/components/schemas/Key'}
+                  lease: {type: string}
+                  expiration: {$ref: '#/components/schemas/Time'}
     CommitLine:
       type: object
       description: Has one of these fields. The crate `etcd-projections` defines the parts of a commit.

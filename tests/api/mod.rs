@@ -11,6 +11,7 @@ mod ignored_fields;
 mod json_lines;
 mod large;
 mod limits;
+mod log_view;
 mod monitoring;
 mod openapi;
 pub(crate) mod past;

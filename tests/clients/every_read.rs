@@ -79,6 +79,7 @@ fn reads_of_route(route: &str, Then { index, revision }: Then) -> Vec<Read> {
             get("/v1/history/d?recursive=true&reverse=true"),
         ],
         "/v1/diff" => vec![get("/v1/diff/d?from=0"), get(format!("/v1/diff/d?from={index}"))],
+        "/v1/log" => vec![get("/v1/log?limit=1000"), get("/v1/log?after=0&prefix=/d/1")],
         "/v1/commits" => vec![get("/v1/commits")],
         "/v1/feed" => {
             vec![get(format!("/v1/feed?start={index}")), get("/v1/feed?start=now&prefix=/d/1")]

@@ -44,6 +44,18 @@ def running(directory: Path, *flags: str) -> Iterator[Machine]:
         process.wait()
 
 
+@contextlib.contextmanager
+def served(log: Path) -> Iterator[Machine]:
+    """Serves the replay of a log. It has no peer port."""
+    command = [os.environ["ETCD_BIN"], "log", "replay", str(log), "--serve", "0"]
+    with subprocess.Popen(command, env={}, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True) as process:
+        try:
+            ports = (re.search(r"127\.0\.0\.1:(\d+)", line) for line in process.stdout or ())
+            yield Machine(log, int(next(port for port in ports if port)[1]), 0)
+        finally:
+            process.kill()
+
+
 def wait_for(what: str, condition: Callable[[], object]) -> None:
     deadline = time.monotonic() + TIMEOUT_SECONDS
     while not condition():

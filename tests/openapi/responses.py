@@ -14,7 +14,7 @@ from pathlib import Path
 from urllib.parse import quote, unquote, urlencode
 
 from description import NDJSON, Node, Response, operations
-from machine import TIMEOUT_SECONDS, Machine, running, wait_for
+from machine import TIMEOUT_SECONDS, Machine, running, served, wait_for
 
 OPERATIONS = operations()
 # Their streams do not end, so only so many lines are read.
@@ -98,6 +98,7 @@ def main() -> None:
             manage_accounts(client)
         administer(folder)
         mirror(folder)
+    read_replay()
 
     assert set(OPERATIONS) - succeeded == ONLY_REFUSED, f"not called: {set(OPERATIONS) - succeeded - ONLY_REFUSED}"
     check_fields_of_reads()
@@ -213,10 +214,20 @@ def read_history(client: Client) -> None:
     client.call("getTimeline", exact="", min_index=1)
     client.call("getTop", "/", exact="/app", from_=1, to=5, limit=3, sort="bytes", depth=1, stale=True, timeout=5)
     client.call("getTop", "/", prefix="/a", min_index=1)
+    client.call("listLog", before="5.0", limit=2, prefix="/app", result="done", stale=True, timeout=5)
+    client.call("listLog", after=0, by="alice", min_index=1)
+    client.call("getProjections", "3", status=404)
     client.call("getState", at=4, stale=True, timeout=5)
     client.call("getState", min_index=1)
     client.call("decodeValue", value='{"password": "a"}')
     client.call("decodeValue", from_="a\nb", to="a\nc", show_secrets=True)
+
+
+def read_replay() -> None:
+    with served(Path(__file__).parents[2] / "examples/logs/lock.jsonl") as replay:
+        client = Client(replay)
+        for row in client.call("listLog").documents()[:-1]:
+            client.call("getProjections", row["point"])
 
 
 def undo_changes(client: Client) -> None:

@@ -1,34 +1,12 @@
 //! Watches of `etcd log replay --serve`.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use std::io::{BufRead as _, BufReader};
 use std::path::Path;
 
 use tempfile::TempDir;
 
-use crate::support::{KillOnDrop, Reply, Server, WAIT_TIMEOUT, agent, etcd, eventually};
-
-/// A process that serves a replayed state.
-struct Replay {
-    _process: KillOnDrop,
-    url: String,
-}
-
-impl Replay {
-    fn serve(log: &Path, flags: &[&str]) -> Self {
-        let mut command = etcd(&["log", "replay", "--serve", "0"]);
-        command.current_dir(env!("CARGO_MANIFEST_DIR")).arg(log).args(flags);
-        let mut process = KillOnDrop(command.spawn().unwrap());
-        let hint =
-            BufReader::new(process.0.stdout.take().unwrap()).lines().nth(1).unwrap().unwrap();
-        let url = &hint[hint.find("http://").unwrap()..hint.find("/v1/").unwrap()];
-        Self { _process: process, url: url.to_owned() }
-    }
-
-    fn watch(&self, key: &str, form: &str) -> Reply {
-        watch(&self.url, key, form)
-    }
-}
+use crate::support::replay::Replay;
+use crate::support::{Reply, Server, WAIT_TIMEOUT, agent, eventually};
 
 fn watch(url: &str, key: &str, form: &str) -> Reply {
     Reply::read(agent(WAIT_TIMEOUT).post(format!("{url}/v1/watch{key}")).send(form)).unwrap()
@@ -64,9 +42,9 @@ fn watches_get_the_responses_of_the_machine() {
 #[test]
 fn watch_ends_at_the_replayed_point() {
     let replay = Replay::serve(Path::new("examples/logs/first-etcd.jsonl"), &["--at", "4"]);
-    assert_eq!(replay.watch("/message", "index=1&stream=true").body.lines().count(), 2);
+    assert_eq!(watch(&replay.url, "/message", "index=1&stream=true").body.lines().count(), 2);
     for form in ["", "index=5", "after=4", "after=18446744073709551615"] {
-        let nothing = replay.watch("/message", form);
+        let nothing = watch(&replay.url, "/message", form);
         assert_eq!((nothing.status, nothing.number("x-etcd-event")), (204, 4), "{form}");
     }
 }
@@ -79,7 +57,7 @@ fn watch_begins_more_than_a_thousand_events_before_the_end() {
     let log = dir.path().join("log.jsonl");
     std::fs::write(&log, format!(r#"{{"index":1,{time},"commands":[{commands}]}}"#)).unwrap();
     let replay = Replay::serve(&log, &["--without-end"]);
-    assert_eq!(replay.watch("/k", "index=1&stream=true").body.lines().count(), 1500);
+    assert_eq!(watch(&replay.url, "/k", "index=1&stream=true").body.lines().count(), 1500);
 }
 
 #[test]
@@ -95,17 +73,17 @@ fn watch_before_the_kept_history_is_refused() {
     assert!(server.stop("-TERM").0.success());
 
     let replay = Replay::serve(dir.path(), &[]);
-    let refused = replay.watch("/k", "index=3");
+    let refused = watch(&replay.url, "/k", "index=3");
     assert_eq!(refused.status, 410, "{}", refused.body);
     let oldest = refused.body.split("; ").find_map(|it| it.strip_prefix("The Oldest Is ")).unwrap();
-    assert_eq!(replay.watch("/k", &format!("index={oldest}")).status, 200);
+    assert_eq!(watch(&replay.url, "/k", &format!("index={oldest}")).status, 200);
 }
 
 #[test]
 fn watch_does_not_pass_a_gap_of_a_mirror() {
     let replay = Replay::serve(Path::new("tests/recorded/mirror.jsonl"), &["--without-end"]);
-    assert_eq!(replay.watch("/unused", "index=1").header("x-etcd-error"), "mirror-gap");
-    let stream = replay.watch("/", "index=1&stream=true&bookmarks=true").body;
+    assert_eq!(watch(&replay.url, "/unused", "index=1").header("x-etcd-error"), "mirror-gap");
+    let stream = watch(&replay.url, "/", "index=1&stream=true&bookmarks=true").body;
     assert!(stream.lines().last().unwrap().starts_with(r#"{"error":"#), "{stream}");
 }
 

@@ -41,6 +41,7 @@ mod refused_tls;
 mod register;
 mod revert;
 mod rolling_tls;
+mod served_replay;
 mod service;
 mod setting_values;
 mod settings;

@@ -17,6 +17,7 @@ pub mod pages;
 pub mod port;
 pub mod process;
 pub mod proxy;
+pub mod replay;
 pub mod require;
 pub mod scripts_are_tests;
 pub mod small_disk;

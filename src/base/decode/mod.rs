@@ -31,3 +31,4 @@ pub use kubernetes::{
 };
 pub use lines::{Line, MAX_OUTPUT_BYTES, Sign};
 pub use secrets::Secrets;
+pub use secrets::may_be_secret;

@@ -61,6 +61,13 @@ fn is_copy(name: &str, value: &Node) -> bool {
     name == LAST_APPLIED || matches!(value, Node::Text(text) if text.starts_with('{'))
 }
 
+/// Returns whether a value is an object of Kubernetes that may be a Secret, without decoding it.
+pub fn may_be_secret(value: &[u8]) -> bool {
+    value.starts_with(b"k8s\0")
+        || value.starts_with(b"k8s:enc:")
+        || str::from_utf8(value).is_ok_and(is_declared_in)
+}
+
 /// Returns whether text that has no tree declares a Secret, as a truncated manifest does.
 pub(super) fn is_declared_in(text: &str) -> bool {
     let is_padding = |it: char| it.is_whitespace() || matches!(it, '"' | '\'');

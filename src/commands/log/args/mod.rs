@@ -60,9 +60,11 @@ pub(crate) enum LogCommand {
         json: bool,
     },
     /// Rebuild the state from the log, and print it or serve it
-    #[command(after_help = "Print the values of all keys at noon, or serve them to curl:\n  \
+    #[command(
+        after_help = "Print the values of all keys at noon, or open a log in the browser:\n  \
                             etcd log replay node1 --at 2026-11-22T12:00:00Z --json\n  \
-                            etcd log replay log.jsonl --at 41 --serve 4010")]
+                            etcd log replay log.jsonl --at 41 --serve 4010"
+    )]
     Replay(ReplayArgs),
     /// Check every byte of a log and its checkpoints
     #[command(after_help = "Check a copy of a data directory:\n  etcd log verify backup")]

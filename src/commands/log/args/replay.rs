@@ -28,8 +28,8 @@ pub(crate) struct ReplayArgs {
     /// Print the tree, or that projection, as JSON lines
     #[arg(long)]
     json: bool,
-    /// Serve the state on this port of localhost, for
-    /// curl (0: any free port)
+    /// Serve it read-only on this port of localhost, for
+    /// clients and browsers (0: any free port)
     #[arg(long, value_name = "PORT", conflicts_with_all = ["json", "projection"])]
     #[arg(verbatim_doc_comment)]
     serve: Option<u16>,

@@ -3,6 +3,7 @@
 use std::fmt::{self, Write as _};
 use std::net::IpAddr;
 
+use etcd_base::decode::may_be_secret;
 use etcd_base::util::printable::Printable;
 use etcd_log::{Command, KeyPath, LogTime, Revision, UserName};
 use etcd_projections::{Erasures, KeyChange, Success, TreeChange};
@@ -68,6 +69,9 @@ impl LogResult {
 }
 
 impl LogRow {
+    /// What stands for a value that may be a Secret. A reader could not recognize its beginning as one.
+    pub const MASKED: &str = "(Kubernetes object)";
+
     /// Describes a step. The values of the `pending` erasures are still in the log, and are left out.
     pub(super) fn of(step: Step<'_>, pending: &Erasures) -> Self {
         let point = step.point();
@@ -75,9 +79,14 @@ impl LogRow {
         let key = step.key();
         let is_erased =
             point.index <= pending.last() && step.has_key(|key| pending.of_key(key).is_some());
-        let (text, reason) = if is_erased && action != Action::Erase {
+        let without_values = |instead: &str| {
             let key = key.as_ref().map(|key| format!(" {}", Printable(key))).unwrap_or_default();
-            (cut(format_args!("{action}{key} (erased)")), None)
+            (cut(format_args!("{action}{key} {instead}")), None)
+        };
+        let (text, reason) = if is_erased && action != Action::Erase {
+            without_values("(erased)")
+        } else if step.has_value(|value| may_be_secret(value.as_bytes())) {
+            without_values(Self::MASKED)
         } else {
             (cut(StepText(step)), reason_of(step))
         };
@@ -105,7 +114,7 @@ fn reason_of(step: Step<'_>) -> Option<String> {
     }
 }
 
-/// The text of a step. Transactions, expiries and the steps of a mirror say little without their changes.
+/// The text of a step. Transactions, undos, expiries and the steps of a mirror say little without their changes.
 struct StepText<'b>(Step<'b>);
 
 impl fmt::Display for StepText<'_> {
@@ -117,6 +126,10 @@ impl fmt::Display for StepText<'_> {
             };
             return write_changes(f, "", step.changes().filter(is_shown));
         };
+        if let Some(index) = command.restored() {
+            write!(f, "undo to {index}")?;
+            return write_changes(f, ": ", step.client_changes());
+        }
         CommandText(command).fmt(f)?;
         if matches!(command, Command::Txn(_) | Command::Mirror(_)) {
             write_changes(f, ": ", step.client_changes())?;

@@ -1,6 +1,6 @@
 //! The steps of a replayed batch: what happens at each of its points.
 
-use etcd_log::{Batch, Command, KeyPath};
+use etcd_log::{Batch, Command, KeyPath, Value};
 use etcd_projections::{Commit, KeyChange, Success};
 
 use super::point::LogPoint;
@@ -50,25 +50,32 @@ impl<'b> Step<'b> {
         let changed = self.client_changes().chain(self.changes()).next();
         let own = self.command.and_then(key_of_command);
         own.or_else(|| changed.map(|change| change.event().key.clone()))
-            .or_else(|| self.unwritten_keys().into_iter().next())
+            .or_else(|| self.unwritten().into_iter().next().map(|(key, _)| key))
     }
 
     /// Returns whether the command names such a key, or the step changes one.
     pub(super) fn has_key(self, matches: impl Fn(&KeyPath) -> bool) -> bool {
         self.changes().any(|change| matches(&change.event().key))
             || self.command.and_then(key_of_command).is_some_and(|key| matches(&key))
-            || self.unwritten_keys().iter().any(matches)
+            || self.unwritten().iter().any(|(key, _)| matches(key))
     }
 
-    /// Returns the keys for which a command without changes has values, such as a refused transaction.
-    fn unwritten_keys(self) -> Vec<KeyPath> {
-        let mut keys = Vec::new();
+    /// Returns whether the step writes, replaces or would have written such a value.
+    pub(super) fn has_value(self, matches: impl Fn(&Value) -> bool) -> bool {
+        let changes = self.changes().map(|change| &change.event().change);
+        changes.flat_map(|change| change.value().into_iter().chain(change.prev())).any(&matches)
+            || self.unwritten().iter().any(|(_, value)| matches(value))
+    }
+
+    /// Returns the values of a command without changes, such as a refused transaction.
+    fn unwritten(self) -> Vec<(KeyPath, Value)> {
+        let mut values = Vec::new();
         if let Some(command) = self.command.filter(|_| self.last.changes.is_empty()) {
-            command.clone().replace_values(&mut |key, _| {
-                keys.push(key.clone());
+            command.clone().replace_values(&mut |key, value| {
+                values.push((key.clone(), value.clone()));
                 None
             });
         }
-        keys
+        values
     }
 }

@@ -8,6 +8,7 @@
 use std::borrow::Cow;
 use std::net::IpAddr;
 
+use etcd_base::decode::may_be_secret;
 use etcd_base::util::error_chain::ErrorChain;
 use etcd_log::{KeyPath, LogTime, UserName, Value, encode_value};
 use etcd_machine::operations::{Client, CommitsError};
@@ -226,6 +227,9 @@ impl<'e> EventLine<'e> {
 /// Returns the beginning of a value, in the form of the API.
 fn beginning_of(value: &Value) -> Cow<'_, str> {
     let bytes = value.as_bytes();
+    if may_be_secret(bytes) {
+        return LogRow::MASKED.into();
+    }
     let length = match value.as_str() {
         Some(text) => text.floor_char_boundary(MAX_VALUE_BYTES),
         None => bytes.len().min(MAX_VALUE_BYTES),
