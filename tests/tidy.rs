@@ -74,7 +74,7 @@ const PARTS: [(&str, Order<'_>); 6] = [
     (
         "src/machine",
         &[
-            &["etcd_client"],
+            &["command_text", "etcd_client"],
             &["upkeep"],
             &["past"],
             &["mirror"],

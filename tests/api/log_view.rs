@@ -80,8 +80,8 @@ fn root_sees_commands_refusals_and_expiries_with_their_authors() {
 fn wrong_field_is_named() {
     let (_dir, server) = fresh();
     for (query, text) in [
-        ("?before=soon", "Before: Expected INDEX Or INDEX.EVENT"),
-        ("?after=1.x", "After: Expected INDEX Or INDEX.EVENT"),
+        ("?before=soon", "Point: Expected INDEX Or INDEX.EVENT"),
+        ("?after=1.x", "Point: Expected INDEX Or INDEX.EVENT"),
         ("?before=2&after=1", "Before And After Cannot Be Combined"),
         ("?result=failed", "Result: Expected done, refused Or expired"),
         ("/2", "Only A Served Replay Has The Projections"),

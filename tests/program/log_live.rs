@@ -10,7 +10,7 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 
 use tempfile::TempDir;
 
-use crate::support::{Server, WAIT_TIMEOUT, agent, etcd, eventually, refusal, timeout};
+use crate::support::{Reply, Server, WAIT_TIMEOUT, agent, etcd, eventually, refusal, timeout};
 
 /// The output of a `log` subcommand.
 fn log(args: &[&str]) -> String {
@@ -47,10 +47,6 @@ impl RunningTool {
         let mut child = command.spawn().unwrap();
         let out = BufReader::new(child.stdout.take().unwrap());
         Self(child, Some(out))
-    }
-
-    fn open_files(&self) -> usize {
-        fs::read_dir(format!("/proc/{}/fd", self.0.id())).unwrap().count()
     }
 
     fn line(&mut self) -> String {
@@ -257,11 +253,12 @@ fn replay_server_recovers_from_too_many_connections() {
     let url = url.strip_suffix("/v1/keys/?recursive=true").unwrap();
     let address = url.strip_prefix("http://").unwrap();
     let idle: Vec<_> = (0..40).map(|_| TcpStream::connect(address).unwrap()).collect();
-    // The process has reached the limit of open files.
-    eventually("the process has reached its limit of open files", || serving.open_files() >= 24);
+    let read = || Reply::read(agent(WAIT_TIMEOUT).get(format!("{url}/v1/keys/a")).call());
+    eventually("further clients are refused", || read().is_ok_and(|reply| reply.status == 503));
     drop(idle);
-    let mut reply = agent(WAIT_TIMEOUT).get(format!("{url}/v1/keys/a")).call().unwrap();
-    assert!(reply.body_mut().read_to_string().unwrap().contains(r#""value":"1""#));
+    eventually("clients are served again", || {
+        read().is_ok_and(|reply| reply.body.contains(r#""value":"1""#))
+    });
 }
 
 /// The path of the first sealed file.

@@ -59,7 +59,7 @@ fn past_is_read_as_on_the_machine() {
         "/v1/list/d?at=rev:3",
         "/v1/history/d?recursive=true&reverse=true",
         "/v1/diff/d?from=4",
-        "/v1/top/d?from=0",
+        "/v1/top/d?from=0&to=6",
         "/v1/log?after=0",
         "/v1/keys/d/a?at=7",
     ] {

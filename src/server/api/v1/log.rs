@@ -70,14 +70,14 @@ async fn list(client: &Client, fields: &Fields) -> Result<Response, Problem> {
 fn start_of(fields: &Fields) -> Result<LogStart, Problem> {
     match (fields.text("before")?, fields.text("after")?) {
         (None, None) => Ok(LogStart::Newest),
-        (Some(before), None) => Ok(LogStart::Before(point_of("Before", &before)?)),
-        (None, Some(after)) => Ok(LogStart::After(point_of("After", &after)?)),
+        (Some(before), None) => Ok(LogStart::Before(point_of(&before)?)),
+        (None, Some(after)) => Ok(LogStart::After(point_of(&after)?)),
         (Some(_), Some(_)) => Err(Problem::invalid("Before And After Cannot Be Combined")),
     }
 }
 
-fn point_of(field: &str, text: &str) -> Result<LogPoint, Problem> {
-    text.parse().map_err(|_| Problem::invalid(format!("{field}: Expected INDEX Or INDEX.EVENT")))
+fn point_of(text: &str) -> Result<LogPoint, Problem> {
+    text.parse().map_err(|_| Problem::invalid("Point: Expected INDEX Or INDEX.EVENT"))
 }
 
 fn filter_of(fields: &Fields) -> Result<LogFilter, Problem> {
@@ -98,7 +98,7 @@ async fn projections(client: &Client, point: &str) -> Result<Response, Problem> 
             "Only A Served Replay Has The Projections After A Command: Run etcd log replay --serve";
         return Err(Problem::new(ErrorCode::UnknownPath, text));
     }
-    let found = client.projections_at(point_of("Point", point)?).await;
+    let found = client.projections_at(point_of(point)?).await;
     let Some(found) = found.map_err(|error| unreadable(&error))? else {
         return Err(Problem::new(ErrorCode::NameNotFound, "The Log Has No Such Point"));
     };

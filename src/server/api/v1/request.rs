@@ -39,7 +39,7 @@ pub(super) const MAX_BODY_BYTES: usize = 1 << 20;
 const MAX_TTL: u64 = 1000 * 365 * 24 * 3600;
 
 /// The names of all fields.
-const NAMES: [&str; 59] = [
+const NAMES: [&str; 60] = [
     "value",
     "raw",
     "prevValue",
@@ -99,6 +99,7 @@ const NAMES: [&str; 59] = [
     "within",
     "cluster",
     "caught_up",
+    "result",
 ];
 
 /// Parses a boolean in any letter case: Python's libraries send `True`.
