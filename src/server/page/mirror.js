@@ -78,7 +78,7 @@ export function beside(index, side) {
 export const firstCopy = () => mirror.gaps.find((gap) => gap.cause === "first")?.to?.index;
 
 /** Renders the command that writes an undo to the source. It takes the fields of /v1/undo, and the `user` of the mirror. */
-export function undoCommand({ key = undefined, exact = undefined, ...fields }) {
+export function shellCommand({ key = undefined, exact = undefined, ...fields }) {
   const name = key ?? exact;
   // A word that begins with a dash would be taken for a flag.
   const flag = (option, value) => (value === true ? option : /^-/.test(value) ? `${option}=${quoted(value)}` : `${option} ${quoted(String(value))}`);

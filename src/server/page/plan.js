@@ -4,7 +4,7 @@ import { account, login } from "./account.js";
 import { ask, lines } from "./api.js";
 import { difference } from "./compare.js";
 import { ask as dialog, button, el, fill, fillKeepingFocus, notify, shown, whileLoading } from "./dom.js";
-import { mirror, undoCommand, withoutSending } from "./mirror.js";
+import { mirror, shellCommand, withoutSending } from "./mirror.js";
 
 /** The number of listed changes, and of listed conflicts. */
 const LISTED = 200;
@@ -58,6 +58,11 @@ export class Plan {
     return { ...this.selection, skip, include: [...this.included].join() || null };
   }
 
+  /** Whether it has neither changes nor keys that are left alone. */
+  get isEmpty() {
+    return this.changes.length + this.conflicts.length === 0;
+  }
+
   /** Requests the plan. A later request omits the keys that have changed since the first. */
   async load() {
     const turn = ++this.turn;
@@ -95,7 +100,7 @@ export class Plan {
       type: "checkbox", id: `include-${hazard}`, checked: this.included.has(hazard),
       onchange: ({ target }) => this.choose(this.included, hazard, target.checked),
     }), `Include keys with the hazard “${hazard}”: ${head.harms[hazard] ?? "there are none"}`);
-    const command = mirror.source && changes.length > 0 ? undoCommand({ ...this.fields, plan: head.plan, user: login() }) : null;
+    const command = mirror.source && changes.length > 0 ? shellCommand({ ...this.fields, plan: head.plan, user: login() }) : null;
     fillKeepingFocus(this.choices, [...hazards].sort().map(choice), command);
   }
 

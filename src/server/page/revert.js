@@ -1,9 +1,34 @@
-// Finds changes by key, user and time, or deleted keys, and undoes those that stay selected in the preview.
+// Undoes one command, or changes that are found by key, user and time. Both show their plan first.
 
-import { ask as dialog, el, fill, notify, whileLoading } from "./dom.js";
+import { account } from "./account.js";
+import { ask as dialog, byId, el, fill, notify, whileLoading } from "./dom.js";
 import { firstCopy, mirror, withoutSending } from "./mirror.js";
 import { Plan } from "./plan.js";
 import { parse, position } from "./when.js";
+
+/** Returns whether the page offers to undo. On a mirror, the plan ends with a command for its source. */
+export const mayUndo = () => (account.root && account.writes) || Boolean(mirror.source);
+
+/** Whether the plan of a command is being loaded. A double click must not open two dialogs. */
+let isPlanning = false;
+
+/**
+ * Shows the plan for undoing one command, and applies it if the user agrees. A failure is shown as a message.
+ * @param {number} index
+ * @returns {Promise<void>}
+ */
+export async function undoCommand(index) {
+  if (isPlanning) return;
+  isPlanning = true;
+  const plan = new Plan({ all: true, from: index, to: index });
+  try {
+    await whileLoading(byId("detail"), plan.load()).finally(() => { isPlanning = false; });
+    if (plan.isEmpty) notify(`Nothing to undo: the keys are as they were before #${index}.`);
+    else if (await plan.confirm(`Undo #${index}`)) await plan.apply();
+  } catch (error) {
+    notify(error.message);
+  }
+}
 
 /** Returns the first command of a span that begins at a time or a duration. */
 async function firstAfter(at, scope) {

@@ -164,7 +164,7 @@ export class Writes {
     const plan = new Plan({ ...keys, at });
     try {
       await whileLoading(byId("detail"), plan.load());
-      if (plan.changes.length + plan.conflicts.length === 0) notify("Nothing to undo: the state is the same.");
+      if (plan.isEmpty) notify("Nothing to undo: the state is the same.");
       else if (await plan.confirm(`Undo the changes of ${name} after #${at}`, name)) await plan.apply(() => this.go({ key, at: null, from: null }));
     } catch (error) {
       notify(error.message);
