@@ -49,7 +49,7 @@ fn page_without_a_key_follows_compares_and_restores_all_keys() {
     shows(&window, "#changed", "service/web/1");
     window.click("#restore");
     window.write("#confirm", "all keys");
-    window.click("Change 1 key and delete 1 key");
+    window.click("Undo 1 key and delete 1 key");
     shows(&window, "#message", "Undid");
     assert_eq!(["?exact=service/web/1", "?exact=fresh"].map(|it| value(&server, it)), ["old", ""]);
     window.click("#undo");
@@ -80,7 +80,7 @@ fn any_key_is_edited_deleted_and_restored() {
         assert_eq!(stored(), "");
         window.go(&format!("{}/?key={key}&at=8", server.url));
         window.click("#restore");
-        window.click("Change 1 key");
+        window.click("Undo 1 key");
         shows(&window, "#message", "Undid");
         assert_eq!(stored(), "old");
     }

@@ -109,6 +109,8 @@ fn deletion_is_found_and_reverted_with_few_keys() {
 
     window.press(&[TAB, TAB, ENTER]);
     has_focus(&window, "dialog [name=keys]", "");
+    tab_to(&window, "[name=from]");
+    window.press(&["-1h"]);
     tab_to(&window, "[name=deleted]");
     window.press(&[" ", TAB, ENTER]);
     shows(&window, "#found", "40 keys to undo");

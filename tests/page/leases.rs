@@ -5,6 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use crate::page::browser::key::ENTER;
 use crate::page::browser::{Browser, Window};
 use crate::page::{WIDE, assert_usable, shows, value};
 use crate::support::{Server, WAIT_TIMEOUT};
@@ -40,6 +41,9 @@ fn key_shows_its_revisions_and_leads_to_its_lease() {
     shows(&window, "#leases", "/a/ä %");
     window.click("#leases td div button");
     shows(&window, "#revisions", "Revision4Created3Version2Leasefffffffffffffffe");
+    window.write(".numbers summary", ENTER);
+    window.until("document.querySelector('.numbers').innerText.includes('The index, such as #41')");
+    assert_usable(&window, "index and revision");
     window.click("#revisions button");
     shows(&window, "#lease", "TTL2 h");
     has_rows(&window, "#attached", 2);

@@ -63,6 +63,7 @@ fn first_load_and_each_later_one_is_shown() {
     }
 
     window.click("#revert");
+    window.write("[name=from]", "-1h");
     window.run("hold('')");
     window.click("Preview");
     is_loading(&window, ".preview");

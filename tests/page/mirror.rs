@@ -158,6 +158,7 @@ fn previews_end_with_a_command_that_reverts_any_key_in_etcd() {
     window.go(url);
     shows(&window, "#children", "/kept");
     window.click("#revert");
+    window.write("[name=from]", "-1h");
     window.click("Preview");
     shows(&window, "#found", "2 keys to undo");
     shows(&window, "#command", "etcd undo --all --from");
@@ -183,6 +184,7 @@ fn command_names_the_user_of_the_mirror() {
     log_in(&window, "root", ROOT);
     shows(&window, "#children", "/a");
     window.click("#revert");
+    window.write("[name=from]", "-1h");
     window.click("Preview");
     let command = run_command(&window);
     assert!(command.contains(" --user root "), "{command}");

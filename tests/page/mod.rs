@@ -8,13 +8,17 @@ mod browser;
 mod editor;
 mod files;
 mod focus;
+mod json;
 mod keyboard;
 mod leases;
 mod loading;
+mod machines;
 mod mirror;
 mod points_in_time;
 mod reverts;
+mod search;
 mod top;
+mod undo;
 mod users;
 mod values;
 mod views;
@@ -28,6 +32,7 @@ use crate::support::{self, Server, etcd};
 use browser::{Browser, Window};
 
 const WIDE: (u32, u32) = (1440, 900);
+const PHONE: (u32, u32) = (390, 844);
 
 /// Starts a machine with some keys that have a history.
 fn server(dir: &TempDir) -> Server {
@@ -117,7 +122,7 @@ fn key_can_be_changed_and_restored_and_other_windows_follow() {
     other.go(address.as_str().unwrap());
     other.until("document.querySelector('#detail pre')?.textContent === '80'");
     one.click("Undo later changes…");
-    one.click("Change 1 key");
+    one.click("Undo 1 key");
     one.until("document.querySelector('#value')?.value === '80'");
     assert_eq!(value(&server, "app/port"), "80");
     one.click("#undo");
@@ -267,7 +272,7 @@ fn assert_accessible(window: &Window<'_>, view: &str) {
 /// Checks a view for accessibility, and that it fits a phone.
 fn assert_usable(window: &Window<'_>, view: &str) {
     assert_accessible(window, view);
-    window.resize((390, 844));
+    window.resize(PHONE);
     let fits = "return [document.documentElement, document.querySelector('main')] \
                 .every((it) => it.scrollWidth <= innerWidth)";
     assert_eq!(window.run(fits), json!(true), "{view}");

@@ -34,6 +34,7 @@ fn changes_of_a_user_and_deleted_keys_are_previewed_and_reverted() {
     log_in(&window, "root", ROOT);
     window.click("#revert");
     window.write("[name=by]", "alice");
+    window.write("[name=from]", "-1h");
     window.click("Preview");
     shows("#found", "/app/<b> will change");
     shows("#found", "/app/port will be left alone: changed by root");
@@ -50,6 +51,7 @@ fn changes_of_a_user_and_deleted_keys_are_previewed_and_reverted() {
 
     window.click("#revert");
     window.write("[name=keys]", "/*/**");
+    window.write("[name=from]", "-1h");
     window.click("[name=deleted]");
     window.click("Preview");
     shows("#found", "2 keys to undo");
@@ -77,6 +79,7 @@ fn exactly_the_shown_plan_is_applied_however_long_it_is() {
     };
     let preview = || {
         window.click("#revert");
+        window.write("[name=from]", "-1h");
         window.click("[name=deleted]");
         window.click("Preview");
         shows("#found", "/app/session will be left alone: it has or had a lease or TTL");
@@ -134,7 +137,7 @@ fn span_of_time_brings_back_no_key_that_was_deleted_before_the_takeover() {
 
 #[test]
 #[ignore = "page: needs Chromium"]
-fn default_span_leaves_the_takeover_alone_and_the_button_counts_deletions() {
+fn last_hour_leaves_the_takeover_alone_and_the_button_counts_deletions() {
     let browser = Browser::take();
     let dir = TempDir::new().unwrap();
     let server = taken_over(&dir);
@@ -148,6 +151,7 @@ fn default_span_leaves_the_takeover_alone_and_the_button_counts_deletions() {
         window.run("return [...document.querySelectorAll('#found li, dialog .main')].map((it) => it.textContent)")
     };
     window.click("#revert");
+    window.write("[name=from]", "-1h");
     let since = json!(["/a will change", "/new will be deleted", "Undo 1 key and delete 1 key"]);
     assert_eq!(preview(), since);
     assert_accessible(&window, "revert that deletes");

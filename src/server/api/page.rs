@@ -33,7 +33,7 @@ macro_rules! files {
 }
 
 /// The files of the page: path, content type and content.
-static FILES: [(&str, &str, &str); 41] = files! {
+static FILES: [(&str, &str, &str); 46] = files! {
     "index.html": HTML,
     "style.css": STYLE,
     "icon.svg": "image/svg+xml",
@@ -51,6 +51,9 @@ static FILES: [(&str, &str, &str); 41] = files! {
     "history.js": SCRIPT,
     "compare.js": SCRIPT,
     "text.js": SCRIPT,
+    "json.js": SCRIPT,
+    "numbers.js": SCRIPT,
+    "search.js": SCRIPT,
     "gateway.js": SCRIPT,
     "unsaved.js": SCRIPT,
     "edit.js": SCRIPT,
@@ -59,7 +62,9 @@ static FILES: [(&str, &str, &str); 41] = files! {
     "revert.js": SCRIPT,
     "first.js": SCRIPT,
     "cluster.js": SCRIPT,
+    "machine.js": SCRIPT,
     "banner.js": SCRIPT,
+    "stale.js": SCRIPT,
     "activity.js": SCRIPT,
     "live.js": SCRIPT,
     "time.js": SCRIPT,

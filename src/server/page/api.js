@@ -1,12 +1,20 @@
 // Requests to the API. Errors show the text of the API.
 
 import { ask as dialog, el } from "./dom.js";
+import { lacksMajority, mayBeStale, readsStale, setStale } from "./stale.js";
 
 const SHOWN = "etcd-authorization";
 
+/** Returns an error text of the API, which calls an undo a restore or a revert, with the word of the page. */
+export const inPageWords = (text) => text
+  .replace(/^Restore: Another Restore/, "Undo: Another Undo")
+  .replace(/^Restore:/, "Undo:")
+  .replace("Revert In Parts", "Undo In Parts")
+  .replace("To Restore The Empty State, Use at=0", "To Return To The Empty State, Go To #0");
+
 export class Refused extends Error {
   constructor({ status, headers }, text) {
-    super(text);
+    super(inPageWords(text));
     this.status = status;
     this.headers = headers;
     this.code = headers.get("x-etcd-error");
@@ -74,7 +82,9 @@ function written({ value = undefined, prevValue = undefined, ...others }) {
 export async function ask(method, path, fields = {}, signal = undefined) {
   const reads = method === "GET";
   const isJson = path.startsWith("/v3/");
-  const [search, body] = reads ? [query(fields), undefined] : isJson ? ["", JSON.stringify(fields)] : written(fields);
+  const hasStaleForm = reads && mayBeStale(path);
+  const stale = (hasStaleForm && readsStale()) || null;
+  const [search, body] = reads ? [query({ stale, ...fields }), undefined] : isJson ? ["", JSON.stringify(fields)] : written(fields);
   const headers = {};
   const shown = sessionStorage.getItem(SHOWN);
   if (shown) headers.authorization = shown;
@@ -82,6 +92,10 @@ export async function ask(method, path, fields = {}, signal = undefined) {
   // Otherwise the browser would open its own login dialog.
   const answer = await fetch(joined(path, search), { method, headers, body, signal, credentials: "omit" });
   if (answer.status === 401 && (shown !== sessionStorage.getItem(SHOWN) || (!isDeclined && (await logIn())))) return ask(method, path, fields, signal);
+  if (hasStaleForm && !stale && lacksMajority(answer)) {
+    setStale(true);
+    return ask(method, path, fields, signal);
+  }
   // A user who may not read all keys may still read those below `/`.
   if (answer.status === 403 && reads && path.endsWith("?exact=")) return ask(method, path.replace("?exact=", ""), fields, signal);
   if (!answer.ok) throw new Refused(answer, isJson ? (await answer.json()).message : (await answer.text()).trim());

@@ -2,39 +2,9 @@
 
 import { ask } from "./api.js";
 import { showConditions } from "./banner.js";
-import { byId, el, faint, fill, head, time, whileLoading } from "./dom.js";
+import { byId, el, fill, head, size, whileLoading } from "./dom.js";
+import { COLUMNS, machineRow, ROLES } from "./machine.js";
 import { overview } from "./mirror.js";
-
-const ROLES = {
-  leader: "orders all writes",
-  follower: "has a vote, and takes over if the leader fails",
-  learner: "has no vote yet",
-  replica: "serves clients without a vote",
-  unstarted: "was added, and has not started yet",
-  unreachable: "does not respond",
-};
-
-/** Shows how far back a machine can read, what limits that, and when it removes erased values from its files. */
-function past({ history, erasure }) {
-  if (!history) return "–";
-  const { oldestIndex, oldestTime, limit, retain, shortfall } = history;
-  const limits = {
-    none: "complete",
-    retain: `limited by --retain ${retain}`,
-    disk: "limited by the disk",
-    backup: "kept until the backup has it",
-    fetching: "fetching older history",
-  };
-  const due = erasure?.dueSeconds;
-  return [oldestTime ? time(oldestTime) : `#${oldestIndex}`, faint("div", limits[limit] ?? "no older history is available"),
-    shortfall && el("b", shortfall), due >= 0 && faint("div", `cleaning of erased values is due in ${Math.ceil(due / 60)} min`)];
-}
-
-export function size(count) {
-  const unit = Math.min(Math.floor(Math.log2(Math.max(count, 1)) / 10), 4);
-  const number = count / 2 ** (10 * unit);
-  return `${number.toLocaleString(undefined, { maximumFractionDigits: number < 10 && unit > 0 ? 1 : 0 })} ${["B", "KiB", "MiB", "GiB", "TiB"][unit]}`;
-}
 
 /** Reads the values of metrics in the Prometheus text format; those with several labels are added up. */
 function sum(text, name) {
@@ -58,7 +28,7 @@ export class Cluster {
     this.changes = fact("Changes");
     this.requests = fact("Requests", "Requests to this machine");
     this.element = el("div", { id: "cluster" }, overview, this.facts,
-      el("table.list", head("Machine", "Role", "Lag", "Address", "History since"), this.rows));
+      el("table.list", { id: "members" }, head(...COLUMNS), this.rows));
   }
 
   /** Reloads the machines, and the numbers of the overview while it is visible. */
@@ -74,17 +44,10 @@ export class Cluster {
       fill(this.list, machines.map(({ name, role, lag, clientUrl }) =>
         el("li", { className: role, title: `${clientUrl}: ${ROLES[role] ?? role}` },
           el("b", name), ` ${role}`, lag > 0 ? ` · lag ${lag.toLocaleString()}` : "")));
-      fill(this.rows, machines.map((machine) => this.machine(machine)));
+      fill(this.rows, machines.map(machineRow));
     } catch (error) {
       fill(this.list, el("li.unreachable", error.message));
     }
-  }
-
-  machine({ name, role, lag, index, clientUrl, status }) {
-    const delay = lag === undefined ? "–" : lag === 0 ? "none" : `${lag.toLocaleString()} commands`;
-    return el("tr", el("td", el("b", name)), el("td", el("span", { className: `role ${role}`, title: ROLES[role] ?? null }, role)),
-      el("td", { title: index === undefined ? null : `has applied #${index}` }, delay), el("td.key", clientUrl),
-      el("td", past(status ?? {})));
   }
 
   /** Reads size and rates from the metrics of this machine, which some users may not read. */

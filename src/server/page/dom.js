@@ -133,6 +133,13 @@ export function time(text) {
   return el("time", { dateTime: text, title: text }, (isToday ? "" : `${day(date)}, `) + date.toLocaleTimeString());
 }
 
+/** Returns a number of bytes with its unit. */
+export function size(count) {
+  const unit = Math.min(Math.floor(Math.log2(Math.max(count, 1)) / 10), 4);
+  const number = count / 2 ** (10 * unit);
+  return `${number.toLocaleString(undefined, { maximumFractionDigits: number < 10 && unit > 0 ? 1 : 0 })} ${["B", "KiB", "MiB", "GiB", "TiB"][unit]}`;
+}
+
 /** Returns the day of a time, with the year unless it is the current one. */
 export function day(date) {
   const year = date.getFullYear() === new Date().getFullYear() ? undefined : "numeric";

@@ -1,8 +1,8 @@
 // The editor of a value. Unsaved changes survive when the key changes meanwhile.
 
 import { binary, content, link } from "./api.js";
-import { size } from "./cluster.js";
-import { button, el, faint, notify } from "./dom.js";
+import { button, el, faint, notify, size } from "./dom.js";
+import { isDense, withColours, withLayoutOf } from "./json.js";
 import { name } from "./keys.js";
 import { brokenJson, load, pretty } from "./text.js";
 
@@ -36,7 +36,10 @@ export class Edit {
     this.key = key;
     this.begin(found);
     this.text = el("textarea", { id: "value", spellcheck: false, ariaLabel: "Value" });
-    this.read = load(this.text, value);
+    /** The stored value while it is shown indented and is to keep its own layout. @type {string | null} */
+    this.dense = isDense(value) ? value : null;
+    this.typed = load(this.text, this.dense === null ? value : pretty(value));
+    this.isFormatted = false;
     this.untouched = this.text.value;
     const isBinary = binary(value) !== null;
     /** The content of the file that replaces a binary value. @type {string | null} */
@@ -47,19 +50,17 @@ export class Edit {
     this.text.addEventListener("keydown", (event) => {
       if ((event.ctrlKey || event.metaKey) && (event.key === "s" || event.key === "Enter")) { event.preventDefault(); save(this); }
     });
-    const format = () => {
-      const formatted = pretty(this.read());
-      if (formatted !== this.read()) this.text.value = formatted;
-      this.text.dispatchEvent(new Event("input", { bubbles: true }));
-    };
+    this.note = el("p.faint", { id: "layout", hidden: this.dense === null },
+      "Shown indented, but saved on one line. Format indents the value itself.");
     this.discard = button({ id: "discard", hidden: true, onclick: () => discard(this) }, "Discard changes");
     this.element = el("div", { oninput: () => { this.discard.hidden = !this.isChanged; } },
-      isBinary ? [download(key, null, value), el("p", el("label", "Replace it with ", this.input))] : [this.text, supervise(this.text, value)],
+      isBinary ? [download(key, null, value), el("p", el("label", "Replace it with ", this.input))] : [withColours(this.text), supervise(this.text, value)],
       el("p.actions",
         button({ id: "save", className: "main", onclick: () => save(this) }, "Save"), this.discard,
-        pretty(value) === value ? null : button({ onclick: format }, "Format"),
+        pretty(value) === value ? null : button({ onclick: () => this.format() }, "Format"),
         el("label", "TTL in seconds ", this.ttl, " ", this.left),
-        button({ className: "danger", id: "delete", onclick: () => remove(this) }, "Delete")));
+        button({ className: "danger", id: "delete", onclick: () => remove(this) }, "Delete")),
+      this.note);
     this.count();
   }
 
@@ -67,6 +68,26 @@ export class Edit {
   begin(found) {
     this.before = found?.value ?? null;
     this.expires = found?.expiration ? Date.parse(found.expiration) : null;
+  }
+
+  /** Returns the edited value. */
+  read() {
+    return this.dense === null ? this.typed() : withLayoutOf(this.typed(), this.dense);
+  }
+
+  /** Indents the text, which is then saved as it is shown. */
+  format() {
+    this.isFormatted ||= this.dense !== null;
+    this.dense = null;
+    this.note.hidden = true;
+    const formatted = pretty(this.typed());
+    if (formatted !== this.typed()) this.text.value = formatted;
+    this.text.dispatchEvent(new Event("input", { bubbles: true }));
+  }
+
+  /** Whether the user has changed the text, or its layout. */
+  get isEdited() {
+    return this.isFormatted || this.text.value !== this.untouched;
   }
 
   async choose() {
@@ -87,7 +108,7 @@ export class Edit {
 
   /** Whether it has unsaved changes. */
   get isChanged() {
-    return this.chosen !== null || this.text.value !== this.untouched || this.ttl.value !== "";
+    return this.chosen !== null || this.isEdited || this.ttl.value !== "";
   }
 
   /** Whether it has the focus or unsaved changes. */
@@ -97,7 +118,7 @@ export class Edit {
 
   /** The fields of the write. The time to live is undefined if it stays, and null for none. */
   get fields() {
-    const value = this.chosen ?? (this.text.value === this.untouched && this.before !== null ? this.before : this.read());
+    const value = this.chosen ?? (!this.isEdited && this.before !== null ? this.before : this.read());
     const ttl = this.ttl.value === "" ? undefined : Number(this.ttl.value) || null;
     return { value, ttl };
   }

@@ -1,8 +1,10 @@
 // Renders an entry of the activity: the change of one key, or a summary of several that opens to list them.
 
 import { button, el, faint, fill, keyLink, peek, plain, shown } from "./dom.js";
-import { what, when } from "./events.js";
+import { isSystem, what, when } from "./events.js";
 import { ALL, below, parent } from "./keys.js";
+import { gapOf } from "./mirror.js";
+import { mayUndo, undoEntry } from "./revert.js";
 
 /** @typedef {import("./entries.js").Entry} Entry */
 /** @typedef {(change: {key: string}) => unknown} Go */
@@ -25,7 +27,7 @@ export function renderEntry(entry, go) {
     return el("li", attributes,
       el("div.line", keyLink(change.key, go), index),
       el("div.value.key", what(change), " ", peek(change.value, PEEK)),
-      faint("div", when(change)));
+      footer(entry));
   }
 
   const keys = el("ol");
@@ -45,7 +47,35 @@ export function renderEntry(entry, go) {
   };
   const opener = button({ className: "plain key", ariaExpanded: "false", onclick: () => setOpen(!isOpen()) }, ...title(entry));
   return el("li", { ...attributes, onkeydown },
-    el("div.line", opener, index), el("div.value.key", summary(entry)), faint("div", when(change)), keys);
+    el("div.line", opener, index), el("div.value.key", summary(entry)), footer(entry), keys);
+}
+
+/**
+ * Says when the keys have changed, and offers to undo that.
+ * @param {Entry} entry
+ * @returns {HTMLElement}
+ */
+function footer(entry) {
+  const { change, index, actions } = entry;
+  // System keys and empty directories never come back. What a mirror has found in a gap is no command of its source.
+  const isOffered = mayUndo() && actions.size > 0 && !isSystem(change.key) && !gapOf(index);
+  const ariaLabel = change.action === "EXPIRE" ? `Undo the expiry after #${index}` : `Undo #${index}`;
+  const onclick = () => undoEntry(entry, directoryOf(entry));
+  return el("div.foot", faint("span", when(change)), isOffered && button({ className: "undo", ariaLabel, onclick }, "Undo"));
+}
+
+/**
+ * Returns the innermost directory that contains all keys of an entry.
+ * @param {Entry} entry
+ * @returns {string}
+ */
+function directoryOf({ actions, change, isCut }) {
+  // The keys that were not counted may be in any directory.
+  let directory = isCut ? ALL : change.key;
+  for (const key of actions.keys()) {
+    while (key !== directory && !key.startsWith(below(directory))) directory = parent(directory);
+  }
+  return directory;
 }
 
 /**
@@ -53,15 +83,11 @@ export function renderEntry(entry, go) {
  * @param {Entry} entry
  * @returns {(string | Node)[]}
  */
-function title({ actions, change, isCut }) {
-  const count = `${actions.size.toLocaleString()} keys`;
-  // The keys that were not counted may be in any directory.
-  if (isCut) return [`At least ${count}`];
+function title(entry) {
+  const count = `${entry.actions.size.toLocaleString()} keys`;
+  if (entry.isCut) return [`At least ${count}`];
 
-  let directory = change.key;
-  for (const key of actions.keys()) {
-    while (key !== directory && !key.startsWith(below(directory))) directory = parent(directory);
-  }
+  const directory = directoryOf(entry);
   return directory === ALL || directory === "/" ? [count] : [`${count} in `, shown(directory, 200)];
 }
 

@@ -2,6 +2,7 @@
 
 import { ask, bytes, inPath, latin1, lines } from "./api.js";
 import { mirror } from "./mirror.js";
+import { readsStale } from "./stale.js";
 
 const DISABLED = "the JSON gateway, which this machine has disabled (--enable-grpc-gateway=false)";
 
@@ -27,7 +28,7 @@ async function call(name, message, otherwise, signal = undefined) {
 /** Returns `create_revision`, `mod_revision`, `version` and `lease` of a key; undefined if it does not exist. */
 export async function metadata(key, signal = undefined) {
   // For a linearizable read, a mirror needs its source.
-  const request = { key: encodedKey(key), keys_only: true, serializable: mirror.source !== null };
+  const request = { key: encodedKey(key), keys_only: true, serializable: mirror.source !== null || readsStale() };
   return (await call("range", request, `Revision, version and lease need ${DISABLED}.`, signal)).kvs?.[0];
 }
 

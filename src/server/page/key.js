@@ -9,10 +9,12 @@ import { before, isSystem } from "./events.js";
 import { First } from "./first.js";
 import { metadata } from "./gateway.js";
 import { history, table } from "./history.js";
+import { readable } from "./json.js";
 import { ALL, ancestors, below, children, isReadable, name, nextPart, parent } from "./keys.js";
 import { decoded, difference } from "./compare.js";
 import { leaseId, LEASES } from "./leases.js";
 import { firstCopy, isGap, mirror } from "./mirror.js";
+import { indexAndRevision } from "./numbers.js";
 import { drafts, mayDiscard } from "./unsaved.js";
 import { changeTable, command, Writes } from "./writes.js";
 
@@ -33,6 +35,7 @@ export class Key {
     this.unmasked = null;
     /** The number of requests in progress. */
     this.waits = 0;
+    this.explanation = indexAndRevision();
     this.writes = new Writes({ go, done: (key) => this.edit?.key === key && this.closeEdit() });
     this.directory = new Directory({ go, renew: () => go({}) });
     this.first = new First((key, value) => this.writes.add(key, value).catch((error) => notify(error.message)));
@@ -82,7 +85,8 @@ export class Key {
       : problem ? [this.missing(key, at, changes, signal), at === null && this.editOf(key)?.isChanged ? this.edit.element : null]
         : [found && isKubernetes(found.value) ? decoded(found.value) : null, found && this.file(key, at, found), ...(listed ? this.directoryOf(key, at, listed, found !== null, signal) : [])];
     fillKeepingFocus(this.element,
-      heading(el("span", { "data-list": "path" }, this.way(key, at))), revisions,
+      heading(el("span", { "data-list": "path" }, this.way(key, at))),
+      revisions?.matches("dl") ? el("div.counters", revisions, this.explanation) : revisions,
       at === null ? null : this.past(key, at, logged, problem === null),
       isUnreadable ? failure(problem) : null,
       changed, ...content,
@@ -158,7 +162,7 @@ export class Key {
     if (isKubernetes(found.value) && !binary(found.value) && (isFixed || this.unmasked !== key)) {
       return isFixed ? null : button({ onclick: () => { this.unmasked = key; this.go({}); } }, "Edit");
     }
-    if (isFixed) return /^\s*[[{]/.test(found.value) ? decoded(found.value) : el("pre", { tabIndex: 0, id: "then" }, shown(found.value));
+    if (isFixed) return el("pre", { tabIndex: 0, id: "then" }, readable(found.value));
     if (!this.editOf(key)?.isTouched) {
       const discard = async (edit) => (await mayDiscard(edit)) && this.go({});
       this.closeEdit();

@@ -1,7 +1,7 @@
 // Keys as a tree, and the children of a directory. A key of etcd v3 is any text: `a/b`, `/a//b`, `/a/`.
 
 import { account, isLimited } from "./account.js";
-import { ask, inPath } from "./api.js";
+import { ask, inPath, lines } from "./api.js";
 
 /** The directory of all keys. It contains `/`, and the keys that do not begin with a slash. */
 export const ALL = "";
@@ -56,6 +56,12 @@ async function part(directory, fields, signal) {
     if (key !== ALL) found.set(key, { key, dir: false, ...found.get(key), ...(Type === "d" ? { dir: true } : { value: Value }) });
   }
   return { found: [...found.values()], next: nextPart(answer), logged: answer.headers.get("x-etcd-time") };
+}
+
+/** Loads a part of the keys that contain a text, or whose values do, in any case. */
+export async function matches(scope, match, fields, signal) {
+  const answer = await ask("GET", `/v1/keys${inPath(scope)}`, { ...fields, recursive: true, match, ignore_case: true }, signal);
+  return { found: await lines(answer), next: nextPart(answer) };
 }
 
 /** Loads the outermost keys that a limited user may read. Those that do not exist are shown as directories. */

@@ -12,7 +12,9 @@ import { manageLists } from "./lists.js";
 import { Live } from "./live.js";
 import { beside, firstCopy, isGap } from "./mirror.js";
 import { revert } from "./revert.js";
+import { Results } from "./search.js";
 import { listen, showHelp } from "./shortcuts.js";
+import { watchMajority } from "./stale.js";
 import { Time } from "./time.js";
 import { Tree } from "./tree.js";
 import { changedDraft, mayDiscard } from "./unsaved.js";
@@ -28,18 +30,19 @@ await loadAccount();
 let shown = read();
 
 function read() {
-  const { key = ALL, at, from, match = "", view, ...options } = Object.fromEntries([...new URLSearchParams(location.search)].filter(([, value]) => value));
+  const { key = ALL, at, from, match = "", results, view, ...options } = Object.fromEntries([...new URLSearchParams(location.search)].filter(([, value]) => value));
   const number = (text) => (/^\d+$/.test(text) ? Number(text) : null);
-  return normalized({ key, at: number(at), from: number(from), match, view: Object.hasOwn(VIEWS, view) ? view : null, options });
+  return normalized({ key, at: number(at), from: number(from), match, results: results === "true", view: Object.hasOwn(VIEWS, view) ? view : null, options });
 }
 
-/** Only the view of a key has points in time, and only the others have options. */
+/** Only the view of a key has points in time, and only the others have options. The results of a search take the place of the key. */
 function normalized(state) {
-  return { ...state, key: entryOf(state.key), ...(state.view === null ? { options: {} } : { at: null, from: null }) };
+  const results = state.view === null && state.match !== "" && (state.results || state.key === ALL);
+  return { ...state, results, key: entryOf(state.key), ...(state.view === null ? { options: {} } : { at: null, from: null }) };
 }
 
-function address({ key, at, from, match, view, options }) {
-  const fields = Object.entries({ view, ...options, key: key === ALL ? null : key, at, from, match: match || null });
+function address({ key, at, from, match, results, view, options }) {
+  const fields = Object.entries({ view, ...options, key: key === ALL ? null : key, at, from, match: match || null, results: (results && key !== ALL) || null });
   const query = new URLSearchParams(fields.filter(([, value]) => value !== null));
   return query.size > 0 ? `/?${query}` : "/";
 }
@@ -48,6 +51,7 @@ const cluster = new Cluster();
 const activity = new Activity(go);
 const key = new Key(detail, cluster, go);
 const views = new Views(detail, go);
+const results = new Results(detail, go);
 const tree = new Tree(byId("tree"), (chosen) => go({ key: chosen }));
 const time = new Time(byId("time"), go);
 
@@ -57,7 +61,7 @@ const losesChanges = (next) => (next.key !== shown.key || next.view !== shown.vi
 /** Applies a change to the view and the URL. A key or a point in time leads to the view of the keys. */
 async function go(change) {
   const isOfKeys = "key" in change || (change.at ?? change.from ?? null) !== null;
-  const next = normalized({ ...shown, ...(isOfKeys ? { view: null } : {}), ...change });
+  const next = normalized({ ...shown, ...(isOfKeys ? { view: null } : {}), ...("key" in change ? { results: false } : {}), ...change });
   if (losesChanges(next) && !(await mayDiscard())) return tree.reveal(shown.key);
   const before = shown;
   shown = next;
@@ -99,6 +103,7 @@ async function draw(before) {
   mark("other-view", shown.view !== null);
   mark("past", shown.at !== null);
   mark("searching", shown.match !== "");
+  if (!mark("results", shown.results)) results.hide();
   document.querySelector(".keys .moment").textContent = shown.at === null ? "" : `after #${shown.at}`;
   time.set(shown);
   activity.show(shown, scope);
@@ -112,6 +117,11 @@ async function draw(before) {
     key.hide();
     cluster.load();
     return viewed;
+  }
+  if (shown.results) {
+    key.hide();
+    cluster.load();
+    return results.show({ ...shown, scope }, shown.at === null ? null : key.past(scope, shown.at, null, false));
   }
   const logged = await key.show(shown.key, shown);
   if (logged) time.set(shown, logged);
@@ -143,7 +153,7 @@ async function renew() {
   if (isRenewing) return;
   isRenewing = true;
   try {
-    while (isStale && key.waits === 0 && shown.at === null && shown.view === null) {
+    while (isStale && key.waits === 0 && shown.at === null && shown.view === null && !shown.results) {
       isStale = false;
       await throttled(() => key.update(shown.key, shown));
     }
@@ -165,6 +175,7 @@ const live = new Live({
   summary(line, isFirst) {
     mark("away", line === null);
     if (line === null) return;
+    watchMajority(line);
     const isMissed = isFirst && time.newest !== undefined && line.index > time.newest;
     time.reach(Math.max(line.index, time.newest ?? 0));
     // There were changes while the stream was interrupted.
@@ -187,18 +198,30 @@ async function renewAccount() {
   draw(null);
 }
 window.addEventListener("login", renewAccount);
+window.addEventListener("majority", () => {
+  activity.open();
+  draw(null);
+});
 
 let typing;
 search.value = shown.match;
 search.addEventListener("input", () => {
   clearTimeout(typing);
-  typing = setTimeout(() => go({ match: search.value }), 200);
+  typing = setTimeout(showResults, 200);
 });
-search.addEventListener("keydown", (event) => {
+search.addEventListener("keydown", async (event) => {
   if (!["Enter", "ArrowDown"].includes(event.key) || event.isComposing) return;
   event.preventDefault();
-  tree.element.focus();
+  if (search.value === "") return tree.element.focus();
+  clearTimeout(typing);
+  await showResults();
+  if (document.activeElement === search) results.focus();
 });
+
+function showResults() {
+  return go(search.value === "" ? { match: "" } : { match: search.value, results: true, view: null });
+}
+
 byId("skip-detail").addEventListener("click", () => enter(detail));
 byId("skip-revert").addEventListener("click", () => byId("revert").click());
 byId("new").addEventListener("click", () => account.writes && key.writes.createIn(shown.key));

@@ -2,12 +2,14 @@
 
 import { ask, quoted } from "./api.js";
 import { button, byId, copy, el, facts, faint, fill, list, mark, shown, time } from "./dom.js";
+import { indexAndRevision } from "./numbers.js";
 
 /** The last response of /v1/mirror. Any other cluster has no `source`. */
 export const mirror = { source: null, gaps: [] };
 
 /** Its part of the overview of the cluster. */
 export const overview = el("div", { id: "mirror" });
+const explanation = indexAndRevision();
 
 /** The number of listed gaps. */
 const LISTED = 20;
@@ -43,7 +45,7 @@ function draw({ source, state, problem, revision, sourceRevision, lagSeconds, ve
     Mirror: problem ? [`${state}: `, shown(problem, 1000)] : state, Lag: lag, Revision: `${revision} of ${sourceRevision ?? "?"}`,
     "Last comparison": verified ? [`equal at rev:${verified.revision}, `, time(verified.time)] : "none yet",
     History: oldest ? [`since rev:${oldest.revision}, `, time(oldest.time)] : "unknown",
-  }), restore ? el("p", `etcd was restored after rev:${restore.from.revision}. etcd undo --lost returns the writes that it has lost.`) : null,
+  }), explanation, restore ? el("p", `etcd was restored after rev:${restore.from.revision}. etcd undo --lost returns the writes that it has lost.`) : null,
   list("gaps", ["Gap", "From", "To"], gaps.slice(-LISTED).reverse().map(row)),
   gaps.length > LISTED ? faint("p", `and ${gaps.length - LISTED} older gaps`) : null);
 }

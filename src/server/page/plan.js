@@ -1,7 +1,7 @@
 // The plan of an undo. The user leaves keys out or includes hazards, and exactly what is then shown is applied.
 
 import { account, login } from "./account.js";
-import { ask, lines } from "./api.js";
+import { ask, inPageWords, lines } from "./api.js";
 import { difference } from "./compare.js";
 import { ask as dialog, button, el, fill, fillKeepingFocus, notify, shown, whileLoading } from "./dom.js";
 import { mirror, shellCommand, withoutSending } from "./mirror.js";
@@ -89,7 +89,7 @@ export class Plan {
   draw() {
     const { head, changes, conflicts } = this;
     const isCut = changes.length > LISTED || conflicts.length > LISTED;
-    const refusal = head.refusal && account.root && changes.length > 0 ? el("p.bad", head.refusal) : null;
+    const refusal = head.refusal && account.root && changes.length > 0 ? el("p.bad", inPageWords(head.refusal)) : null;
     fill(this.summary, refusal, head.before.map((step) => el("p.bad", `First, ${step}.`)), head.after.map((step) => el("p", `Afterwards, ${step}.`)),
       el("p", `${count(changes.length)} to undo, ${conflicts.length} to leave alone.`, isCut && ` The first ${LISTED} of each are listed.`));
     this.drawChanges();
@@ -122,11 +122,12 @@ export class Plan {
   }
 
   /** Labels the button that applies it. If it deletes keys, the button says how many. */
-  label(send, verb) {
+  label(send) {
     const deleted = this.changes.filter(({ to }) => to === undefined).length;
     const others = this.changes.length - deleted;
-    const text = deleted === 0 ? `${verb} ${count(others)}` : `${others ? `${verb} ${count(others)} and` : "Undo:"} delete ${count(deleted)}`;
-    send.textContent = account.root ? text : "Only root can undo";
+    const text = deleted === 0 ? `Undo ${count(others)}` : `${others ? `Undo ${count(others)} and` : "Undo:"} delete ${count(deleted)}`;
+    const offered = this.head === null ? "Undo" : text;
+    send.textContent = account.root ? offered : "Only root can undo";
     send.classList.toggle("danger", deleted > 0);
     send.disabled = !this.isCurrent || this.changes.length === 0 || !account.root || Boolean(mirror.source);
   }
@@ -137,7 +138,7 @@ export class Plan {
       const typed = el("input", { id: "confirm", autocomplete: "off", spellcheck: false, oninput: () => this.onchange() });
       const needsName = name !== null && this.changes.length > 1 && !mirror.source;
       this.onchange = () => {
-        this.label(send, "Change");
+        this.label(send);
         send.disabled ||= needsName && typed.value !== name;
       };
       this.onchange();

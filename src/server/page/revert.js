@@ -1,15 +1,20 @@
 // Undoes one command, or changes that are found by key, user and time. Both show their plan first.
 
 import { account } from "./account.js";
-import { ask as dialog, byId, el, fill, notify, whileLoading } from "./dom.js";
+import { ask as dialog, byId, el, faint, fill, notify, whileLoading } from "./dom.js";
+import { ALL } from "./keys.js";
 import { firstCopy, mirror, withoutSending } from "./mirror.js";
 import { Plan } from "./plan.js";
+import { readsStale } from "./stale.js";
 import { parse, position } from "./when.js";
 
 /** Returns whether the page offers to undo. On a mirror, the plan ends with a command for its source. */
-export const mayUndo = () => (account.root && account.writes) || Boolean(mirror.source);
+export const mayUndo = () => !readsStale() && ((account.root && account.writes) || Boolean(mirror.source));
 
-/** Whether the plan of a command is being loaded. A double click must not open two dialogs. */
+/** The number of expired keys that a request may name. Of more, it names their directory. */
+const MAX_NAMED = 1000;
+
+/** Whether a plan is being loaded. A double click must not open two dialogs. */
 let isPlanning = false;
 
 /**
@@ -17,14 +22,53 @@ let isPlanning = false;
  * @param {number} index
  * @returns {Promise<void>}
  */
-export async function undoCommand(index) {
+export function undoCommand(index) {
+  return offer(async () => commandPlan(index));
+}
+
+/**
+ * Does the same for an entry of the activity, whose keys are in a `directory`.
+ * @param {import("./entries.js").Entry} entry
+ * @param {string} directory
+ * @returns {Promise<void>}
+ */
+export function undoEntry({ index, change, actions }, directory) {
+  return offer(async () => {
+    if (!(await isExpiry(change))) return commandPlan(index);
+    const all = directory === ALL ? { all: true } : { exact: directory };
+    const keys = actions.size <= MAX_NAMED ? { exact: [...actions.keys()] } : all;
+    return { title: `Undo the expiry after #${index}`, plan: new Plan({ ...keys, at: index, deleted: true }) };
+  });
+}
+
+/** @param {number} index */
+function commandPlan(index) {
+  return { title: `Undo #${index}`, plan: new Plan({ all: true, from: index, to: index }) };
+}
+
+/**
+ * An expiry has the index of the command before it. The keys of a lease are deleted, so only their later time tells.
+ * @param {import("./entries.js").Change} change
+ * @returns {Promise<boolean>}
+ */
+async function isExpiry({ action, index, key, time }) {
+  if (action !== "DELETE" || mirror.source) return action === "EXPIRE";
+  return Date.parse(time) > Date.parse((await position(index, key)).time);
+}
+
+/** @param {() => Promise<{title: string, plan: Plan}>} prepare */
+async function offer(prepare) {
   if (isPlanning) return;
   isPlanning = true;
-  const plan = new Plan({ all: true, from: index, to: index });
+  const load = async () => {
+    const prepared = await prepare();
+    await prepared.plan.load();
+    return prepared;
+  };
   try {
-    await whileLoading(byId("detail"), plan.load()).finally(() => { isPlanning = false; });
-    if (plan.isEmpty) notify(`Nothing to undo: the keys are as they were before #${index}.`);
-    else if (await plan.confirm(`Undo #${index}`)) await plan.apply();
+    const { title, plan } = await whileLoading(byId("detail"), load()).finally(() => { isPlanning = false; });
+    if (plan.isEmpty) notify("Nothing to undo: the keys are as they were before.");
+    else if (await plan.confirm(title)) await plan.apply();
   } catch (error) {
     notify(error.message);
   }
@@ -54,7 +98,7 @@ async function selectionOf(inputs, scope) {
 // A duration without any command leads to an index that is not reached.
 const failed = ({ message }) => el("p", { role: "alert" }, /^From: \d+ Is Not R/.test(message) ? "No changes since then." : message);
 
-/** Shows the dialog, at first for a key. `scope` is a directory that the user may read. */
+/** Shows the dialog, at first for a key, and without a span that would select changes. `scope` is a directory that the user may read. */
 export async function revert(key, scope) {
   let plan = new Plan({});
   const isSent = await dialog("Find and undo changes", (form, button, _, cancel) => {
@@ -65,7 +109,7 @@ export async function revert(key, scope) {
     // A plan is only valid for the form as it was.
     const clear = () => {
       plan = new Plan({});
-      plan.onchange = () => plan.label(button, "Undo");
+      plan.onchange = () => plan.label(button);
       plan.onchange();
       fill(result);
       return plan;
@@ -77,6 +121,11 @@ export async function revert(key, scope) {
     const onclick = async (event) => {
       event.preventDefault();
       const own = clear();
+      if (form.elements.from.value.trim() === "") {
+        fill(result, faint("p", { role: "alert" }, "Nothing is selected. Enter in “From” where the changes begin."));
+        form.elements.from.focus();
+        return;
+      }
       try {
         await whileLoading(preview, load(own));
         if (own === plan) fill(result, own.element);
@@ -86,7 +135,7 @@ export async function revert(key, scope) {
     };
     form.append(el("div", { id: "filter", oninput: clear },
       field("Key or pattern", "keys", { value: key, placeholder: "all, or /a/*/b/**" }), !mirror.source && field("User", "by", { placeholder: "any" }),
-      field("From", "from", { value: "-1h" }), field("To", "to", { placeholder: "now" }),
+      field("From", "from", { placeholder: "-10m, 14:05, or an index" }), field("To", "to", { placeholder: "now" }),
       field("Only deleted keys", "deleted", { type: "checkbox" })),
     el("button", { onclick }, "Preview"), preview);
     clear();

@@ -3,9 +3,12 @@
 /** A string, an empty object or array, punctuation, or a literal of JSON. */
 const TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|[[{]\s*[\]}]|[[\]{},:]|[^\s[\]{},:]+/g;
 
+/** Returns whether a text is an object or an array of JSON. */
+export const isJson = (text) => /^\s*[[{]/.test(text) && syntaxError(text) === null;
+
 /** Indents JSON; other text is unchanged. Tokens are copied: parsed ones would lose digits, escapes, order and repeated names. */
 export function pretty(text) {
-  if (text.length > 500_000 || !/^\s*[[{]/.test(text) || syntaxError(text) !== null) return text;
+  if (text.length > 500_000 || !isJson(text)) return text;
   let depth = 0;
   const newline = (step) => `\n${"  ".repeat(Math.min(depth += step, 50))}`;
   const laidOut = (token) => {
@@ -27,7 +30,7 @@ function syntaxError(text) {
 
 /** Returns why a text is not JSON, although it begins like that or replaces an object or an array; otherwise null. */
 export function brokenJson(text, before = "") {
-  const isMeant = /^\s*(\[\s*)*\{\s*"|^\s*\[\s*"/.test(text) || (/^\s*[[{]/.test(before) && syntaxError(before) === null);
+  const isMeant = /^\s*(\[\s*)*\{\s*"|^\s*\[\s*"/.test(text) || isJson(before);
   return isMeant ? syntaxError(text) : null;
 }
 

@@ -2,8 +2,7 @@
 
 import { account } from "./account.js";
 import { ask } from "./api.js";
-import { size } from "./cluster.js";
-import { button, el, faint, keyLink, list, plain, shown, time } from "./dom.js";
+import { button, el, faint, keyLink, list, plain, shown, size, time } from "./dom.js";
 import { isReadable } from "./keys.js";
 import { askForSpan, parse } from "./when.js";
 import { command } from "./writes.js";

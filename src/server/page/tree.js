@@ -1,10 +1,10 @@
 // The key tree. Only visible rows are rendered, and children are loaded on demand.
 
 import { isLimited } from "./account.js";
-import { ask, inPath, lines, restart } from "./api.js";
+import { restart } from "./api.js";
 import { el, fill, peek, shown, throttled, whileLoading } from "./dom.js";
 import { isSystem } from "./events.js";
-import { ALL, ancestors, children, isReadable, listedIn, name, nextPart } from "./keys.js";
+import { ALL, ancestors, children, isReadable, listedIn, matches, name } from "./keys.js";
 
 const ROW = 28;
 /** The number of children that are loaded at a time. */
@@ -16,12 +16,6 @@ const PEEK = 120;
 
 const nodeOf = ({ key, dir = false, value = undefined }, level) => ({ key, dir, value, level, open: false, children: [], next: "" });
 const root = () => ({ ...nodeOf({ key: ALL, dir: true }, 0), open: true });
-
-/** Loads a part of the keys that contain a text, or whose values do, in any case. */
-async function matches(scope, match, fields, signal) {
-  const answer = await ask("GET", `/v1/keys${inPath(scope)}`, { ...fields, recursive: true, match, ignore_case: true }, signal);
-  return { found: await lines(answer), next: nextPart(answer) };
-}
 
 export class Tree {
   constructor(element, choose) {

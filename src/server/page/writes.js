@@ -5,6 +5,7 @@ import { difference } from "./compare.js";
 import { ask as dialog, button, byId, copy, el, grid, head, notify, peek, shown, whileLoading } from "./dom.js";
 import { remaining, supervise } from "./edit.js";
 import { leaseOf, swap } from "./gateway.js";
+import { withColours } from "./json.js";
 import { ALL, below, listedIn } from "./keys.js";
 import { Plan } from "./plan.js";
 import { brokenJson, load } from "./text.js";
@@ -126,13 +127,14 @@ export class Writes {
   /** Asks for a new key. It gets a leading slash, unless the proposed beginning has none. */
   async create(beginning, value = "") {
     const name = el("input", { id: "new-key", value: beginning, required: true, spellcheck: false });
-    const text = el("textarea", { id: "new-value", spellcheck: false });
+    const text = el("textarea", { id: "new-value", spellcheck: false, ariaLabel: "Value" });
     const read = load(text, value);
+    const editor = withColours(text);
     const ttl = el("input", { type: "number", min: 1, placeholder: "no expiry" });
     const [warning, refusal] = [supervise(text), el("p.bad.warning", { role: "alert" })];
     const complete = (form, send) => {
       send.textContent = "Create";
-      form.append(el("label", "Key", name), el("label", "Value", text), warning, el("label", "TTL in seconds", ttl), refusal);
+      form.append(el("label", "Key", name), el("label", "Value", editor), warning, el("label", "TTL in seconds", ttl), refusal);
     };
     const untouched = text.value;
     const draft = {
