@@ -2472,7 +2472,7 @@ components:
         dir: {type: boolean}
         erased: {type: boolean}
         prevErased: {type: boolean}
-        isCut: {type: boolean, description: Only the first KiB of a value is shown.}
+        isCut: {type: boolean, description: Only the first KiB of the key or of a value is shown.}
     Projections:
       type: object
       required: [command, tree, ring, expiry]

@@ -4,6 +4,7 @@
 use std::fs;
 use std::path::Path;
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -11,7 +12,7 @@ use crate::api::erased::has_erased;
 use crate::api::past::fresh;
 use crate::support::replay::Replay;
 use crate::support::users::{ALICE, ROOT, enable_auth};
-use crate::support::{Reply, Server, etcd, eventually};
+use crate::support::{Reply, Server, WAIT_TIMEOUT, etcd, eventually};
 
 fn lines_of(text: &str) -> Vec<Value> {
     text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
@@ -210,8 +211,36 @@ fn secret_of_kubernetes_is_not_shown_in_part() {
         json!({"data": {"password": "aHVudGVyMg=="}, "note": "x".repeat(2000), "zkind": ""});
     let secret = secret.to_string().replace(r#""zkind":"""#, r#""kind":"Secret""#);
     server.put("/v1/keys/registry/secrets/a", &[("value", &secret)]);
+    server.put("/v1/testAndSet/registry/secrets/a", &[("prevValue", "no"), ("value", "x")]);
+    server.put("/v1/testAndSet/none", &[("prevValue", &secret), ("value", "x")]);
     let replay = Replay::serve(dir.path(), &[]);
     for body in [server.get("/v1/log").body, replay.get("/v1/log/3").body] {
         assert!(body.contains("(Kubernetes object)") && !body.contains("aHVudGVyMg"), "{body}");
     }
+}
+
+#[test]
+fn long_key_is_not_repeated_in_full() {
+    let (dir, server) = fresh();
+    let put = json!({"key": BASE64_STANDARD.encode("k".repeat(100_000))}).to_string();
+    server.agent(WAIT_TIMEOUT).post(format!("{}/v3/kv/put", server.url)).send(put).unwrap();
+    let replay = Replay::serve(dir.path(), &[]);
+    for body in [server.get("/v1/log").body, replay.get("/v1/log/3").body] {
+        assert!(body.contains("transaction: set kkk") && body.len() < 5000, "{body}");
+    }
+}
+
+/// Each of them has a turn to replay, until its client has read more than the sockets hold.
+#[test]
+fn streams_that_are_not_read_do_not_delay_the_view() {
+    let (_dir, server) = fresh();
+    for _ in 0..20 {
+        server.put("/v1/keys/large", &[("value", &"x".repeat(500_000))]);
+    }
+    let _unread = [(); 2].map(|()| {
+        let mut stream = server.lines("/v1/commits", &[]);
+        stream.next().unwrap();
+        stream
+    });
+    assert_eq!(server.get("/v1/log?limit=1").status, 200);
 }

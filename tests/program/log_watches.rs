@@ -84,8 +84,10 @@ fn watch_before_the_kept_history_is_refused() {
 fn watch_does_not_pass_a_gap_of_a_mirror() {
     let replay = Replay::serve(Path::new("tests/recorded/mirror.jsonl"), &["--without-end"]);
     assert_eq!(watch(&replay.url, "/unused", "index=1").header("x-etcd-error"), "mirror-gap");
-    let stream = watch(&replay.url, "/", "index=1&stream=true&bookmarks=true").body;
-    assert!(stream.lines().last().unwrap().starts_with(r#"{"error":"#), "{stream}");
+    for key in ["/", "/unused"] {
+        let stream = watch(&replay.url, key, "index=1&stream=true&bookmarks=true").body;
+        assert!(stream.lines().last().unwrap().starts_with(r#"{"error":"#), "{stream}");
+    }
 }
 
 #[test]

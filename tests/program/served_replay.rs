@@ -111,7 +111,7 @@ fn long_log_is_read_at_any_point() {
 fn probes_pass_and_time_stands_still() {
     // The lock has a second to live, and that was long ago.
     let replay = Replay::serve(Path::new(LOCK), &["--at", "6"]);
-    for path in ["/health", "/readyz", "/livez", "/version", "/metrics"] {
+    for path in ["/health", "/readyz", "/livez", "/v1/leader", "/version", "/metrics"] {
         assert_eq!(replay.get(path).status, 200, "{path}");
     }
     for path in ["/v1/keys/lock", "/v1/keys/lock?at=-0s"] {
@@ -139,6 +139,10 @@ fn nothing_after_its_point_is_served() {
         assert!(body.contains("alice") && !body.contains("bob"), "{path}: {body}");
     }
     assert_eq!(replay.get("/v1/keys/lock?at=4").header("x-etcd-error"), "not-reached");
+    assert_eq!(
+        replay.get("/v1/keys/lock?min_index=4&timeout=3600").header("x-etcd-error"),
+        "behind"
+    );
     assert_eq!(replay.get("/v1/log/4").status, 404);
 }
 
@@ -186,7 +190,9 @@ fn it_asks_for_no_login_and_serves_no_hash() {
     shown += &v3(&replay.url, "auth/user/get", &json!({"name": "root"})).to_string();
     assert!(shown.contains("add user root") && !shown.contains('$'), "{shown}");
 
-    assert_eq!(["/v1/state", "/debug"].map(|path| replay.get(path).status), [403; 2]);
+    for path in ["/v1/state", "/v1/commits", "/v1/feed", "/debug"] {
+        assert_eq!(replay.get(path).status, 403, "{path}");
+    }
     for method in ["maintenance/snapshot", "maintenance/hash", "maintenance/hashkv"] {
         assert_eq!(v3(&replay.url, method, &json!({}))["code"], 7, "{method}");
     }

@@ -30,5 +30,4 @@ pub use kubernetes::{
     is_terminating, service_of_address,
 };
 pub use lines::{Line, MAX_OUTPUT_BYTES, Sign};
-pub use secrets::Secrets;
-pub use secrets::may_be_secret;
+pub use secrets::{Secrets, may_be_secret};

@@ -82,7 +82,7 @@ fn collect(
     let state = replay_with(source, walk, to, |entry, state| {
         let Payload::Batch(batch) = entry.payload else { return Ok(()) };
         let proposer = entry.id.map_or(NodeId::NONE, |id| id.node);
-        Ok(collector.push(batch, proposer, &entry.commits, state)?)
+        Ok(collector.push(&batch, proposer, &entry.commits, state)?)
     })?;
     Ok((collector, state))
 }

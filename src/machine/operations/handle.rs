@@ -259,6 +259,9 @@ impl Node {
 
     /// Returns the leader, if it is known.
     pub(super) fn leader(&self) -> Option<Machine> {
+        if self.is_replay() {
+            return Some(self.inner.members.identity.machine.clone());
+        }
         let leader = self.inner.consensus.leader()?;
         let now = self.current();
         now.state.machines().by_node(leader).cloned()

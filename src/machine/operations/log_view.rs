@@ -7,21 +7,20 @@ use etcd_projections::Permission;
 
 use super::client::Client;
 use super::reads::Freshness;
-use crate::past::{CommitsError, LogPage, LogPoint, LogQuery, ProjectionsAt};
+use crate::past::{LogPage, LogPoint, LogQuery, LogViewError, ProjectionsAt};
 
 impl Client {
-    /// Returns a page of the log. Fails if no state is fresh enough within `timeout`, or the client is not `root`; and
-    /// then if the log cannot be replayed.
+    /// Returns a page of the log. The replay itself may take longer than `timeout`.
     pub async fn log_page(
         &self,
         query: &LogQuery,
         freshness: Freshness,
         timeout: Duration,
-    ) -> Result<Result<LogPage, CommitsError>, ReadError> {
+    ) -> Result<LogPage, LogViewError> {
         self.require_root(freshness, timeout).await?;
-        let page = self.node.inner.past.log_page(query).await;
+        let page = self.node.inner.past.log_page(query, timeout).await?;
         // The replay may have taken long.
-        self.permit(Permission::Everything)?;
+        self.permit(Permission::Everything).map_err(ReadError::from)?;
         Ok(page)
     }
 
@@ -29,8 +28,9 @@ impl Client {
     pub async fn projections_at(
         &self,
         point: LogPoint,
-    ) -> Result<Option<ProjectionsAt>, CommitsError> {
-        self.node.inner.past.projections_at(point).await
+        timeout: Duration,
+    ) -> Result<Option<ProjectionsAt>, LogViewError> {
+        self.node.inner.past.projections_at(point, timeout).await
     }
 
     /// Returns whether the machine is a served replay. Requires no permission.

@@ -79,6 +79,10 @@ impl Reads {
             }
             Freshness::Linearizable => self.barrier.pass_to_read(timeout).await?,
             Freshness::Stale => self.startup_gate.wait_until_open(timeout).await?,
+            // Waiting would not help.
+            Freshness::AtLeast(index) if self.is_replay && index > self.published.index() => {
+                return Err(Unavailable::NotReached);
+            }
             Freshness::AtLeast(index) => return self.state_at_least(index, timeout).await,
         }
         Ok(self.published.now())

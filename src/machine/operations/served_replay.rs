@@ -81,16 +81,16 @@ impl ReplayCollector {
     /// Adds a batch, with its commits and the state after it.
     pub fn push(
         &mut self,
-        batch: Arc<Batch>,
+        batch: &Arc<Batch>,
         proposer: NodeId,
         commits: &[Commit],
         state: &State,
     ) -> Result<(), IoError> {
         self.events.note_listings(state.tree());
-        self.events.push(self.reached, Record::of_batch(commits, &batch, proposer, state));
+        self.events.push(self.reached, Record::of_batch(commits, batch, proposer, state));
         self.reached = state.position();
-        self.log.push(Arc::clone(&batch))?;
-        self.states.note(&batch, state, self.log.last());
+        self.log.push(Arc::clone(batch))?;
+        self.states.note(batch, state, self.log.last());
         Ok(())
     }
 
@@ -135,9 +135,9 @@ impl ServedReplay {
         let consensus = idle_engine(&identity, &environment, &peers, &log_clock).await?;
 
         events.use_memory(&memory);
-        let (publisher, published) = published::channel(state, applied, memory);
+        let (publisher, reader) = published::channel(state, applied, memory);
         let log = LogSource::new(log);
-        let upkeep = Upkeep::of_replay(log.clone(), states, published.clone());
+        let upkeep = Upkeep::of_replay(log.clone(), states, reader.clone());
         let foundation = Foundation {
             identity,
             environment,
@@ -149,7 +149,7 @@ impl ServedReplay {
             backup_task: None,
             consensus,
             peers,
-            published,
+            published: reader,
             log_clock,
             is_replay: true,
         };
@@ -168,7 +168,7 @@ fn identity(state: &State, client_url: &str) -> NodeIdentity {
         machine: Machine {
             name: NAME.into(),
             node: NodeId::random(),
-            peer_url: "".into(),
+            peer_url: client_url.into(),
             client_url: client_url.into(),
         },
         reads: LogFormat::NEWEST,
@@ -188,7 +188,7 @@ async fn idle_engine(
     let stored = MachineStorage { log: MemoryLog::new(), checkpoints, disk: DiskSpace::default() };
     let empty = Checkpoint::empty(State::new(1));
     let current = Checkpoints::new(stored.checkpoints.clone(), &empty, None);
-    let (publisher, published) = published::channel(empty.state, None, Memory::default());
+    let (publisher, reader) = published::channel(empty.state, None, Memory::default());
     let never = CheckpointDistance::Fixed(u64::MAX);
     let writer = CheckpointWriter::start(stored.clone(), never, None, |_, _, _| {});
     let options = ConsensusOptions {
@@ -199,8 +199,8 @@ async fn idle_engine(
         state_machine: StateMachine::new(empty.membership, publisher, current, writer),
         written: mpsc::unbounded_channel().1,
         peers: peers.clone(),
-        leader_validation: LeaderValidation::new(log_clock.clone(), published.clone()),
-        published,
+        leader_validation: LeaderValidation::new(log_clock.clone(), reader.clone()),
+        published: reader,
     };
     Box::pin(Consensus::start(options)).await
 }

@@ -20,7 +20,7 @@ use etcd_cluster::publishing::replay::{Replay, ReplayError};
 use etcd_cluster::reads_and_writes::Permit;
 use etcd_log::{Digest, Index, LogId, RaftIndex};
 use etcd_projections::{Bookmark, BookmarkSearch, Commit, Denied, Position};
-use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 use super::handle::Past;
 use crate::upkeep::{ReplayStart, next_entry};
@@ -100,7 +100,15 @@ impl Past {
 
     /// Waits for a turn to replay, and for the memory of a second state.
     pub(super) async fn admit_replay(&self) -> (Option<OwnedSemaphorePermit>, Reservation) {
-        let turn = Arc::clone(&self.limits.replays).acquire_owned().await.ok();
+        self.admit_replay_by(&self.limits.replays).await
+    }
+
+    /// As [`Self::admit_replay`], with one of these turns.
+    pub(super) async fn admit_replay_by(
+        &self,
+        turns: &Arc<Semaphore>,
+    ) -> (Option<OwnedSemaphorePermit>, Reservation) {
+        let turn = Arc::clone(turns).acquire_owned().await.ok();
         let memory = self.published.memory();
         let bytes = memory.of_replay(&self.published.now().state);
         // With more than half, it would wait for all other readers.

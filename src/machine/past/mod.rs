@@ -69,7 +69,8 @@ pub(crate) use handle::Past;
 pub(crate) use handle::{PastOptions, in_turn};
 pub use history::{HistoryQuery, PastEvent, PastEvents};
 pub use log_view::{
-    LogEnd, LogFilter, LogPage, LogPoint, LogQuery, LogResult, LogRow, LogStart, ProjectionsAt,
+    LogEnd, LogFilter, LogPage, LogPoint, LogQuery, LogResult, LogRow, LogStart, LogViewError,
+    ProjectionsAt,
 };
 pub use mirror_gaps::{KnownGaps, check_complete, end_of_listing};
 pub use moment::PointInTime;

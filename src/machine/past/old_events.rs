@@ -65,6 +65,8 @@ pub(super) struct ReadLimits {
     readers: Semaphore,
     /// The permits for replays of the log, each of which needs a state of its own.
     pub(super) replays: Arc<Semaphore>,
+    /// The view of the log has its own, since a stream keeps its permit for as long as its client takes.
+    pub(super) log_views: Arc<Semaphore>,
     throttle: Throttle,
     pub(super) memory: Memory,
 }
@@ -73,7 +75,8 @@ impl ReadLimits {
     pub(super) fn of(memory: Memory) -> Self {
         let readers = Semaphore::new(memory.plan().event_readers());
         let replays = Arc::new(Semaphore::new(REPLAYS));
-        Self { readers, replays, throttle: Throttle::default(), memory }
+        let log_views = Arc::new(Semaphore::new(1));
+        Self { readers, replays, log_views, throttle: Throttle::default(), memory }
     }
 
     /// Counts events that wait for their client.

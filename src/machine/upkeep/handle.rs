@@ -66,13 +66,13 @@ impl UpkeepParts {
 
 impl Upkeep {
     /// Returns the handle of a served replay. It has no task: its history is complete, and without erased values.
-    pub(crate) fn of_replay(log: LogSource, states: KeptStates, published: StateReader) -> Self {
+    pub(crate) fn of_replay(log: LogSource, kept: KeptStates, published: StateReader) -> Self {
         let done = published.erasures().last();
         let phase = Phase::new(Recorded { done, files: LogFiles::Uniform, unfinished: None });
         let (_, status) = watch::channel(Status::before_first_plan(&phase));
         let no_checkpoints = CheckpointStore::new(PathBuf::new(), 1);
         let parts = UpkeepParts::new(status, log, no_checkpoints, published);
-        Self { parts: Arc::new(UpkeepParts { kept_states: Some(states), ..parts }) }
+        Self { parts: Arc::new(UpkeepParts { kept_states: Some(kept), ..parts }) }
     }
 
     /// Lets the pass for the pending erasures begin soon.

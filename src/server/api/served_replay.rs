@@ -16,8 +16,8 @@ pub(super) const HEADER: (HeaderName, HeaderValue) =
 /// The paths that only read, although they may be posted to.
 const POSTED_READS: [&str; 2] = ["/v1/watch", "/v1/decode"];
 
-/// The paths that show more than a visitor may see.
-const PRIVATE_PATHS: [&str; 2] = ["/v1/state", "/debug"];
+/// The paths that show more than a visitor may see. Commits have digests, and the hashes of requests.
+const PRIVATE_PATHS: [&str; 4] = ["/v1/state", "/v1/commits", "/v1/feed", "/debug"];
 
 /// The methods of etcd v3 that it serves. The machine refuses the transactions and alarms that would write.
 const METHODS: [&str; 18] = [

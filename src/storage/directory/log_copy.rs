@@ -153,7 +153,7 @@ impl LogStorage for LogCopy {
     }
 
     fn write(&self, _: Write, done: Done) {
-        done(Err(LogError::NotRewritable("a copy can only be read").into()));
+        done(Err(LogError::NotRewritable("a copy can only be read")));
     }
 
     fn first(&self) -> RaftIndex {

@@ -11,10 +11,10 @@ use etcd_log::{EntryStream, Index, RaftIndex, UserName};
 use etcd_projections::{Bookmark, Erasures, Position};
 use tokio::time::Instant;
 
-use super::Waiting;
 use super::point::LogPoint;
 use super::row::{LogResult, LogRow};
 use super::step::Step;
+use super::{LogViewError, Waiting};
 use crate::past::commits::CommitsError;
 use crate::past::handle::Past;
 use crate::upkeep::{ReplayStart, next_entry};
@@ -88,12 +88,16 @@ impl LogFilter {
 
 impl Past {
     /// Returns a page of the log.
-    pub(crate) async fn log_page(&self, query: &LogQuery) -> Result<LogPage, CommitsError> {
+    pub(crate) async fn log_page(
+        &self,
+        query: &LogQuery,
+        timeout: Duration,
+    ) -> Result<LogPage, LogViewError> {
         loop {
             let erasures = self.published.erasures();
             let pending = erasures.after(self.upkeep.erased());
             let query = query.clone();
-            let searching = self.in_replay(|past, waiting| async move {
+            let searching = self.in_replay(timeout, |past, waiting| async move {
                 let search = Search::new(&past, &query, &pending, &waiting);
                 let page = search.run().await;
                 waiting.respond(page);
@@ -209,8 +213,11 @@ impl<'s> Search<'s> {
     ) -> Result<(VecDeque<LogRow>, Option<LogPoint>), CommitsError> {
         let mut searched = start.applied.map(|_| LogPoint::after_state(start.position()));
         // Without a filter, the earlier commands would only be described to be dropped.
-        let first =
-            self.query.filter.is_empty().then(|| before.index.0.saturating_sub(wanted as u64));
+        let first = if self.query.filter.is_empty() {
+            before.index.0.saturating_sub(wanted as u64)
+        } else {
+            0
+        };
         let mut rows = VecDeque::new();
         let mut replay = self.replay(start);
         while let Some(replayed) = replay.next().await? {
@@ -221,7 +228,7 @@ impl<'s> Search<'s> {
                 if point >= before {
                     return Ok((rows, searched));
                 }
-                if Some(point.index.0) < first {
+                if point.index.0 < first {
                     searched = Some(point.next());
                 } else if self.query.filter.matches(step) {
                     rows.push_back(LogRow::of(step, self.pending));

@@ -13,7 +13,10 @@ mod projections;
 mod row;
 mod step;
 
+use std::time::Duration;
+
 use etcd_base::util::blocking::spawn_busy;
+use etcd_cluster::reads_and_writes::{ReadError, Unavailable};
 use tokio::sync::oneshot;
 
 use super::commits::CommitsError;
@@ -23,6 +26,17 @@ pub use listing::{LogEnd, LogFilter, LogPage, LogQuery, LogStart};
 pub use point::LogPoint;
 pub use projections::ProjectionsAt;
 pub use row::{LogResult, LogRow};
+
+/// Why the log is not shown.
+#[derive(Debug, thiserror::Error)]
+pub enum LogViewError {
+    /// The client may not see it, or the machine is not ready in time.
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    /// It cannot be replayed.
+    #[error(transparent)]
+    Replay(#[from] CommitsError),
+}
 
 /// Tells a replay whether its client still waits.
 struct Waiting<T>(oneshot::Sender<Result<T, CommitsError>>);
@@ -39,21 +53,23 @@ impl<T> Waiting<T> {
 }
 
 impl Past {
-    /// Runs a replay on a thread of its own, once it has its turn and its memory.
+    /// Runs a replay on a thread of its own, if it gets its turn and its memory within `timeout`.
     async fn in_replay<T, R>(
         &self,
+        timeout: Duration,
         replay: impl FnOnce(Self, Waiting<T>) -> R,
-    ) -> Result<T, CommitsError>
+    ) -> Result<T, LogViewError>
     where
         R: Future<Output = ()> + Send + 'static,
     {
-        let admitted = self.admit_replay().await;
+        let admitted = tokio::time::timeout(timeout, self.admit_replay_by(&self.limits.log_views));
+        let admitted = admitted.await.map_err(|_| ReadError::from(Unavailable::Busy))?;
         let (sender, result) = oneshot::channel();
         let replaying = replay(self.clone(), Waiting(sender));
         spawn_busy(async move {
             replaying.await;
             drop(admitted);
         });
-        result.await.map_err(|_| CommitsError::Shutdown)?
+        Ok(result.await.map_err(|_| CommitsError::Shutdown)??)
     }
 }

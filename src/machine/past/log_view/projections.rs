@@ -3,16 +3,17 @@
 //! They are read from the state that the fold has there. The replays of a running machine have no ring, and lack values.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use etcd_cluster::publishing::replay::ReplayError;
 use etcd_log::{Batch, Entry, KeyPath, LogTime, Payload};
 use etcd_projections::{Erasures, State, TreeEvent};
 use tokio_stream::StreamExt as _;
 
-use super::Waiting;
 use super::point::LogPoint;
 use super::row::LogRow;
 use super::step::Step;
+use super::{LogViewError, Waiting};
 use crate::past::commits::CommitsError;
 use crate::past::handle::Past;
 use crate::upkeep::{ReplayStart, next_entry};
@@ -67,11 +68,12 @@ impl Past {
     pub(crate) async fn projections_at(
         &self,
         point: LogPoint,
-    ) -> Result<Option<ProjectionsAt>, CommitsError> {
+        timeout: Duration,
+    ) -> Result<Option<ProjectionsAt>, LogViewError> {
         if !self.is_replay {
             return Ok(None);
         }
-        let replaying = self.in_replay(|past, waiting| async move {
+        let replaying = self.in_replay(timeout, |past, waiting| async move {
             let projections = past.replay_to_point(point, &waiting).await;
             waiting.respond(projections);
         });

@@ -15,6 +15,9 @@ use crate::command_text::{Action, CommandText, EventText};
 /// The length at which a text is cut, in bytes.
 const MAX_TEXT_BYTES: usize = 300;
 
+/// The length of the longest key in a row.
+const MAX_KEY_BYTES: usize = 1 << 10;
+
 /// The result of a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogResult {
@@ -32,6 +35,7 @@ pub struct LogRow {
     pub point: LogPoint,
     pub time: LogTime,
     pub action: Action,
+    /// The key that stands for it, unless that is longer than a KiB.
     pub key: Option<KeyPath>,
     /// The command, without its author.
     pub text: String,
@@ -80,8 +84,11 @@ impl LogRow {
         let is_erased =
             point.index <= pending.last() && step.has_key(|key| pending.of_key(key).is_some());
         let without_values = |instead: &str| {
-            let key = key.as_ref().map(|key| format!(" {}", Printable(key))).unwrap_or_default();
-            (cut(format_args!("{action}{key} {instead}")), None)
+            let text = match &key {
+                Some(key) => cut(format_args!("{action} {} {instead}", Printable(key))),
+                None => format!("{action} {instead}"),
+            };
+            (text, None)
         };
         let (text, reason) = if is_erased && action != Action::Erase {
             without_values("(erased)")
@@ -94,7 +101,7 @@ impl LogRow {
             point,
             time: step.last.position.time,
             action,
-            key,
+            key: key.filter(|key| key.as_bytes().len() <= MAX_KEY_BYTES),
             text,
             by: step.command.and_then(|command| command.authored().0.cloned()),
             client: step.command.and_then(Command::address),

@@ -1,7 +1,9 @@
 //! The steps of a replayed batch: what happens at each of its points.
 
-use etcd_log::{Batch, Command, KeyPath, Value};
-use etcd_projections::{Commit, KeyChange, Success};
+use std::sync::Arc;
+
+use etcd_log::{Batch, Command, KeyPath, SetBytes, SetIf, TestAndSet, Value};
+use etcd_projections::{Commit, KeyChange, Refusal, Success};
 
 use super::point::LogPoint;
 use crate::command_text::key_of_command;
@@ -60,10 +62,16 @@ impl<'b> Step<'b> {
             || self.unwritten().iter().any(|(key, _)| matches(key))
     }
 
-    /// Returns whether the step writes, replaces or would have written such a value.
+    /// Returns whether the step writes, replaces or compares such a value, or would have.
     pub(super) fn has_value(self, matches: impl Fn(&Value) -> bool) -> bool {
         let changes = self.changes().map(|change| &change.event().change);
-        changes.flat_map(|change| change.value().into_iter().chain(change.prev())).any(&matches)
+        let mut changed =
+            changes.flat_map(|change| change.value().into_iter().chain(change.prev()));
+        let is_found =
+            matches!(&self.last.result, Err(Refusal::TestFailed { found, .. }) if matches(found));
+        is_found
+            || changed.any(&matches)
+            || self.command.and_then(expected_by).is_some_and(|value| matches(&value))
             || self.unwritten().iter().any(|(_, value)| matches(value))
     }
 
@@ -77,5 +85,20 @@ impl<'b> Step<'b> {
             });
         }
         values
+    }
+}
+
+/// Returns the value that a key must have for a conditional command of the v1 API.
+fn expected_by(command: &Command) -> Option<Value> {
+    match command.inner() {
+        Command::TestAndSet(TestAndSet { prev_value, .. })
+        | Command::TestAndDelete { prev_value, .. }
+        | Command::Refresh { prev_value: Some(prev_value), .. } => {
+            Some(Value::from_encoded(Arc::clone(prev_value)))
+        }
+        Command::SetBytes(SetBytes { condition: Some(SetIf::Value(expected)), .. }) => {
+            Some(expected.clone())
+        }
+        _ => None,
     }
 }

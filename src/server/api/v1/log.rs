@@ -11,11 +11,12 @@ use std::net::IpAddr;
 use etcd_base::decode::may_be_secret;
 use etcd_base::util::error_chain::ErrorChain;
 use etcd_log::{KeyPath, LogTime, UserName, Value, encode_value};
-use etcd_machine::operations::{Client, CommitsError};
+use etcd_machine::operations::Client;
 use etcd_machine::past::{
-    LogEnd, LogFilter, LogPoint, LogQuery, LogResult, LogRow, LogStart, ProjectionsAt,
+    LogEnd, LogFilter, LogPoint, LogQuery, LogResult, LogRow, LogStart, LogViewError, ProjectionsAt,
 };
 use etcd_projections::{TreeChange, TreeEvent, WatchRing, lease_of_key};
+use hyper::Method;
 use serde::Serialize;
 use serde_json::json;
 
@@ -29,8 +30,8 @@ use crate::api::transport::response::Response;
 /// The default number of rows.
 const LIMIT: usize = 100;
 
-/// The length at which the value of an event is cut.
-const MAX_VALUE_BYTES: usize = 1 << 10;
+/// The length at which the key and the values of an event are cut.
+const MAX_SHOWN_BYTES: usize = 1 << 10;
 
 /// Routes a request; `path` follows `/v1/log`.
 pub(super) async fn route(
@@ -38,6 +39,9 @@ pub(super) async fn route(
     path: &str,
     request: &ApiRequest,
 ) -> Result<Response, Problem> {
+    if !matches!(*request.method(), Method::GET | Method::HEAD) {
+        return Err(Problem::method("GET, HEAD"));
+    }
     match path.trim_start_matches('/') {
         "" => list(client, &Fields::of_query(request)).await,
         point => projections(client, point).await,
@@ -52,7 +56,6 @@ async fn list(client: &Client, fields: &Fields) -> Result<Response, Problem> {
     };
     let timeout = fields.timeout()?.unwrap_or(REQUEST_TIMEOUT);
     let page = client.log_page(&query, fields.freshness()?, timeout).await?;
-    let page = page.map_err(|error| unreadable(&error))?;
 
     let end = match page.end {
         LogEnd::Next(point) => json!({"next": point.to_string()}),
@@ -98,8 +101,7 @@ async fn projections(client: &Client, point: &str) -> Result<Response, Problem> 
             "Only A Served Replay Has The Projections After A Command: Run etcd log replay --serve";
         return Err(Problem::new(ErrorCode::UnknownPath, text));
     }
-    let found = client.projections_at(point_of(point)?).await;
-    let Some(found) = found.map_err(|error| unreadable(&error))? else {
+    let Some(found) = client.projections_at(point_of(point)?, REQUEST_TIMEOUT).await? else {
         return Err(Problem::new(ErrorCode::NameNotFound, "The Log Has No Such Point"));
     };
     Ok(Response::json(projections_json(&found)))
@@ -124,15 +126,20 @@ fn projections_json(found: &ProjectionsAt) -> Vec<u8> {
 fn deadline_json((expiration, key): &(LogTime, KeyPath)) -> serde_json::Value {
     match lease_of_key(key) {
         Some(lease) => json!({"lease": lease.to_string(), "expiration": expiration}),
-        None => json!({"key": key.escaped(), "expiration": expiration}),
+        None => json!({"key": beginning_of_key(key), "expiration": expiration}),
     }
 }
 
-fn unreadable(error: &CommitsError) -> Problem {
-    Problem::new(
-        ErrorCode::HistoryUnavailable,
-        format!("Log: Replay Failed: {}", ErrorChain(error)),
-    )
+impl From<LogViewError> for Problem {
+    fn from(error: LogViewError) -> Self {
+        match error {
+            LogViewError::Read(error) => error.into(),
+            LogViewError::Replay(error) => {
+                let text = format!("Log: Replay Failed: {}", ErrorChain(&error));
+                Self::new(ErrorCode::HistoryUnavailable, text)
+            }
+        }
+    }
 }
 
 #[derive(Serialize)]
@@ -182,7 +189,7 @@ struct EventLine<'e> {
     event: u64,
     index: u64,
     action: &'static str,
-    key: Cow<'e, str>,
+    key: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     value: Option<Cow<'e, str>>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -212,16 +219,22 @@ impl<'e> EventLine<'e> {
             event: event.number.0,
             index: event.index.0,
             action,
-            key: event.key.escaped(),
+            key: beginning_of_key(&event.key),
             value: change.value().map(beginning_of),
             prev_value: change.prev().map(beginning_of),
             expiration: change.deadline(),
             dir: matches!(change, TreeChange::DeleteDir),
             erased: change.value().is_some_and(Value::is_erased),
             prev_erased: change.prev().is_some_and(Value::is_erased),
-            is_cut: values.any(|value| value.as_bytes().len() > MAX_VALUE_BYTES),
+            is_cut: event.key.escaped().len() > MAX_SHOWN_BYTES
+                || values.any(|value| value.as_bytes().len() > MAX_SHOWN_BYTES),
         }
     }
+}
+
+fn beginning_of_key(key: &KeyPath) -> String {
+    let text = key.escaped();
+    text[..text.floor_char_boundary(MAX_SHOWN_BYTES)].to_owned()
 }
 
 /// Returns the beginning of a value, in the form of the API.
@@ -231,8 +244,8 @@ fn beginning_of(value: &Value) -> Cow<'_, str> {
         return LogRow::MASKED.into();
     }
     let length = match value.as_str() {
-        Some(text) => text.floor_char_boundary(MAX_VALUE_BYTES),
-        None => bytes.len().min(MAX_VALUE_BYTES),
+        Some(text) => text.floor_char_boundary(MAX_SHOWN_BYTES),
+        None => bytes.len().min(MAX_SHOWN_BYTES),
     };
     encode_value(&bytes[..length])
 }

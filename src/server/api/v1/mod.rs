@@ -129,10 +129,7 @@ async fn respond(client: &Client, request: &mut ApiRequest) -> Result<Response, 
         ("/v1/top", &Method::GET | &Method::HEAD) => {
             Box::pin(top::top(client, key?, request)).await
         }
-        ("/v1/log", &Method::GET | &Method::HEAD) => {
-            Box::pin(log::route(client, rest, request)).await
-        }
-        ("/v1/log", _) => Err(Problem::method("GET, HEAD")),
+        ("/v1/log", _) => Box::pin(log::route(client, rest, request)).await,
         ("/v1/commits", &Method::GET) if rest.is_empty() => {
             Box::pin(commits::commits(client, request, Format::Commits)).await
         }

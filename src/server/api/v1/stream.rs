@@ -191,6 +191,7 @@ impl EventStream {
                 Ok(Ok(first)) => first,
                 // The stream itself reports these.
                 Ok(Err(WatchError::Shutdown)) | Err(_) => None,
+                Ok(Err(WatchError::Gap(_))) if self.watch.is_of_replay() => None,
                 Ok(Err(error)) => return Err(problem(error)),
             };
         }
