@@ -33,7 +33,7 @@ macro_rules! files {
 }
 
 /// The files of the page: path, content type and content.
-static FILES: [(&str, &str, &str); 46] = files! {
+static FILES: [(&str, &str, &str); 54] = files! {
     "index.html": HTML,
     "style.css": STYLE,
     "icon.svg": "image/svg+xml",
@@ -70,6 +70,14 @@ static FILES: [(&str, &str, &str); 46] = files! {
     "time.js": SCRIPT,
     "chart.js": SCRIPT,
     "views.js": SCRIPT,
+    "log.js": SCRIPT,
+    "excerpt.js": SCRIPT,
+    "filter.js": SCRIPT,
+    "commands.js": SCRIPT,
+    "command.js": SCRIPT,
+    "projections.js": SCRIPT,
+    "replay.js": SCRIPT,
+    "clock.js": SCRIPT,
     "top.js": SCRIPT,
     "system.js": SCRIPT,
     "leases.js": SCRIPT,

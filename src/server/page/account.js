@@ -1,8 +1,10 @@
 // The user: the name in the header, logging in and out, and the keys that the page can show.
 
 import { ask, isLoggedIn, logIn, logOut } from "./api.js";
+import { isReplay } from "./clock.js";
 import { button, byId, el, fill, mark } from "./dom.js";
 import { loadMirror, mirror } from "./mirror.js";
+import { detectReplay } from "./replay.js";
 import { mayDiscard } from "./unsaved.js";
 
 /** The last response of /v1/auth/whoami. Without one, the page offers everything, and the API refuses what is not permitted. */
@@ -19,8 +21,12 @@ export async function loadAccount() {
   const state = () => JSON.stringify([account, mirror.gaps]);
   const before = state();
   try {
-    const own = await (await ask("GET", "/v1/auth/whoami")).json();
-    await loadMirror();
+    const response = await ask("GET", "/v1/auth/whoami");
+    const own = await response.json();
+    detectReplay(response);
+    // On a replay, even root can neither write nor undo.
+    if (isReplay()) Object.assign(own, { root: false, writes: false });
+    else await loadMirror();
     Object.assign(account, own, { writes: own.writes && !mirror.source });
   } catch (error) {
     if (error.status === 401) Object.assign(account, { enabled: true, user: null, root: false, writes: false, readable: [] });

@@ -2,6 +2,7 @@
 
 import { ask } from "./api.js";
 import { showConditions } from "./banner.js";
+import { isReplay } from "./clock.js";
 import { byId, el, fill, head, size, whileLoading } from "./dom.js";
 import { COLUMNS, machineRow, ROLES } from "./machine.js";
 import { overview } from "./mirror.js";
@@ -33,6 +34,7 @@ export class Cluster {
 
   /** Reloads the machines, and the numbers of the overview while it is visible. */
   async load() {
+    if (isReplay()) return;
     const loaded = Promise.all([this.machines(), this.element.isConnected ? this.numbers() : null]);
     await (this.rows.childElementCount === 0 ? whileLoading(this.element, loaded) : loaded);
   }

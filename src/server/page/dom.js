@@ -1,5 +1,7 @@
 // Creates elements without parsing markup, so that text from keys and values stays text.
 
+import { now } from "./clock.js";
+
 /** Creates an element such as `td.value.key`. An object before the children has attributes, or listeners if they begin with `on`. `null` and `false` are omitted. */
 export function el(selector, ...children) {
   const [name, ...classes] = selector.split(".");
@@ -66,9 +68,9 @@ export function fillKeepingFocus(element, ...children) {
   const focused = element.contains(document.activeElement) ? document.activeElement : null;
   const scrollTop = focused?.scrollTop;
   fill(element, ...children);
-  const now = focused?.isConnected ? focused : focused?.id ? byId(focused.id) : null;
-  /** @type {HTMLElement | null} */ (now)?.focus({ preventScroll: true });
-  now?.scrollTo({ top: scrollTop });
+  const current = focused?.isConnected ? focused : focused?.id ? byId(focused.id) : null;
+  /** @type {HTMLElement | null} */ (current)?.focus({ preventScroll: true });
+  current?.scrollTo({ top: scrollTop });
 }
 
 /** The number of loads in progress, for each element. */
@@ -127,10 +129,10 @@ export function peek(value, most = 200) {
 }
 
 /** Renders a time in the local time zone, with the exact time as its title. Another day than today is named. */
-export function time(text) {
+export function time(text, format = undefined) {
   const date = new Date(text);
-  const isToday = date.toDateString() === new Date().toDateString();
-  return el("time", { dateTime: text, title: text }, (isToday ? "" : `${day(date)}, `) + date.toLocaleTimeString());
+  const isToday = date.toDateString() === new Date(now()).toDateString();
+  return el("time", { dateTime: text, title: text }, (isToday ? "" : `${day(date)}, `) + date.toLocaleTimeString(undefined, format));
 }
 
 /** Returns a number of bytes with its unit. */
@@ -142,7 +144,7 @@ export function size(count) {
 
 /** Returns the day of a time, with the year unless it is the current one. */
 export function day(date) {
-  const year = date.getFullYear() === new Date().getFullYear() ? undefined : "numeric";
+  const year = date.getFullYear() === new Date(now()).getFullYear() ? undefined : "numeric";
   return date.toLocaleDateString(undefined, { day: "numeric", month: "short", year });
 }
 

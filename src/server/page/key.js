@@ -2,6 +2,7 @@
 
 import { account } from "./account.js";
 import { ask, binary, inPath, lines, restart, streamed } from "./api.js";
+import { isReplay } from "./clock.js";
 import { Directory } from "./directory.js";
 import { button, el, facts, failure, faint, fillKeepingFocus, heading, isKubernetes, keyLink, notify, plain, shown, time, whileLoading } from "./dom.js";
 import { download, Edit } from "./edit.js";
@@ -15,6 +16,7 @@ import { decoded, difference } from "./compare.js";
 import { leaseId, LEASES } from "./leases.js";
 import { firstCopy, isGap, mirror } from "./mirror.js";
 import { indexAndRevision } from "./numbers.js";
+import { deadline } from "./replay.js";
 import { drafts, mayDiscard } from "./unsaved.js";
 import { changeTable, command, Writes } from "./writes.js";
 
@@ -90,6 +92,7 @@ export class Key {
       at === null ? null : this.past(key, at, logged, problem === null),
       isUnreadable ? failure(problem) : null,
       changed, ...content,
+      isReplay() && found?.expiration ? deadline(found.expiration, logged) : null,
       table(recorded, { at, from }, this.go),
       command("GET", path, { at, recursive: key === ALL || null, raw: binary(found?.value ?? "") && true }),
     );
@@ -137,7 +140,7 @@ export class Key {
 
   /** Renders the path of a key, with a link for each parent. */
   way(key, at) {
-    if (key === ALL) return [at === null ? "Cluster" : "All keys"];
+    if (key === ALL) return [at === null && !isReplay() ? "Cluster" : "All keys"];
     const link = (text, to, label = null) => button({ className: "plain", ariaLabel: label, onclick: () => this.go({ key: to }) }, text);
     return [...ancestors(key).slice(1), key].flatMap((one) => {
       if (one === "/") return [isReadable(one) ? link("/", ALL, "All keys") : "/"];

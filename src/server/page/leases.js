@@ -13,7 +13,7 @@ const [PAGE, NAMED, KEYS] = [50, 3, 200];
 export const leaseId = (number) => BigInt.asUintN(64, BigInt(number)).toString(16).padStart(16, "0");
 
 /** Returns seconds in their two largest units. */
-function duration(seconds) {
+export function duration(seconds) {
   const parts = [[seconds / 86_400, "d"], [(seconds / 3600) % 24, "h"], [(seconds / 60) % 60, "min"], [seconds % 60, "s"]];
   const texts = parts.map(([count, unit]) => (Number(count) >= 1 ? `${Math.floor(Number(count))} ${unit}` : ""));
   const first = texts.findIndex((text) => text !== "");

@@ -3,6 +3,7 @@
 import { account, isLimited, loadAccount } from "./account.js";
 import { Activity } from "./activity.js";
 import { ask, inPath, lines } from "./api.js";
+import { isReplay } from "./clock.js";
 import { Cluster } from "./cluster.js";
 import { byId, mark, notify, throttled } from "./dom.js";
 import { bookmark, elementAt, enter, keepFocus, placeOf } from "./focus.js";
@@ -30,6 +31,7 @@ await loadAccount();
 let shown = read();
 
 function read() {
+  if (isReplay() && location.search === "") return normalized({ key: ALL, match: "", view: "log", options: {} });
   const { key = ALL, at, from, match = "", results, view, ...options } = Object.fromEntries([...new URLSearchParams(location.search)].filter(([, value]) => value));
   const number = (text) => (/^\d+$/.test(text) ? Number(text) : null);
   return normalized({ key, at: number(at), from: number(from), match, results: results === "true", view: Object.hasOwn(VIEWS, view) ? view : null, options });
@@ -44,7 +46,9 @@ function normalized(state) {
 function address({ key, at, from, match, results, view, options }) {
   const fields = Object.entries({ view, ...options, key: key === ALL ? null : key, at, from, match: match || null, results: (results && key !== ALL) || null });
   const query = new URLSearchParams(fields.filter(([, value]) => value !== null));
-  return query.size > 0 ? `/?${query}` : "/";
+  // Without a query, a replay opens on the log.
+  if (query.size === 0) return isReplay() ? "/?view=keys" : "/";
+  return `/?${query}`;
 }
 
 const cluster = new Cluster();
@@ -58,6 +62,9 @@ const time = new Time(byId("time"), go);
 /** Returns whether the editor has unsaved changes that a state would lose. They survive a look at the past. */
 const losesChanges = (next) => (next.key !== shown.key || next.view !== shown.view) && changedDraft() !== undefined;
 
+/** Returns whether only the filter or the point of the log differs from an earlier state. */
+const staysInLog = (before) => before?.view === "log" && shown.view === "log";
+
 /** Applies a change to the view and the URL. A key or a point in time leads to the view of the keys. */
 async function go(change) {
   const isOfKeys = "key" in change || (change.at ?? change.from ?? null) !== null;
@@ -66,7 +73,7 @@ async function go(change) {
   const before = shown;
   shown = next;
   const isSliding = change.at !== undefined && before.at !== null && shown.at !== null;
-  const isReplaced = isSliding || address(shown) === address(before);
+  const isReplaced = isSliding || staysInLog(before) || address(shown) === address(before);
   const focused = /** @type {HTMLElement} */ (document.activeElement);
   // The browser's Back returns the focus to this element.
   if (!isReplaced && detail.contains(focused)) history.replaceState({ focus: placeOf(focused, detail) }, "");
@@ -79,7 +86,7 @@ async function open(before, place = null) {
   const content = (state) => address({ ...state, at: null, from: null, match: "" });
   const focused = document.activeElement;
   // A button that sets an option stays in its view.
-  const isOption = before.view === shown.view && focused.hasAttribute("aria-pressed");
+  const isOption = staysInLog(before) || (before.view === shown.view && focused.hasAttribute("aria-pressed"));
   const isLeft = content(before) !== content(shown) && !isOption && (detail.contains(focused) || focused === document.body);
   // The element of all views holds the focus meanwhile.
   if (isLeft) detail.focus({ preventScroll: true });
@@ -101,6 +108,7 @@ async function draw(before) {
   if (scope === undefined) return void (isLinked && key.show(shown.key, shown));
   document.title = [VIEWS[shown.view]?.title ?? shown.key, "etcd"].filter((part) => part !== ALL).join(" · ");
   mark("other-view", shown.view !== null);
+  mark("log-view", shown.view === "log");
   mark("past", shown.at !== null);
   mark("searching", shown.match !== "");
   if (!mark("results", shown.results)) results.hide();
@@ -115,7 +123,7 @@ async function draw(before) {
   const viewed = (before === null || before.options !== shown.options) && views.show(shown.view, shown.options);
   if (shown.view !== null) {
     key.hide();
-    cluster.load();
+    if (!staysInLog(before)) cluster.load();
     return viewed;
   }
   if (shown.results) {
@@ -131,6 +139,7 @@ async function draw(before) {
 
 /** Selects the previous or the next change of the key. */
 time.onstep = async (by) => {
+  if (shown.view === "log") return views.log.step(by);
   const path = `/v1/history${inPath(shown.key)}`;
   const fields = by < 0 ? { reverse: true, to: (shown.at ?? time.newest + 1) - 1 } : { from: (shown.at ?? time.newest) + 1 };
   if (by > 0 && shown.at === null) return;
@@ -175,13 +184,14 @@ const live = new Live({
   summary(line, isFirst) {
     mark("away", line === null);
     if (line === null) return;
-    watchMajority(line);
+    if (!isReplay()) watchMajority(line);
     const isMissed = isFirst && time.newest !== undefined && line.index > time.newest;
     time.reach(Math.max(line.index, time.newest ?? 0));
     // There were changes while the stream was interrupted.
     activity.isStale ||= isMissed;
     if (isMissed) draw(null);
     if (line.events === 0) return;
+    views.log.markStale(true);
     tree.refresh(line.more ? null : line.keys);
     activity.isStale = true;
     isStale ||= line.more || line.keys.some((changed) => changed === shown.key || changed.startsWith(below(shown.key)));
@@ -259,8 +269,10 @@ const shortcuts = new Map([
   ["2", ["Show Top", () => openView("top")]],
   ["3", ["Show the leases", () => openView("leases")]],
   ["4", ["Show users and roles", () => openView("users")]],
+  ["5", ["Show the log", () => openView("log")]],
   ["?", ["Show this help", () => showHelp(shortcuts)]],
 ]);
+if (isReplay()) for (const writing of ["n", "e", "r", "u"]) shortcuts.delete(writing);
 listen(shortcuts, { isEnabled: () => live.scope !== undefined, leave });
 
 function startSearch() {
@@ -288,6 +300,7 @@ async function inKeysView(focus) {
 }
 
 async function moment() {
+  if (shown.view === "log") return views.log.askForCommand();
   const texts = await askForPoints();
   if (texts) await goTo(texts);
 }

@@ -1,7 +1,9 @@
 // Undoes one command, or changes that are found by key, user and time. Both show their plan first.
 
 import { account } from "./account.js";
+import { ask, lines } from "./api.js";
 import { ask as dialog, byId, el, faint, fill, notify, whileLoading } from "./dom.js";
+import { isSystem } from "./events.js";
 import { ALL } from "./keys.js";
 import { firstCopy, mirror, withoutSending } from "./mirror.js";
 import { Plan } from "./plan.js";
@@ -35,10 +37,33 @@ export function undoCommand(index) {
 export function undoEntry({ index, change, actions }, directory) {
   return offer(async () => {
     if (!(await isExpiry(change))) return commandPlan(index);
-    const all = directory === ALL ? { all: true } : { exact: directory };
-    const keys = actions.size <= MAX_NAMED ? { exact: [...actions.keys()] } : all;
-    return { title: `Undo the expiry after #${index}`, plan: new Plan({ ...keys, at: index, deleted: true }) };
+    return expiryPlan(index, [...actions.keys()], directory);
   });
+}
+
+/**
+ * Does the same for the expiries of one logged time, which follow the command of an index.
+ * @param {{index: number, time: string}} expiry
+ * @returns {Promise<void>}
+ */
+export function undoExpiry({ index, time }) {
+  return offer(async () => {
+    const changes = await lines(await ask("GET", "/v1/history/?exact=", { recursive: true, from: index, to: index }));
+    const expired = changes.filter((change) => Date.parse(change.time) === Date.parse(time) && !isSystem(change.key));
+    if (expired.length === 0) throw new Error("The history of this expiry is no longer kept.");
+    return expiryPlan(index, expired.map(({ key }) => key), ALL);
+  });
+}
+
+/**
+ * @param {number} index
+ * @param {string[]} expired
+ * @param {string} directory
+ */
+function expiryPlan(index, expired, directory) {
+  const all = directory === ALL ? { all: true } : { exact: directory };
+  const keys = expired.length <= MAX_NAMED ? { exact: expired } : all;
+  return { title: `Undo the expiry after #${index}`, plan: new Plan({ ...keys, at: index, deleted: true }) };
 }
 
 /** @param {number} index */

@@ -2,6 +2,7 @@
 
 import { account } from "./account.js";
 import { ask, lines } from "./api.js";
+import { isReplay, now } from "./clock.js";
 import { isReadable, nextPart } from "./keys.js";
 
 /** The percent-encoded bytes of a character, or else one byte. */
@@ -28,9 +29,10 @@ export async function listed(exact, fields, signal) {
   try {
     const answer = await ask("GET", "/v1/keys/", { exact, recursive: true, ...fields }, signal);
     const found = (await lines(answer)).map((line) => ({ ...line, name: line.key.slice(exact.length + 1) }));
-    return { found, next: nextPart(answer), now: Date.parse(answer.headers.get("date")) || Date.now() };
+    const date = isReplay() ? null : Date.parse(answer.headers.get("date"));
+    return { found, next: nextPart(answer), now: date || now() };
   } catch (error) {
     if (error.status !== 404) throw error;
-    return { found: [], next: null, now: Date.now() };
+    return { found: [], next: null, now: now() };
   }
 }

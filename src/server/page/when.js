@@ -1,6 +1,7 @@
 // Points in time as people type them, in the time zone of the browser. The forms are those of src/commands/flags/when.rs.
 
 import { ask } from "./api.js";
+import { now } from "./clock.js";
 import { ask as dialog, el, notify } from "./dom.js";
 
 const DAY = 86_400_000;
@@ -33,12 +34,12 @@ export function parse(typed) {
   if (/^-(\d+[smhdw])+$/.test(text)) {
     const seconds = [...text.matchAll(/(\d+)(.)/g)].reduce((sum, [, count, unit]) => sum + Number(count) * UNITS[unit], 0);
     // The clock of the cluster decides.
-    return { at: text, meaning: `About ${named(Math.max(Date.now() - 1000 * seconds, 0))}` };
+    return { at: text, meaning: `About ${named(Math.max(now() - 1000 * seconds, 0))}` };
   }
   const found = DATE.exec(text) ?? DATE.exec(`today ${text}`);
   if (!found) throw new Error(EXPECTED);
   const [, year, month, day, word, hour, minute, second, fraction = "", zone, sign, hours, minutes] = found;
-  const near = new Date(Date.now() + offsetAt(Date.now()) - (word === "yesterday" ? DAY : 0));
+  const near = new Date(now() + offsetAt(now()) - (word === "yesterday" ? DAY : 0));
   const two = (part = "0") => part.padStart(2, "0");
   const date = word ? digits(near).slice(0, 10) : `${year}-${two(month)}-${two(day)}`;
   const written = `${date}T${two(hour)}:${two(minute)}:${two(second)}`;
@@ -94,6 +95,9 @@ const EXAMPLES = "41, yesterday, 2026-12-26 02:00, or -1h30m";
 
 /** Asks for a point in time, and for one to compare it with. */
 export const askForPoints = () => askFor("Go to", ["moment", "Point in time (empty: now)", EXAMPLES], ["other-moment", "Compare with (optional)", "-1w"]);
+
+/** Asks for one point in time. */
+export const askForPoint = () => askFor("Go to", ["moment", "Point in time (empty: now)", EXAMPLES]);
 
 /** Asks for the beginning and the end of a span. */
 export const askForSpan = ([since, until]) => askFor("Span", ["since", "From (empty: 5 minutes ago)", EXAMPLES, since], ["until", "To (empty: now)", "-10m", until]);
