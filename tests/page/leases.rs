@@ -10,12 +10,12 @@ use crate::page::browser::{Browser, Window};
 use crate::page::{WIDE, assert_usable, shows, value};
 use crate::support::{Server, WAIT_TIMEOUT};
 
-fn call(server: &Server, method: &str, message: &Value) {
+pub(super) fn call(server: &Server, method: &str, message: &Value) {
     let request = server.agent(WAIT_TIMEOUT).post(format!("{}/v3/{method}", server.url));
     assert_eq!(request.send(message.to_string()).unwrap().status(), 200);
 }
 
-fn grant(server: &Server, id: i64) {
+pub(super) fn grant(server: &Server, id: i64) {
     call(server, "lease/grant", &json!({"ID": id, "TTL": 7200}));
 }
 

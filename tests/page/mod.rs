@@ -12,9 +12,11 @@ mod json;
 mod keyboard;
 mod leases;
 mod loading;
+mod log;
 mod machines;
 mod mirror;
 mod points_in_time;
+mod replay;
 mod reverts;
 mod search;
 mod top;
@@ -306,7 +308,7 @@ fn page_is_accessible() {
     }
 }
 
-/// `UPDATE_GOLDENFILES=1` takes the screenshots of docs/start/web-page.md again.
+/// `UPDATE_GOLDENFILES=1` takes the screenshot of docs/start/web-page.md again.
 #[test]
 #[ignore = "page: needs Chromium"]
 fn page_fits_windows_of_all_sizes() {
@@ -325,7 +327,7 @@ fn page_fits_windows_of_all_sizes() {
         let wide = "return document.documentElement.scrollWidth - innerWidth";
         let over = window.run(wide).as_i64().unwrap();
         assert!(over <= 0, "{name} at {size:?} is {over} pixels too wide");
-        if *size == sizes[0] && name != "key" && std::env::var_os("UPDATE_GOLDENFILES").is_some() {
+        if *size == sizes[0] && name == "now" && std::env::var_os("UPDATE_GOLDENFILES").is_some() {
             std::fs::write(format!("tests/page/{name}.png"), window.picture()).unwrap();
         }
     }
