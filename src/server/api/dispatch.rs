@@ -154,8 +154,7 @@ impl Framing {
             response = response.allow_origin(origin);
         }
         if node.is_replay() {
-            let (name, value) = served_replay::HEADER;
-            response = response.with(name, value);
+            response = response.with(served_replay::HEADER, HeaderValue::from_static("true"));
         }
         let response = response.into_http(node, cluster);
         access_log.note(&self.entry, response.status());

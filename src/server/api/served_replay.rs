@@ -1,7 +1,7 @@
 //! What the port of a served replay permits. It asks for no login, so it serves only reads, and none with a hash or a
 //! snapshot. A route or a method that is not named here is refused.
 
-use hyper::header::{HeaderName, HeaderValue};
+use hyper::header::HeaderName;
 use hyper::{Method, Request};
 
 use super::transport::error_code::ErrorCode;
@@ -10,8 +10,7 @@ use super::v1::problem::Problem;
 use super::v3::READ_ONLY_REPLAY;
 
 /// The header of each of its responses.
-pub(super) const HEADER: (HeaderName, HeaderValue) =
-    (HeaderName::from_static("x-etcd-replay"), HeaderValue::from_static("true"));
+pub(super) const HEADER: HeaderName = HeaderName::from_static("x-etcd-replay");
 
 /// The paths that only read, although they may be posted to.
 const POSTED_READS: [&str; 2] = ["/v1/watch", "/v1/decode"];

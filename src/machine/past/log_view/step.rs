@@ -57,8 +57,9 @@ impl<'b> Step<'b> {
 
     /// Returns whether the command names such a key, or the step changes one.
     pub(super) fn has_key(self, matches: impl Fn(&KeyPath) -> bool) -> bool {
-        self.changes().any(|change| matches(&change.event().key))
-            || self.command.and_then(key_of_command).is_some_and(|key| matches(&key))
+        let own = self.command.and_then(key_of_command);
+        own.is_some_and(|key| matches(&key))
+            || self.changes().any(|change| matches(&change.event().key))
             || self.unwritten().iter().any(|(key, _)| matches(key))
     }
 
@@ -69,9 +70,10 @@ impl<'b> Step<'b> {
             changes.flat_map(|change| change.value().into_iter().chain(change.prev()));
         let is_found =
             matches!(&self.last.result, Err(Refusal::TestFailed { found, .. }) if matches(found));
+        let expected = self.command.and_then(expected_by);
         is_found
             || changed.any(&matches)
-            || self.command.and_then(expected_by).is_some_and(|value| matches(&value))
+            || expected.is_some_and(|value| matches(&value))
             || self.unwritten().iter().any(|(_, value)| matches(value))
     }
 
