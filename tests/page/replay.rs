@@ -1,5 +1,4 @@
 //! The page on a served replay: it only reads, and its present is the time of the log.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::path::Path;
 

@@ -66,13 +66,12 @@ impl<'b> Step<'b> {
     /// Returns whether the step writes, replaces or compares such a value, or would have.
     pub(super) fn has_value(self, matches: impl Fn(&Value) -> bool) -> bool {
         let changes = self.changes().map(|change| &change.event().change);
-        let mut changed =
-            changes.flat_map(|change| change.value().into_iter().chain(change.prev()));
+        let mut values = changes.flat_map(|change| change.value().into_iter().chain(change.prev()));
         let is_found =
             matches!(&self.last.result, Err(Refusal::TestFailed { found, .. }) if matches(found));
         let expected = self.command.and_then(expected_by);
         is_found
-            || changed.any(&matches)
+            || values.any(&matches)
             || expected.is_some_and(|value| matches(&value))
             || self.unwritten().iter().any(|(_, value)| matches(value))
     }
