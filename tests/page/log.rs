@@ -115,6 +115,19 @@ fn recording_says_where_it_begins_and_a_failed_search_can_be_repeated() {
     lists(&window, "4");
 }
 
+/// The keys of a mirror cannot be read while it copies, but its commands can.
+#[test]
+#[ignore = "page: needs Chromium"]
+fn go_to_reaches_a_command_without_reading_its_keys() {
+    let browser = Browser::take();
+    let replay = Replay::serve(Path::new("tests/recorded/mirror.jsonl"), &["--without-end"]);
+    let window = browser.open(&replay.url, WIDE);
+    window.click("#go-to");
+    window.write("#moment", "5");
+    window.click("dialog .main");
+    is_at(&window, "5");
+}
+
 #[test]
 #[ignore = "page: needs Chromium"]
 fn selected_command_stays_when_its_filter_is_removed() {
@@ -242,7 +255,26 @@ fn undo_of_an_expiry_leaves_the_command_before_it_alone() {
     shows(&window, "dialog", "/brief");
     let is_named = "return document.querySelector('dialog').textContent.includes('/other')";
     assert_eq!(window.run(is_named), json!(false));
+    shows(&window, "dialog", "then expires again");
     assert_eq!(window.errors(), Vec::<String>::new());
+}
+
+#[test]
+#[ignore = "page: needs Chromium"]
+fn undo_of_an_expiry_does_not_undo_a_later_deletion() {
+    let browser = Browser::take();
+    let dir = TempDir::new().unwrap();
+    let server = Server::start(dir.path());
+    server.put("/v1/keys/brief", &[("value", "old"), ("ttl", "1")]);
+    eventually("the key expires", || server.get("/v1/keys/brief").status == 404);
+    server.put("/v1/keys/brief", &[("value", "new")]);
+    server.delete("/v1/keys/brief");
+
+    let window = browser.open(&format!("{}/?view=log", server.url), WIDE);
+    window.click("#commands .expired button");
+    shows(&window, "#message", "/brief Was Changed By");
+    shows(&window, "#message", "“Find and undo…”");
+    assert_eq!(window.run("return document.querySelector('dialog[open]')"), json!(null));
 }
 
 #[test]
@@ -277,7 +309,7 @@ fn log_shows_markup_as_text_and_no_secret() {
     let server = Server::start(dir.path());
     let secret = r#"{"data":{"password":"aHVudGVyMg=="},"kind":"Secret"}"#;
     server.put("/v1/keys/secret", &[("value", secret)]);
-    server.put("/v1/keys/%3Cimg%20src=x%3E%E2%80%AE", &[("value", "<img src=y>")]);
+    server.put("/v1/keys/%3Cimg%20src=x%3E%E2%80%AE", &[("value", "<img src=y>  z")]);
     assert!(server.stop("-TERM").0.success());
 
     let replay = Replay::serve(dir.path(), &[]);
@@ -287,6 +319,7 @@ fn log_shows_markup_as_text_and_no_secret() {
         shows(&window, part, "<img src=y>");
     }
     shows(&window, "#key-tree", "U+202E");
+    window.until("document.querySelector('#point-4').innerText.includes('y>  z')");
     assert_eq!(window.run("return document.images.length"), json!(1), "only the icon is an image");
 
     window.press(&[UP]);

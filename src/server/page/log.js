@@ -107,7 +107,8 @@ export class Log {
     const texts = await askForPoint();
     if (!texts) return;
     try {
-      const [index] = await resolve(texts, ALL);
+      // The log has a command even where its keys cannot be read.
+      const [index] = /^\s*\d+\s*$/.test(texts[0]) ? [texts[0].trim()] : await resolve(texts, ALL);
       if (!this.isShown) return;
       this.list.element.focus();
       await this.open(index === null ? null : String(index));

@@ -16,6 +16,8 @@ export const mayUndo = () => !readsStale() && ((account.root && account.writes) 
 /** The number of expired keys that a request may name. Of more, it names their directory. */
 const MAX_NAMED = 1000;
 
+const ABOUT_EXPIRED = "If you include an expired key, it comes back with the time that it had left, and then expires again.";
+
 /** Whether a plan is being loaded. A double click must not open two dialogs. */
 let isPlanning = false;
 
@@ -25,7 +27,7 @@ let isPlanning = false;
  * @returns {Promise<void>}
  */
 export function undoCommand(index) {
-  return offer(async () => commandPlan(index));
+  return offer(() => commandPlan(index));
 }
 
 /**
@@ -56,19 +58,28 @@ export function undoExpiry({ index, time }) {
 }
 
 /**
+ * An expiry is no command, so it is selected as the deletions after one. `if_index` refuses if later ones are among them.
  * @param {number} index
  * @param {string[]} expired
  * @param {string} directory
  */
-function expiryPlan(index, expired, directory) {
+async function expiryPlan(index, expired, directory) {
   const all = directory === ALL ? { all: true } : { exact: directory };
   const keys = expired.length <= MAX_NAMED ? { exact: expired } : all;
-  return { title: `Undo the expiry after #${index}`, plan: new Plan({ ...keys, at: index, deleted: true }) };
+  const plan = new Plan({ ...keys, at: index, deleted: true, if_index: index });
+  plan.element.prepend(el("p", ABOUT_EXPIRED));
+  await plan.load().catch((error) => {
+    if (error.code !== "conflict") throw error;
+    throw new Error(`${error.message}. To undo more than the expiry, use “Find and undo…”.`);
+  });
+  return { title: `Undo the expiry after #${index}`, plan };
 }
 
 /** @param {number} index */
-function commandPlan(index) {
-  return { title: `Undo #${index}`, plan: new Plan({ all: true, from: index, to: index }) };
+async function commandPlan(index) {
+  const plan = new Plan({ all: true, from: index, to: index });
+  await plan.load();
+  return { title: `Undo #${index}`, plan };
 }
 
 /**
@@ -81,15 +92,10 @@ async function isExpiry({ action, index, key, time }) {
   return Date.parse(time) > Date.parse((await position(index, key)).time);
 }
 
-/** @param {() => Promise<{title: string, plan: Plan}>} prepare */
-async function offer(prepare) {
+/** @param {() => Promise<{title: string, plan: Plan}>} load */
+async function offer(load) {
   if (isPlanning) return;
   isPlanning = true;
-  const load = async () => {
-    const prepared = await prepare();
-    await prepared.plan.load();
-    return prepared;
-  };
   try {
     const { title, plan } = await whileLoading(byId("detail"), load()).finally(() => { isPlanning = false; });
     if (plan.isEmpty) notify("Nothing to undo: the keys are as they were before.");
