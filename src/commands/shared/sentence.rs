@@ -25,6 +25,7 @@ const PATTERNS: &[&str] = &[
     "Host Not Allowed: {}; Add It To --allowed-hosts",
     "Invalid Machine: {}",
     "Key Already Exists: {}",
+    "Log: Replay Failed: {}",
     "Match: Not A Pattern: {}",
     "Not A Directory: {}",
     "Not A File: {}",
