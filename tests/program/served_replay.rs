@@ -147,6 +147,21 @@ fn nothing_after_its_point_is_served() {
 }
 
 #[test]
+fn log_that_ends_in_a_gap_of_a_mirror_serves_the_keys_so_far() {
+    let recorded = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/recorded/mirror.jsonl");
+    let recorded = fs::read_to_string(recorded).unwrap();
+    let dir = TempDir::new().unwrap();
+    let log = dir.path().join("listing.jsonl");
+    fs::write(&log, recorded.split_inclusive('\n').take(6).collect::<String>()).unwrap();
+
+    let replay = Replay::serve(&log, &["--without-end"]);
+    assert_eq!(replay.get("/v1/keys/app/a?raw=true").body, "2");
+    for path in ["/v1/keys/?recursive=true", "/v1/list/", "/readyz"] {
+        assert_eq!(replay.get(path).status, 200, "{path}");
+    }
+}
+
+#[test]
 fn writes_are_refused_with_the_reason() {
     let replay = Replay::serve(Path::new(LOCK), &["--at", "3"]);
     for path in

@@ -32,7 +32,6 @@ use etcd_projections::{Denied, KeyTree, Permission, Position, TreeEntry};
 use tokio::time::Instant;
 
 use super::Node;
-use super::mirror::check_complete_at;
 use super::reads::Freshness;
 use crate::past::{
     Diff, HistoryQuery, PastError, PastEvents, PastState, PointInTime, Preview, RevertQuery,
@@ -121,7 +120,7 @@ impl Client {
         self.counters().reads.ranges.inc();
         let now =
             self.read_permitted(|tree| reading(tree.entry(key), key), freshness, timeout).await?;
-        check_complete_at(now.state.tree(), key)?;
+        self.check_complete_at(now.state.tree(), key)?;
         Ok(now)
     }
 
@@ -150,7 +149,7 @@ impl Client {
     ) -> Result<TreeView, ReadError> {
         self.counters().reads.ranges.inc();
         let now = self.node.inner.reads.state(freshness, timeout).await?;
-        check_complete_at(now.state.tree(), scope.key())?;
+        self.check_complete_at(now.state.tree(), scope.key())?;
         Ok(self.permit_view(TreeView::of_scope(self.brief_view(&now), &self.readable(scope)))?)
     }
 
@@ -161,7 +160,7 @@ impl Client {
         timeout: Duration,
     ) -> Result<TreeView, ReadError> {
         let view = self.node.inner.reads.views.lasting(timeout).await?;
-        check_complete_at(&view.tree, scope.key())?;
+        self.check_complete_at(&view.tree, scope.key())?;
         Ok(self.permit_view(TreeView::of_scope(view, &self.readable(scope)))?)
     }
 

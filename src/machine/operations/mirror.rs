@@ -138,6 +138,19 @@ impl Client {
         }
     }
 
+    /// Refuses to read a key while a mirror is listing. Those of the system are always readable, and so are all keys
+    /// of a served replay, whose listing never ends.
+    pub(super) fn check_complete_at(
+        &self,
+        tree: &KeyTree,
+        key: &KeyPath,
+    ) -> Result<(), Unavailable> {
+        match check_complete(tree) {
+            Err(_) if is_reserved(key) || self.node.is_replay() => Ok(()),
+            checked => checked,
+        }
+    }
+
     /// Returns whether the client lacks a user that it needs. A state that is behind may not have that user yet.
     async fn is_anonymous(&self, timeout: Duration) -> Result<bool, Unavailable> {
         let lacks_user =
@@ -147,9 +160,4 @@ impl Client {
         }
         Ok(lacks_user(&self.node.inner.reads.state(Freshness::Linearizable, timeout).await?.state))
     }
-}
-
-/// Refuses to read a key while a mirror is listing. Those of the system are always readable.
-pub(super) fn check_complete_at(tree: &KeyTree, key: &KeyPath) -> Result<(), Unavailable> {
-    check_complete(tree).or_else(|error| if is_reserved(key) { Ok(()) } else { Err(error) })
 }
