@@ -23,6 +23,7 @@ fn json_lines_are_labelled_on_request() {
         ("GET", "/v1/history/none"),
         ("GET", "/v1/diff/d?from=1"),
         ("GET", "/v1/timeline"),
+        ("GET", "/v1/log"),
         ("GET", "/v1/quotas/"),
         ("GET", "/v1/retention"),
         ("POST", "/v1/restore/d?at=2&dry_run=true"),

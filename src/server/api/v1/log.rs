@@ -67,7 +67,7 @@ async fn list(client: &Client, fields: &Fields) -> Result<Response, Problem> {
         body.extend(line);
         body.push(b'\n');
     }
-    Ok(Response::json_lines(body))
+    Ok(Response::json_lines(body).of_json_lines())
 }
 
 fn start_of(fields: &Fields) -> Result<LogStart, Problem> {
