@@ -735,6 +735,7 @@ paths:
             X-Etcd-Replay: {$ref: '#/components/headers/X-Etcd-Replay'}
           content:
             application/json: {schema: {$ref: '#/components/schemas/Projections'}}
+        '404': {$ref: '#/components/responses/NotFound'}
         default: {$ref: '#/components/responses/Error'}
 
   /v1/top/{key}:
