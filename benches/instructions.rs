@@ -10,6 +10,9 @@
 //! The benchmark fails if a request takes 10 % more than the figure recorded in
 //! `benches/instructions.txt`. There, each build and processor architecture has its own figures.
 //! `support/callgrind.rs` says what is counted.
+//!
+//! The temporary directory needs free space. On a nearly full disk, a machine plans its trimming
+//! twenty times a second, which adds a tenth to a lone write.
 #![expect(clippy::print_stdout, reason = "a benchmark prints its figures")]
 #![expect(clippy::unwrap_used, reason = "a benchmark that cannot run stops")]
 
