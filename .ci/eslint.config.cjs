@@ -1,4 +1,4 @@
-// The rules for the scripts of the page, and for the example in JavaScript. `.ci/run lints` installs ESLint, and runs it.
+// The rules for the scripts of the page, and for those that Node.js runs. `.ci/run lints` installs ESLint, and runs it.
 const js = require("@eslint/js");
 const globals = require("globals");
 
@@ -13,5 +13,5 @@ module.exports = [
   { ignores: unchecked.map((name) => `src/server/page/${name}.js`) },
   js.configs.recommended,
   { files: ["src/server/page/**/*.js"], languageOptions: { globals: globals.browser } },
-  { files: ["examples/javascript/*.mjs"], languageOptions: { globals: globals.nodeBuiltin } },
+  { files: ["examples/javascript/*.mjs", "benches/pipeline/*.mjs"], languageOptions: { globals: globals.nodeBuiltin } },
 ];

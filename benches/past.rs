@@ -25,9 +25,10 @@ use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use client::{Request, Writers, time_get};
-use generated_log::{GeneratedLog, random};
-use support::{Server, command, program};
+use client::{Writers, time_get};
+use generated_log::GeneratedLog;
+use support::lines::Request;
+use support::{Server, command, program, random};
 use tempfile::TempDir;
 
 /// The number of concurrent watches.

@@ -12,7 +12,7 @@ use etcd_log::{
 };
 use etcd_storage::directory::data_dir::DataDir;
 
-use crate::support::{command, program};
+use crate::support::{command, program, random};
 
 /// The number of commands in a batch.
 const BATCH: u64 = 256;
@@ -82,13 +82,6 @@ impl GeneratedLog {
         let value = format!("{first:016x}-{second:016x}-{number:030}");
         LogCommand::Set { key, value: Arc::from(value), ttl: None }
     }
-}
-
-/// Maps a number to a pseudorandom one.
-pub(crate) fn random(number: u64) -> u64 {
-    let mixed = number.wrapping_add(0x9e37_79b9_7f4a_7c15).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    let mixed = (mixed ^ mixed >> 31).wrapping_mul(0x94d0_49bb_1331_11eb);
-    mixed ^ mixed >> 29
 }
 
 /// Creates a data directory with a single command in its log.

@@ -11,6 +11,7 @@ pub mod delay;
 pub mod go;
 #[path = "../../tests/support/mod.rs"]
 pub mod kit;
+pub mod lines;
 pub mod sockets;
 pub mod table;
 pub mod wrk;
@@ -45,6 +46,13 @@ pub fn runs_and_seconds() -> (usize, usize) {
     let mut numbers =
         std::env::args().skip(1).filter_map(|argument| argument.parse::<usize>().ok());
     (numbers.next().unwrap_or(5), numbers.next().unwrap_or(5))
+}
+
+/// Maps a number to a pseudorandom one.
+pub fn random(number: u64) -> u64 {
+    let mixed = number.wrapping_add(0x9e37_79b9_7f4a_7c15).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    let mixed = (mixed ^ mixed >> 31).wrapping_mul(0x94d0_49bb_1331_11eb);
+    mixed ^ mixed >> 29
 }
 
 /// Separates the thousands of a number: `12,800`.
