@@ -25,7 +25,7 @@ use std::time::Duration;
 
 use cluster::Layout;
 use loaded::{Loaded, Sample, is_beside_other_build, run_both, store_names};
-use rows::{MANY_PUTS, ROWS, Row, STEADY, STEADY_RANDOM};
+use rows::{MANY_PUTS, ROWS, Row, STEADY, STEADY_RANDOM, STEADY_RENEWALS};
 use support::table::{Better, Figure, Table};
 use support::{go, runs_and_seconds};
 use tempfile::TempDir;
@@ -40,7 +40,7 @@ const CLUSTERS: [(&str, &str, Layout, &[Row]); 3] = [
 const FAR: Duration = Duration::from_millis(10);
 
 /// The loads with a fixed rate, and how many times as long their rounds are, to include checkpoints and rare stalls.
-const FIXED_RATE: [(Row, usize); 2] = [(STEADY, 10), (STEADY_RANDOM, 30)];
+const FIXED_RATE: [(Row, usize); 3] = [(STEADY, 10), (STEADY_RANDOM, 30), (STEADY_RENEWALS, 10)];
 
 /// The figures of the three tables. Beside etcd, only the loads with a fixed rate have rows in the last one.
 const SPEED: &[Figure<Sample>] = &[

@@ -16,6 +16,8 @@ pub(crate) const STEADY: Row =
     ("steady", "put 8 KiB 500 times a second, with watches and compaction");
 pub(crate) const STEADY_RANDOM: Row =
     ("steady-random", "put 8 KiB of random bytes 500 times a second");
+pub(crate) const STEADY_RENEWALS: Row =
+    ("keep-alive-steady", "KeepAliveOnce 300 times a second, for 3,000 leases of 60 s");
 
 /// The load for members that are far apart.
 pub(crate) const MANY_PUTS: Row = ("put-256", "put 256 B, 256 clients");
@@ -30,6 +32,7 @@ pub(crate) const ROWS: &[Row] = &[
     STEADY_RANDOM,
     ("leases", "update node leases, 100 clients"),
     ("pods", "update pods, 100 clients"),
+    ("deep-keys", "create 100 keys of six random parts in a transaction, 8 clients"),
     ("delete", "delete a key, 64 clients"),
     ("delete-prefix", "delete a prefix with 100 keys, one client"),
     ("delete-million", "delete a prefix with a million keys"),
@@ -53,6 +56,7 @@ pub(crate) const ROWS: &[Row] = &[
     ("list-leases", "list 5,000 leases, 2 clients"),
     ("keep-alive-1", "KeepAliveOnce, 100 leases, one client"),
     ("keep-alive", "KeepAliveOnce, 5,000 leases, 64 clients"),
+    STEADY_RENEWALS,
     ("keep-alive-stream", "keep a lease alive over a stream, 64 clients"),
     ("keep-alive-batch", "keep 100 leases alive over a stream, 4 clients"),
     ("lock", "lock and unlock, 16 clients with a lock each"),

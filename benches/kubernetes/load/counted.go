@@ -34,22 +34,13 @@ func (r resource) get(client *clientv3.Client, _ int) {
 	require(len(must(client.Get(ctx, r.anyKey())).Kvs) == 1, "a value is missing")
 }
 
-// renewals renews leases of a minute every ten seconds, spread evenly over that time and over some streams.
+// renewals renews leases on a schedule, over some streams.
 func renewals(count, streamCount int) load {
-	const intervalSeconds = 10
-	granted := make(leases, count)
 	streams := make([]sharedStream, streamCount)
 	for number := range streams {
 		streams[number].stream = must(pb.NewLeaseClient(clientOf(number).ActiveConnection()).LeaseKeepAlive(ctx))
 	}
-	renew := func(_ *clientv3.Client, number int) { streams[number%streamCount].renew(granted[number%count]) }
-	renewing := schedule(count/intervalSeconds, renew)
-	forEach(count, func(client *clientv3.Client, number int) { granted[number] = must(client.Grant(ctx, 60)).ID })
-	renewing.restore = func() {
-		forEach(count, renew)
-		time.Sleep(intervalSeconds * time.Second)
-	}
-	return renewing
+	return scheduledRenewals(count, func(number int, id clientv3.LeaseID) { streams[number%streamCount].renew(id) })
 }
 
 // A sharedStream carries the keep-alives of several leases, none of which waits for another's response.

@@ -5,6 +5,7 @@ package main
 import (
 	"fmt"
 	"math/rand/v2"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -62,6 +63,25 @@ func (l leases) lists(workers int) load {
 // keepAlives opens a stream for each extension.
 func (l leases) keepAlives(workers int) load {
 	return repeat(workers, func(client *clientv3.Client, _ int) { must(client.KeepAliveOnce(ctx, l.anyID())) })
+}
+
+// scheduledRenewals renews leases of a minute every ten seconds, spread evenly over that time.
+func scheduledRenewals(count int, renew func(number int, id clientv3.LeaseID)) load {
+	const intervalSeconds = 10
+	granted := make(leases, count)
+	forEach(count, func(client *clientv3.Client, number int) { granted[number] = must(client.Grant(ctx, 60)).ID })
+	renewOne := func(_ *clientv3.Client, number int) { renew(number, granted[number%count]) }
+	renewing := schedule(count/intervalSeconds, renewOne)
+	renewing.restore = func() {
+		forEach(count, renewOne)
+		time.Sleep(intervalSeconds * time.Second)
+	}
+	return renewing
+}
+
+// singleRenewals renews leases on a schedule, and opens a stream each time.
+func singleRenewals(count int) load {
+	return scheduledRenewals(count, func(number int, id clientv3.LeaseID) { must(clientOf(number).KeepAliveOnce(ctx, id)) })
 }
 
 // streamedKeepAlives sends a batch of extensions, and waits for their responses. Each worker has a plain gRPC

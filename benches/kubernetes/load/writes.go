@@ -123,6 +123,22 @@ func (r resource) watchChanges(watches int) *sync.WaitGroup {
 	return &unseen
 }
 
+// deepCreates writes transactions of new keys. Each key has six random parts, and so directories of its own.
+func deepCreates(workers int) load {
+	deep := resource{prefix: "/deep", bytes: 64}
+	return repeat(workers, func(client *clientv3.Client, _ int) {
+		puts := make([]clientv3.Op, txnKeys)
+		for number := range puts {
+			key := deep.prefix
+			for range 6 {
+				key += fmt.Sprintf("/%08x", rand.Uint32())
+			}
+			puts[number] = clientv3.OpPut(key, string(deep.value()))
+		}
+		must(client.Txn(ctx).Then(puts...).Commit())
+	})
+}
+
 func (r resource) deletes(workers int) load {
 	restore := func(used int) {
 		for first := 0; first < used; first += txnKeys {
