@@ -1,4 +1,4 @@
-//! A sorted map whose copies share their nodes: a B+ tree with copy on write.
+//! A map, sorted by the bytes of its keys, whose copies share their nodes: a B+ tree with copy on write.
 //!
 //! ```text
 //! branch          (a, ·)           (k, ·)        a child has the keys from its own to the next one
@@ -12,10 +12,13 @@
 //! This map holds the keys, and so most of the memory of a machine. Unlike those of imbl, its leaves
 //! take only as much memory as their entries, and it is built from sorted entries without a search.
 
+mod items;
+
 use std::borrow::Borrow;
-use std::cmp::Ordering;
 use std::sync::Arc;
 use std::{fmt, mem, slice};
+
+use items::Items;
 
 /// The maximum number of entries of a leaf. Copying a shared leaf touches each of its values.
 const LEAF: usize = 16;
@@ -26,9 +29,6 @@ const BRANCH: usize = 32;
 /// A node with fewer entries or children is joined with its neighbour.
 const MIN_ENTRIES: usize = 4;
 
-/// The number of entries by which the memory of a node grows.
-const GROWTH: usize = 2;
-
 /// A sorted map that is copied in constant time.
 #[derive(Clone)]
 pub(crate) struct SortedMap<K, V> {
@@ -38,26 +38,27 @@ pub(crate) struct SortedMap<K, V> {
 /// All leaves have the same depth.
 #[derive(Clone)]
 enum Node<K, V> {
-    Leaf(Arc<Vec<(K, V)>>),
+    Leaf(Arc<Leaf<K, V>>),
     /// The key of the first child is not searched. It is the key of the branch in its parent, unless
     /// the branch is the first of its level. The number is that of all entries below.
-    Branch(Arc<Vec<Child<K, V>>>, usize),
+    Branch(Arc<Branch<K, V>>, usize),
 }
+
+/// A node is larger than its maximum between a join and the next split.
+type Leaf<K, V> = Items<K, V, { LEAF + MIN_ENTRIES }, 0>;
+type Branch<K, V> = Items<K, Node<K, V>, { BRANCH + MIN_ENTRIES }, 1>;
 
 /// A node, with a key that is after all keys of earlier nodes, and after none of its own.
 type Child<K, V> = (K, Node<K, V>);
 
-impl<K: Ord + Clone, V: Clone> SortedMap<K, V> {
+impl<K: Borrow<[u8]> + Clone, V: Clone> SortedMap<K, V> {
     /// Returns the number of entries.
     pub(crate) fn len(&self) -> usize {
         self.root.entries()
     }
 
     /// Returns the number of entries before a key.
-    pub(crate) fn rank<Q: Ord + ?Sized>(&self, key: &Q) -> usize
-    where
-        K: Borrow<Q>,
-    {
+    pub(crate) fn rank(&self, key: &[u8]) -> usize {
         let (mut node, mut before) = (&self.root, 0);
         loop {
             match node {
@@ -67,7 +68,7 @@ impl<K: Ord + Clone, V: Clone> SortedMap<K, V> {
                     node = &children[at].1;
                 }
                 Node::Leaf(entries) => {
-                    let (Ok(at) | Err(at)) = search(entries, key);
+                    let (Ok(at) | Err(at)) = entries.search(key);
                     return before + at;
                 }
             }
@@ -75,24 +76,18 @@ impl<K: Ord + Clone, V: Clone> SortedMap<K, V> {
     }
 
     /// Returns the value of a key.
-    pub(crate) fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
-    where
-        K: Borrow<Q>,
-    {
+    pub(crate) fn get(&self, key: &[u8]) -> Option<&V> {
         self.get_key_value(key).map(|(_, value)| value)
     }
 
     /// Returns the entry of a key.
-    pub(crate) fn get_key_value<Q: Ord + ?Sized>(&self, key: &Q) -> Option<(&K, &V)>
-    where
-        K: Borrow<Q>,
-    {
+    pub(crate) fn get_key_value(&self, key: &[u8]) -> Option<(&K, &V)> {
         let mut node = &self.root;
         loop {
             match node {
                 Node::Branch(children, _) => node = &children[child_with(children, key)].1,
                 Node::Leaf(entries) => {
-                    let (key, value) = &entries[search(entries, key).ok()?];
+                    let (key, value) = &entries[entries.search(key).ok()?];
                     return Some((key, value));
                 }
             }
@@ -100,20 +95,17 @@ impl<K: Ord + Clone, V: Clone> SortedMap<K, V> {
     }
 
     /// Returns the value of a key, for modification.
-    pub(crate) fn get_mut<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<&mut V>
-    where
-        K: Borrow<Q>,
-    {
+    pub(crate) fn get_mut(&mut self, key: &[u8]) -> Option<&mut V> {
         let mut node = &mut self.root;
         loop {
             match node {
                 Node::Branch(children, _) => {
                     let at = child_with(children, key);
-                    node = &mut Arc::make_mut(children)[at].1;
+                    node = Arc::make_mut(children).value_mut(at);
                 }
                 Node::Leaf(entries) => {
-                    let at = search(entries, key).ok()?;
-                    return Some(&mut Arc::make_mut(entries)[at].1);
+                    let at = entries.search(key).ok()?;
+                    return Some(Arc::make_mut(entries).value_mut(at));
                 }
             }
         }
@@ -130,10 +122,7 @@ impl<K: Ord + Clone, V: Clone> SortedMap<K, V> {
     }
 
     /// Removes a key, and returns its value.
-    pub(crate) fn remove<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<V>
-    where
-        K: Borrow<Q>,
-    {
+    pub(crate) fn remove(&mut self, key: &[u8]) -> Option<V> {
         let value = self.root.remove(key)?;
         while let Node::Branch(children, _) = &self.root
             && let [(_, only)] = &children[..]
@@ -149,7 +138,7 @@ impl<K: Ord + Clone, V: Clone> SortedMap<K, V> {
         let leaves = std::iter::from_fn(move || {
             loop {
                 match nodes.pop()? {
-                    Node::Leaf(entries) => return Some(Arc::unwrap_or_clone(entries)),
+                    Node::Leaf(entries) => return Some(Arc::unwrap_or_clone(entries).into_vec()),
                     Node::Branch(children, _) => {
                         nodes.extend(children.iter().rev().map(|(_, child)| child.clone()));
                     }
@@ -160,10 +149,7 @@ impl<K: Ord + Clone, V: Clone> SortedMap<K, V> {
     }
 
     /// Returns the entries in order, from a key on.
-    pub(crate) fn iter_from<'a, Q: Ord + ?Sized>(&'a self, first: &Q) -> Entries<'a, K, V>
-    where
-        K: Borrow<Q>,
-    {
+    pub(crate) fn iter_from<'a>(&'a self, first: &[u8]) -> Entries<'a, K, V> {
         let (mut node, mut branches) = (&self.root, Vec::new());
         loop {
             match node {
@@ -173,7 +159,7 @@ impl<K: Ord + Clone, V: Clone> SortedMap<K, V> {
                     node = &children[at].1;
                 }
                 Node::Leaf(entries) => {
-                    let (Ok(at) | Err(at)) = search(entries, first);
+                    let (Ok(at) | Err(at)) = entries.search(first);
                     return Entries { branches, leaf: entries[at..].iter() };
                 }
             }
@@ -196,17 +182,21 @@ impl<K, V> SortedMap<K, V> {
             if let Node::Branch(children, _) = node
                 && let Some(children) = Arc::into_inner(children)
             {
-                nodes.extend(children.into_iter().map(|(_, child)| child));
+                nodes.extend(children.into_vec().into_iter().map(|(_, child)| child));
                 step();
             }
         }
     }
 }
 
-impl<K: Ord + Clone, V: Clone> Node<K, V> {
+impl<K: Borrow<[u8]> + Clone, V: Clone> Node<K, V> {
+    fn leaf(entries: Vec<(K, V)>) -> Self {
+        Self::Leaf(Arc::new(Items::new(entries)))
+    }
+
     fn branch(children: Vec<Child<K, V>>) -> Self {
         let entries = entries_of(&children);
-        Self::Branch(Arc::new(children), entries)
+        Self::Branch(Arc::new(Items::new(children)), entries)
     }
 
     /// Returns the number of all entries in or below the node.
@@ -242,16 +232,16 @@ impl<K: Ord + Clone, V: Clone> Node<K, V> {
         match self {
             Self::Leaf(entries) => {
                 let entries = Arc::make_mut(entries);
-                match search(entries, &key) {
-                    Ok(at) => return Some(mem::replace(&mut entries[at].1, value)),
-                    Err(at) => insert_at(entries, at, (key, value)),
+                match entries.search(key.borrow()) {
+                    Ok(at) => return Some(mem::replace(entries.value_mut(at), value)),
+                    Err(at) => entries.insert(at, (key, value)),
                 }
                 None
             }
             Self::Branch(children, entries) => {
                 let children = Arc::make_mut(children);
-                let at = child_with(children, &key);
-                let previous = children[at].1.insert(key, value);
+                let at = child_with(children, key.borrow());
+                let previous = children.value_mut(at).insert(key, value);
                 *entries += usize::from(previous.is_none());
                 split_child(children, at);
                 previous
@@ -260,24 +250,21 @@ impl<K: Ord + Clone, V: Clone> Node<K, V> {
     }
 
     /// Removes a key. The node may become too small.
-    fn remove<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<V>
-    where
-        K: Borrow<Q>,
-    {
+    fn remove(&mut self, key: &[u8]) -> Option<V> {
         match self {
             Self::Leaf(entries) => {
-                let at = search(entries, key).ok()?;
-                Some(remove_at(Arc::make_mut(entries), at).1)
+                let at = entries.search(key).ok()?;
+                Some(Arc::make_mut(entries).remove(at).1)
             }
             Self::Branch(children, entries) => {
                 let children = Arc::make_mut(children);
                 let at = child_with(children, key);
-                let value = children[at].1.remove(key)?;
+                let value = children.value_mut(at).remove(key)?;
                 *entries -= 1;
                 if children[at].1.len() < MIN_ENTRIES && children.len() > 1 {
                     let first = at.saturating_sub(1);
-                    let (_, second) = remove_at(children, first + 1);
-                    children[first].1.append(second);
+                    let (_, second) = children.remove(first + 1);
+                    children.value_mut(first).append(second);
                     split_child(children, first);
                 }
                 Some(value)
@@ -289,10 +276,10 @@ impl<K: Ord + Clone, V: Clone> Node<K, V> {
     fn split_if_large(&mut self) -> Option<Child<K, V>> {
         let second = match self {
             Self::Leaf(entries) if entries.len() > LEAF => {
-                Self::Leaf(Arc::new(second_half(entries)))
+                Self::leaf(Arc::make_mut(entries).second_half())
             }
             Self::Branch(children, entries) if children.len() > BRANCH => {
-                let second = Self::branch(second_half(children));
+                let second = Self::branch(Arc::make_mut(children).second_half());
                 *entries -= second.entries();
                 second
             }
@@ -304,93 +291,52 @@ impl<K: Ord + Clone, V: Clone> Node<K, V> {
     /// Appends the next node of the same level.
     fn append(&mut self, next: Self) {
         match (self, next) {
-            (Self::Leaf(entries), Self::Leaf(next)) => append(entries, next),
+            (Self::Leaf(entries), Self::Leaf(next)) => {
+                Arc::make_mut(entries).append(Arc::unwrap_or_clone(next));
+            }
             (Self::Branch(children, entries), Self::Branch(next, more)) => {
                 *entries += more;
-                append(children, next);
+                Arc::make_mut(children).append(Arc::unwrap_or_clone(next));
             }
             _ => unreachable!("all leaves have the same depth"),
         }
     }
 }
 
-/// Returns the position of a key, or else where it belongs. `slice::binary_search` does not stop at
-/// an equal key, and so compares more of them.
-fn search<K: Borrow<Q>, Q: Ord + ?Sized, T>(entries: &[(K, T)], key: &Q) -> Result<usize, usize> {
-    let (mut low, mut high) = (0, entries.len());
-    while low < high {
-        let middle = low + (high - low) / 2;
-        match entries[middle].0.borrow().cmp(key) {
-            Ordering::Less => low = middle + 1,
-            Ordering::Greater => high = middle,
-            Ordering::Equal => return Ok(middle),
-        }
-    }
-    Err(low)
-}
-
 /// Returns the position of the child to which a key belongs.
-fn child_with<K: Borrow<Q>, Q: Ord + ?Sized, V>(children: &[Child<K, V>], key: &Q) -> usize {
-    search(&children[1..], key).map_or_else(|before| before, |at| at + 1)
+fn child_with<K: Borrow<[u8]>, V>(children: &Branch<K, V>, key: &[u8]) -> usize {
+    children.search(key).unwrap_or_else(|next| next - 1)
 }
 
-fn entries_of<K: Ord + Clone, V: Clone>(children: &[Child<K, V>]) -> usize {
+fn entries_of<K: Borrow<[u8]> + Clone, V: Clone>(children: &[Child<K, V>]) -> usize {
     children.iter().map(|(_, child)| child.entries()).sum()
 }
 
 /// Splits a child if it is too large.
-fn split_child<K: Ord + Clone, V: Clone>(children: &mut Vec<Child<K, V>>, at: usize) {
-    if let Some(second) = children[at].1.split_if_large() {
-        insert_at(children, at + 1, second);
+fn split_child<K: Borrow<[u8]> + Clone, V: Clone>(children: &mut Branch<K, V>, at: usize) {
+    if let Some(second) = children.value_mut(at).split_if_large() {
+        children.insert(at + 1, second);
     }
-}
-
-fn insert_at<T>(items: &mut Vec<T>, at: usize, item: T) {
-    if items.len() == items.capacity() {
-        items.reserve_exact(GROWTH);
-    }
-    items.insert(at, item);
-}
-
-fn remove_at<T>(items: &mut Vec<T>, at: usize) -> T {
-    let item = items.remove(at);
-    if items.capacity() > items.len() + 2 * GROWTH {
-        items.shrink_to_fit();
-    }
-    item
-}
-
-fn second_half<T: Clone>(items: &mut Arc<Vec<T>>) -> Vec<T> {
-    let items = Arc::make_mut(items);
-    let second = items.split_off(items.len() / 2);
-    items.shrink_to_fit();
-    second
-}
-
-fn append<T: Clone>(items: &mut Arc<Vec<T>>, more: Arc<Vec<T>>) {
-    let items = Arc::make_mut(items);
-    items.reserve_exact(more.len());
-    items.extend(Arc::unwrap_or_clone(more));
 }
 
 /// Builds a map from entries in any order. This is fastest if they are sorted. Of equal keys, the last
 /// one counts.
-impl<K: Ord + Clone, V: Clone> FromIterator<(K, V)> for SortedMap<K, V> {
+impl<K: Borrow<[u8]> + Clone, V: Clone> FromIterator<(K, V)> for SortedMap<K, V> {
     fn from_iter<I: IntoIterator<Item = (K, V)>>(entries: I) -> Self {
         let (mut level, mut unsorted) = (Vec::new(), Vec::new());
         let mut leaf: Vec<(K, V)> = Vec::with_capacity(LEAF);
         for entry in entries {
-            if leaf.last().is_some_and(|(last, _)| *last >= entry.0) {
+            if leaf.last().is_some_and(|(last, _)| last.borrow() >= entry.0.borrow()) {
                 unsorted.push(entry);
                 continue;
             }
             if leaf.len() == LEAF {
                 let full = mem::replace(&mut leaf, Vec::with_capacity(LEAF));
-                level.push(Node::Leaf(Arc::new(full)));
+                level.push(Node::leaf(full));
             }
             leaf.push(entry);
         }
-        level.push(Node::Leaf(Arc::new(leaf)));
+        level.push(Node::leaf(leaf));
         while level.len() > 1 {
             let count = level.len().div_ceil(BRANCH);
             let mut children = level.into_iter().map(Node::into_child);
