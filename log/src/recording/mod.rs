@@ -134,6 +134,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::types::decode::Decoder;
 use crate::types::{Batch, Check, Command, Digest, Index, LaterWord, LogFormat, LogTime};
 
 pub use self::reader::RecordingReader;
@@ -321,6 +322,24 @@ impl RecordedBatch {
     pub fn new(index: Index, batch: &Batch) -> Self {
         let Batch { time, commands, check } = batch.clone();
         Self { index, time, commands, check: check.map(without_entry) }
+    }
+
+    /// Appends the line that [`Self::new`] is serialized to, and a line break. This is several times as fast as serde.
+    pub fn write_line(out: &mut Vec<u8>, index: Index, batch: &Batch) {
+        out.extend_from_slice(format!(r#"{{"index":{},"#, index.0).as_bytes());
+        batch.write_fields(out, batch.check.map(without_entry));
+        out.extend_from_slice(b"}\n");
+    }
+
+    /// Reads a line quickly; `None` if that takes serde.
+    pub(crate) fn decode(line: &[u8]) -> Option<Self> {
+        let mut json = Decoder::new(line)?;
+        json.take(r#"{"index":"#)?;
+        let index = json.part()?;
+        json.take(",")?;
+        let Batch { time, commands, check } = json.batch()?;
+        json.end("}")?;
+        Some(Self { index, time, commands, check })
     }
 
     fn into_batch(self) -> Batch {

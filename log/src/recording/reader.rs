@@ -303,6 +303,9 @@ fn later_word(text: &[u8], error: &serde_json::Error) -> Option<LaterWord> {
 
 impl Line {
     fn read(text: &[u8]) -> Result<Self, serde_json::Error> {
+        if let Some(batch) = RecordedBatch::decode(text) {
+            return Ok(Self::Batch(batch));
+        }
         // Parsing as an end marker fails at the first field of a batch, so trying it first is
         // cheap.
         match serde_json::from_slice::<RecordedEnd>(text) {

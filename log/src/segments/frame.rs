@@ -34,8 +34,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::{Damage, LogError};
 use crate::types::{
-    Command, Entry, Index, LaterWord, LogFormat, LogId, NodeId, RaftIndex, Term, Vote, is_packed,
-    unpack,
+    Command, Entry, Index, LaterWord, LogFormat, LogId, NodeId, Payload, RaftIndex, Term, Vote,
+    is_packed, unpack,
 };
 
 /// The length of a frame without its payload, in bytes.
@@ -398,7 +398,8 @@ impl Entry {
 pub(crate) fn decode_entry(payload: &[u8]) -> Result<Entry, Undecodable> {
     let header = EntryHeader::read(payload).map_err(Undecodable::Damaged)?;
     let id = header.id;
-    let entry = Entry { id, payload: decode_body(id, payload)? };
+    let sets = payload.get(ENTRY_HEADER..).and_then(Payload::decode_sets);
+    let entry = Entry { id, payload: sets.map_or_else(|| decode_body(id, payload), Ok)? };
     if EntryHeader::of(&entry) != header {
         let (found, expected) = (entry.commands(), header.commands);
         let what = format!("entry {id} has {found} commands, expected {expected}");

@@ -439,6 +439,9 @@ impl Command {
     /// Returns a copy in which [`SecretHash::LOCKED`] replaces the hash of a password or token;
     /// `None` if the command has no such hash.
     pub fn without_secrets(&self) -> Option<Self> {
+        if !matches!(self.inner(), Self::User { .. } | Self::Token { .. }) {
+            return None;
+        }
         let mut command = self.clone();
         let secret = command.inner_mut().secret_mut()?;
         *secret = SecretHash::locked();

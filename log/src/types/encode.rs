@@ -16,7 +16,7 @@ use serde::Serialize;
 
 use super::access::AuthenticatedCommand;
 use super::addressed::AddressedCommand;
-use super::batch::Batch;
+use super::batch::{Batch, Check};
 use super::command::Command;
 use super::entry::Payload;
 use super::format::LogFormat;
@@ -31,11 +31,19 @@ impl Payload {
         if batch.format() >= LogFormat::BYTES {
             return pack(out, self);
         }
-        let Batch { time, commands, check } = &**batch;
-        out.extend_from_slice(br#"{"batch":{"time":"#);
-        write_json(out, time);
+        out.extend_from_slice(br#"{"batch":{"#);
+        batch.write_fields(out, batch.check);
+        out.extend_from_slice(b"}}");
+    }
+}
+
+impl Batch {
+    /// Appends the fields of the batch as JSON, with this check in place of its own.
+    pub(crate) fn write_fields(&self, out: &mut Vec<u8>, check: Option<Check>) {
+        out.extend_from_slice(br#""time":"#);
+        write_json(out, &self.time);
         out.extend_from_slice(br#","commands":["#);
-        for (at, command) in commands.iter().enumerate() {
+        for (at, command) in self.commands.iter().enumerate() {
             if at > 0 {
                 out.push(b',');
             }
@@ -44,15 +52,14 @@ impl Payload {
         out.push(b']');
         if let Some(check) = check {
             out.extend_from_slice(br#","check":"#);
-            write_json(out, check);
+            write_json(out, &check);
         }
-        out.extend_from_slice(b"}}");
     }
 }
 
 fn write_command(out: &mut Vec<u8>, command: &Command) {
     let wrapped = match command {
-        Command::Set { key, value, ttl } => {
+        Command::Set { key, value, ttl } if key.is_path() => {
             out.extend_from_slice(br#"{"set":{"key":"#);
             write_text(out, key.as_str());
             out.extend_from_slice(br#","value":"#);

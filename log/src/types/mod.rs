@@ -8,6 +8,7 @@ mod binary;
 mod class;
 mod command;
 mod command_size;
+pub(crate) mod decode;
 mod encode;
 mod entry;
 mod erase;

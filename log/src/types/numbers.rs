@@ -227,10 +227,9 @@ impl LogTime {
         let nanos = i64::try_from(self.0).unwrap_or(i64::MAX);
         DateTime::from_timestamp_nanos(nanos)
     }
-}
 
-impl fmt::Display for LogTime {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    /// Returns the text that it displays as, without an allocation.
+    pub fn to_ascii(self) -> [u8; 30] {
         // Each batch and its responses contain a time, and chrono formats it more slowly.
         let time = self.to_utc();
         let mut text = *b"0000-00-00T00:00:00.000000000Z";
@@ -248,7 +247,13 @@ impl fmt::Display for LogTime {
                 number /= 10;
             }
         }
-        f.write_str(str::from_utf8(&text).map_err(|_| fmt::Error)?)
+        text
+    }
+}
+
+impl fmt::Display for LogTime {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(str::from_utf8(&self.to_ascii()).map_err(|_| fmt::Error)?)
     }
 }
 

@@ -42,11 +42,15 @@ pub(crate) struct Export {
     pub(crate) with_secrets: bool,
 }
 
-/// Returns a batch without password and token hashes. No password or token matches the result.
-fn without_secrets(batch: &Batch) -> Batch {
+/// Returns a batch without password and token hashes; `None` if it stays the same. No password or token matches the result.
+fn without_secrets(batch: &Batch) -> Option<Batch> {
+    let has_secret = |command: &Command| command.without_secrets().is_some();
+    if batch.check.is_none() && !batch.commands.iter().any(has_secret) {
+        return None;
+    }
     let without = |command: &Command| command.without_secrets().unwrap_or_else(|| command.clone());
     // Such commands lead to another state, so the batch's state check would fail.
-    Batch::new(batch.time, batch.commands.iter().map(without).collect())
+    Some(Batch::new(batch.time, batch.commands.iter().map(without).collect()))
 }
 
 /// Exports a log, or the part between two points in time.
@@ -284,9 +288,11 @@ impl<'a> LineWriter<'a> {
     }
 
     fn batch(&mut self, batch: &Batch) -> Result<(), ToolError> {
-        let without = (!self.with_secrets).then(|| without_secrets(batch));
+        let without = if self.with_secrets { None } else { without_secrets(batch) };
         let batch = without.as_ref().unwrap_or(batch);
-        self.write(&RecordedBatch::new(self.last.next(), batch))?;
+        let mut line = Vec::with_capacity(batch.size());
+        RecordedBatch::write_line(&mut line, self.last.next(), batch);
+        self.out.write_all(&line)?;
         self.last = Index(self.last.0 + batch.indexes());
         self.time = self.time.max(batch.time);
         self.is_empty &= batch.commands.is_empty();
