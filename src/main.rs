@@ -17,9 +17,12 @@ fn run() -> ExitCode {
     if is_guard(std::env::args_os()) {
         return if run_guard().is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
     }
-    if etcd_commands::command_line::runs_machine(std::env::args_os()) {
-        #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    let runs_machine = etcd_commands::command_line::runs_machine(std::env::args_os());
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    if runs_machine || std::env::args_os().skip(1).take(2).eq(["log", "replay"]) {
         etcd_server::process::configure_allocator();
+    }
+    if runs_machine {
         // Handle SIGHUP early: a service manager may request a reload right after the start.
         let handled = etcd_server::process::survive_hangup();
         if let Err(error) = handled.and_then(|()| etcd_server::process::survive_file_size_limit()) {

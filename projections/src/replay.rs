@@ -82,7 +82,7 @@ impl State {
     ///
     /// If the batch does not follow or compares an erased value, or the state of its proposer was different.
     pub fn commit_next(&mut self, next: &IndexedBatch) -> Result<Vec<Commit>, ReplayError> {
-        let mut commits = Vec::new();
+        let mut commits = Vec::with_capacity(next.batch.commands.len());
         self.commit_next_each(next, |commit, _| commits.push(commit))?;
         Ok(commits)
     }
@@ -93,8 +93,8 @@ impl State {
     ///
     /// If the entry compares an erased value, or the state of its proposer was different.
     pub fn replay_entry(&mut self, entry: &Entry) -> Result<Vec<Commit>, ReplayError> {
-        let mut commits = Vec::new();
         let batch = entry.batch().map(|batch| &**batch);
+        let mut commits = Vec::with_capacity(batch.map_or(0, |batch| batch.commands.len()));
         self.commit_checked(Some(entry.id.index), batch, |commit, _| commits.push(commit))?;
         Ok(commits)
     }

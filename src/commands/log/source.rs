@@ -16,6 +16,7 @@ use etcd_base::util::point_in_time::{Bound, Fixed, PointInTime};
 use etcd_log::{End, Index, LogTime, Payload, RaftIndex};
 use etcd_projections::State;
 use etcd_storage::checkpoint::{Checkpoint, CheckpointFile, leads_into, read_position};
+use etcd_storage::directory::lock::is_in_use;
 
 use super::ToolError;
 use super::log_path::LogPath;
@@ -36,9 +37,11 @@ impl OpenedLog {
         if from.is_exported() {
             return Ok(Self::Exported(from.clone()));
         }
-        let opened = match Opened::open(&from.path) {
-            Err(ToolError::InUse(_)) => Opened::open_live(&from.path),
-            opened => opened,
+        // An attempt to lock the directory of a running machine would wait in vain.
+        let locked = (!is_in_use(&from.path)).then(|| Opened::open(&from.path));
+        let opened = match locked {
+            None | Some(Err(ToolError::InUse(_))) => Opened::open_live(&from.path),
+            Some(opened) => opened,
         };
         Ok(Self::Directory(Box::new(opened?)))
     }
