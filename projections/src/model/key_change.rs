@@ -51,7 +51,7 @@ impl KeyChange {
         let TreeChange::Set { value, prev, deadline } = &self.event.change else { return None };
         let (key, value) = (self.key(), value.clone());
         let (lease, counted) = (self.revisions.lease, self.revisions.after_set(prev.is_some()));
-        let revisions = self.listed.as_deref().copied().unwrap_or(counted);
+        let revisions = self.listed().unwrap_or(counted);
         Some(KeyState { key, value, deadline: *deadline, lease, revisions })
     }
 
@@ -74,6 +74,11 @@ impl KeyChange {
     /// Returns what is needed to undo the change, besides its event and its revisions.
     pub fn undo(&self) -> Undo {
         self.undo
+    }
+
+    /// Returns the revisions after the change, if a mirror has found the key by listing.
+    pub fn listed(&self) -> Option<KeyRevisions> {
+        self.listed.as_deref().copied()
     }
 
     /// Returns the revisions and leases before and after the change.

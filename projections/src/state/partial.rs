@@ -22,6 +22,7 @@ use crate::accounts::quotas::{Quotas, ValueSize};
 use crate::keys::sorted_map::SortedMap;
 use crate::keys::tree::KeyTree;
 use crate::model::commit::Commit;
+use crate::model::event::TreeEvent;
 use crate::model::key_value::Key;
 use crate::model::mirror::Mirror;
 use crate::model::system_keys::{is_reserved, lease_of_key};
@@ -179,9 +180,9 @@ impl<S: ValueStore> PartialState<S> {
     pub(crate) fn note_values(&mut self, commits: &[Commit]) {
         self.state.projections.quotas.evicted = None;
         for change in commits.iter().flat_map(|commit| &commit.changes) {
-            let key = &change.event().key;
-            // A key can be a directory, too, whose deletion leaves its value.
-            if self.values.evicted.get(key.as_bytes()).is_none() {
+            let TreeEvent { key, change, .. } = &**change.event();
+            // A value is loaded before it is replaced, so the change has it.
+            if change.values().any(|value| value.len() >= S::LONG_BYTES) {
                 self.values.note(key, self.state.tree().value(key));
             }
         }

@@ -12,6 +12,10 @@ use tokio_stream::{Stream, StreamExt as _};
 
 use super::published::StateReader;
 
+/// The size of keys and values up to which a second state shares no new ones. Each would take a search of the live
+/// state, and the memory that is reserved for a replay has room for them.
+const UNSHARED_BYTES: u64 = 12 << 20;
+
 /// A state, and the entries that are still to be applied to it.
 pub struct Replay<S> {
     state: SecondState,
@@ -81,6 +85,9 @@ impl SecondState {
             }
         };
         let commits = partial.replay_entry(entry)??;
+        if partial.state().quotas().total() <= UNSHARED_BYTES {
+            return Ok(commits);
+        }
         let live = self.live.now();
         for event in commits.iter().flat_map(|commit| &commit.changes).map(KeyChange::event) {
             if event.change.value().is_some_and(|value| value.len() < ValueFile::LONG_BYTES) {

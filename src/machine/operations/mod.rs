@@ -54,7 +54,7 @@ pub use transactions::{TxnError, TxnReceipt};
 
 pub use crate::mirror::VerifyError;
 pub use crate::past::{
-    Basis, CommitStream, CommitsError, Conflict, ConflictReason, Diff, Erasable, Hazard,
+    Basis, CommitStream, Commits, CommitsError, Conflict, ConflictReason, Diff, Erasable, Hazard,
     HazardCounts, HistoryQuery, Items, KeySelection, NetChange, PastError, PastEvent, PastEvents,
     PlanId, PointInTime, Preview, RangeLookup, RangeView, RangeWatch, RevertQuery, RevertTarget,
     Reverted, Review, Seen, SourceState, SourceWrite, Start, Step, Traversal, TreeView, TtlPolicy,

@@ -9,6 +9,7 @@
 //! The event store has neither refusals nor digests, so earlier commits come from a replay. Its state is
 //! dropped once the stream has caught up.
 
+use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,6 +29,9 @@ use crate::upkeep::{ReplayStart, next_entry};
 /// How long a replay waits for its client. Then it makes room for another one, and starts again when
 /// the client continues.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The approximate size of the commits that a replay passes on at once. Each time, a thread may have to wake up.
+const CHUNK_BYTES: usize = 128 << 10;
 
 /// Why a stream of commits ended.
 #[derive(Debug, thiserror::Error)]
@@ -57,10 +61,48 @@ pub enum CommitsError {
     Denied(#[from] Denied),
 }
 
-type Commits = Result<Vec<Arc<Commit>>, CommitsError>;
+/// The next commits of a stream; at least one.
+#[derive(Debug)]
+pub enum Commits {
+    /// The commits themselves.
+    Whole(Vec<Arc<Commit>>),
+    /// What the writer of the stream has made of them, and the bookmark of the last one.
+    Written(Vec<u8>, Bookmark),
+}
+
+type Next = Result<Commits, CommitsError>;
+
+/// Turns commits into the bytes for a client.
+type Writer = Arc<dyn Fn(Vec<Arc<Commit>>) -> Vec<u8> + Send + Sync>;
+
+/// The end at which a replay passes on its commits, in chunks.
+struct Outlet {
+    sender: mpsc::Sender<Next>,
+    writer: Option<Writer>,
+    chunk: Vec<Arc<Commit>>,
+    bytes: usize,
+}
+
+impl Outlet {
+    fn push(&mut self, commit: Commit) {
+        self.bytes += commit.size();
+        self.chunk.push(Arc::new(commit));
+    }
+
+    /// Sends the chunk, if it has any commits. Returns `false` if the client has left, or stalls.
+    async fn send(&mut self) -> bool {
+        let Some(last) = self.chunk.last().map(|commit| commit.bookmark()) else { return true };
+        let (chunk, bytes) = (mem::take(&mut self.chunk), mem::take(&mut self.bytes));
+        let commits = match &self.writer {
+            // Large commits are written piece by piece, as the client reads.
+            Some(write) if bytes <= 4 * CHUNK_BYTES => Commits::Written(write(chunk), last),
+            Some(_) | None => Commits::Whole(chunk),
+        };
+        self.sender.send_timeout(Ok(commits), STALL_TIMEOUT).await.is_ok()
+    }
+}
 
 /// All commits after a bookmark, in order and without a gap.
-#[derive(Debug)]
 pub struct CommitStream {
     past: Past,
     permit: Permit,
@@ -72,7 +114,8 @@ pub struct CommitStream {
     /// The last erasure before the stream began.
     erasure: Index,
     /// The replay, while the next commits are not in memory. Dropping this ends it.
-    replay: Option<mpsc::Receiver<Commits>>,
+    replay: Option<mpsc::Receiver<Next>>,
+    writer: Option<Writer>,
 }
 
 impl Past {
@@ -95,6 +138,7 @@ impl Past {
             ticket,
             erasure: self.published.erasures().last(),
             replay: None,
+            writer: None,
         })
     }
 
@@ -121,16 +165,16 @@ impl Past {
     }
 
     /// Waits for a turn and for memory, and only then takes a thread: the running replays need further ones.
-    async fn replay_in_turn(self, after: Bookmark, sender: mpsc::Sender<Commits>) {
+    async fn replay_in_turn(self, after: Bookmark, mut outlet: Outlet) {
         let admitted = tokio::select! {
             admitted = self.admit_replay() => admitted,
-            () = sender.closed() => return,
+            () = outlet.sender.closed() => return,
         };
         spawn_busy(async move {
-            let replayed = self.replay_commits(after, &sender).await;
+            let replayed = self.replay_commits(after, &mut outlet).await;
             drop(admitted);
             if let Err(error) = replayed {
-                task::spawn(async move { sender.send(Err(error)).await });
+                task::spawn(async move { outlet.sender.send(Err(error)).await });
             }
         });
     }
@@ -139,33 +183,35 @@ impl Past {
     async fn replay_commits(
         &self,
         after: Bookmark,
-        sender: &mpsc::Sender<Commits>,
+        outlet: &mut Outlet,
     ) -> Result<(), CommitsError> {
         let (end, erased) = (next_entry(self.published.applied()), self.upkeep.erased());
         let ReplayStart { applied, state } = self.checkpoint_before(after).await?;
         let mut search = BookmarkSearch::new(after, state.state().bookmark());
-        let mut replay = Replay::new(state, self.log.read(next_entry(applied)..end));
-        while let Some(entry) = replay.next().await? {
+        let entries = self.log.read_in_place(next_entry(applied)..end);
+        let mut replay = Replay::new(state, tokio_stream::iter(entries));
+        let ended = loop {
+            let entry = match replay.next().await {
+                Ok(Some(entry)) => entry,
+                ended => break ended,
+            };
             if self.published.erasures().last() > erased.max(after.position.index) {
                 self.upkeep.hurry_erasure();
                 return Err(CommitsError::Erasing);
             }
-            let mut commits = Vec::new();
             for commit in entry.commits {
                 if search.is_found() {
-                    commits.push(Arc::new(commit));
+                    outlet.push(commit);
                 } else if !search.advance(&commit) {
                     return Err(CommitsError::UnknownBookmark(after));
                 }
             }
-            if sender.is_closed()
-                || (!commits.is_empty()
-                    && sender.send_timeout(Ok(commits), STALL_TIMEOUT).await.is_err())
-            {
-                break;
+            if outlet.sender.is_closed() || (outlet.bytes >= CHUNK_BYTES && !outlet.send().await) {
+                return Ok(());
             }
-        }
-        Ok(())
+        };
+        // The client gets the commits before damage, too.
+        if outlet.send().await { Ok(ended.map(drop)?) } else { Ok(()) }
     }
 
     /// Returns the newest state that is not after a bookmark, and from which the log can be replayed.
@@ -184,6 +230,11 @@ impl Past {
 }
 
 impl CommitStream {
+    /// Lets a replay write its commits itself. On another core, fetching and freeing them takes longer than the fold.
+    pub fn written_by(self, writer: Writer) -> Self {
+        Self { writer: Some(writer), ..self }
+    }
+
     /// Returns the newest position when the stream began, and the last entry applied then.
     pub fn newest(&self) -> (Position, Option<LogId>) {
         self.newest
@@ -213,23 +264,26 @@ impl CommitStream {
         self.after
     }
 
-    /// Waits for the next commits; at least one. Cancelling this call loses none.
+    /// Waits for the next commits. Cancelling this call loses none.
     ///
     /// # Errors
     ///
     /// If they cannot be read, or the client has lost its permission.
-    pub async fn next(&mut self) -> Commits {
+    pub async fn next(&mut self) -> Next {
         let mut shutdown = self.past.shutdown.clone();
         let commits = tokio::select! {
             commits = self.read() => commits?,
             () = shutdown.begun() => return Err(CommitsError::Shutdown),
         };
         self.permit.check(&self.past.published)?;
-        self.after = commits.last().map_or(self.after, |last| last.bookmark());
+        self.after = match &commits {
+            Commits::Whole(commits) => commits.last().map_or(self.after, |last| last.bookmark()),
+            Commits::Written(_, last) => *last,
+        };
         Ok(commits)
     }
 
-    async fn read(&mut self) -> Commits {
+    async fn read(&mut self) -> Next {
         let after = self.after;
         let published = self.past.published.wait_for(|now| now.state.position() > after.position);
         published.await.map(drop).ok_or(CommitsError::Shutdown)?;
@@ -238,7 +292,7 @@ impl CommitStream {
             && let Some(commits) = self.ticket.take_after(after)
         {
             self.replay = None;
-            return Ok(commits);
+            return Ok(Commits::Whole(commits));
         }
         if let Some(replay) = &mut self.replay
             && let Some(commits) = replay.recv().await
@@ -246,7 +300,8 @@ impl CommitStream {
             return commits;
         }
         let (sender, replay) = mpsc::channel(1);
-        task::spawn(self.past.clone().replay_in_turn(after, sender));
+        let outlet = Outlet { sender, writer: self.writer.clone(), chunk: Vec::new(), bytes: 0 };
+        task::spawn(self.past.clone().replay_in_turn(after, outlet));
         // A replay finds nothing if a received checkpoint has replaced the log.
         self.replay.insert(replay).recv().await.unwrap_or(Err(CommitsError::Fetching))
     }

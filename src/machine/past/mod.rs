@@ -61,7 +61,7 @@ mod unconfirmed_start;
 mod watch;
 mod watch_error;
 
-pub use commits::{CommitStream, CommitsError};
+pub use commits::{CommitStream, Commits, CommitsError};
 pub use diff::{Diff, NetChange};
 pub use erasable::Erasable;
 pub use error::PastError;

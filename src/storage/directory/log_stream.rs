@@ -1,14 +1,15 @@
 //! A log as a stream of entries, independent of the type of its storage.
 
-use std::fmt;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::{fmt, iter};
 
 use etcd_base::util::blocking::blocking;
 use etcd_log::{
     Entry, EntryStream, Index, LogError, LogFile, LogId, LogState, LogStorage, RaftIndex,
 };
+use itertools::Itertools as _;
 
 /// The bytes of entries per read. Bounds the memory that a reader uses.
 const CHUNK_BYTES: usize = 1 << 20;
@@ -141,6 +142,22 @@ impl LogSource {
             let log = Arc::clone(&log);
             blocking(move || log.entries(range))
         })
+    }
+
+    /// As [`Self::read`], for a task with a thread of its own, which it blocks. Entries that another core has decoded
+    /// can take longer to fetch from its cache than to decode.
+    pub fn read_in_place(
+        &self,
+        mut range: Range<RaftIndex>,
+    ) -> impl Iterator<Item = Result<Arc<Entry>, LogError>> + use<> {
+        let log = Arc::clone(&self.log);
+        let pieces = iter::from_fn(move || {
+            let piece = (range.start < range.end).then(|| log.entries(range.clone()))?;
+            let count = piece.as_ref().map_or(0, Vec::len) as u64;
+            range.start = if count > 0 { RaftIndex(range.start.0 + count) } else { range.end };
+            Some(piece)
+        });
+        pieces.flatten_ok()
     }
 }
 

@@ -23,7 +23,7 @@ use super::args::Args;
 use super::cluster::{Cluster, until_idle};
 use super::{Fallible, TIMEOUT, text_form};
 use crate::operations::Node;
-use crate::past::{CommitStream, RangeWatch, Seen, Start, Watch};
+use crate::past::{CommitStream, Commits, RangeWatch, Seen, Start, Watch};
 
 /// The open watches and streams of a script, by their names.
 #[derive(Default)]
@@ -176,7 +176,10 @@ impl Reader {
                 changes.iter().map(|it| format!("{}@{}", it.key(), it.revision().0)).collect()
             }
             Self::Commits(stream) => {
-                stream.next().await?.iter().map(|it| it.position.index.to_string()).collect()
+                let Commits::Whole(commits) = stream.next().await? else {
+                    unreachable!("the stream has no writer")
+                };
+                commits.iter().map(|it| it.position.index.to_string()).collect()
             }
         };
         Ok(Received::Other(together.join(" ")))

@@ -42,7 +42,7 @@ pub(super) async fn commits(
     };
 
     let (newest, applied) = commits.newest();
-    let prefix = fields.raw_bytes("prefix").to_vec();
+    let prefix = fields.raw_bytes("prefix").into();
     let body = Body::new(commits, first_state, format, prefix, request);
     let response = Response::stream(body.into_pieces(), false);
     Ok(response.read_at(newest, applied))

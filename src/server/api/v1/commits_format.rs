@@ -3,6 +3,7 @@
 use etcd_follow::CommitLine;
 use etcd_projections::{Bookmark, Commit, KeyChange, KeyState, Position};
 
+use super::commit_line::write_commit;
 use super::feed_lines;
 
 /// How the stream is written.
@@ -64,8 +65,7 @@ impl Format {
         prefix: &[u8],
     ) {
         if self == Self::Commits {
-            let commit = commit.with_changes(changes.to_vec());
-            return write(piece, &CommitLine::Commit(Box::new(commit)));
+            return write_commit(piece, commit, changes);
         }
         self.changes(piece, changes, prefix);
         if let Some(line) = feed_lines::refresh(commit) {

@@ -23,7 +23,7 @@ pub(in crate::api) fn to_vec(value: &impl Serialize) -> Vec<u8> {
     line
 }
 
-const HEX: [u8; 16] = *b"0123456789abcdef";
+pub(super) const HEX: [u8; 16] = *b"0123456789abcdef";
 
 /// Escapes text as Go did.
 pub(super) struct GoFormatter;

@@ -3,6 +3,7 @@
 mod accounts;
 mod admin;
 pub(super) mod api_request;
+mod commit_line;
 mod commits;
 mod commits_body;
 mod commits_format;
@@ -38,6 +39,7 @@ mod stream;
 mod subtree;
 mod top;
 mod undo;
+mod unsent_commits;
 mod watch;
 mod write;
 
