@@ -252,7 +252,7 @@ impl Watch {
         self.confirm_start().await?;
         loop {
             let found = match self.look_up()? {
-                _ if matches!(self.cursor, Cursor::Number(next) if next > end) => return Ok(None),
+                _ if self.has_passed(end) => return Ok(None),
                 RingLookup::Found(found) => Some(found),
                 RingLookup::Behind => Box::pin(self.next_old(None)).await?,
                 RingLookup::Nothing => return Ok(None),
@@ -261,6 +261,31 @@ impl Watch {
                 return self.take(found).map(Some);
             }
         }
+    }
+
+    /// Returns further events that were read from the store with the last one: as many as fit into `max_bytes`, until the
+    /// watch has passed the event `end`. It never waits, and leaves errors to [`Self::next`].
+    pub fn already_read(&mut self, max_bytes: usize, end: EventNumber) -> Vec<Arc<TreeEvent>> {
+        let (mut events, mut bytes) = (Vec::new(), 0);
+        if self.behind.is_none()
+            || self.has_gap_ahead()
+            || self.permit.check(&self.past.published).is_err()
+        {
+            return events;
+        }
+        while !self.has_passed(end)
+            && let Some(behind) = &mut self.behind
+            && let Some(event) = behind.waiting.pop_front_if(|it| bytes + it.size() <= max_bytes)
+        {
+            bytes += event.size();
+            self.pass(&event);
+            events.push(event);
+        }
+        events
+    }
+
+    fn has_passed(&self, event: EventNumber) -> bool {
+        matches!(self.cursor, Cursor::Number(next) if next > event)
     }
 
     /// Returns whether it is one of a served replay, and so ends by itself.
@@ -417,15 +442,19 @@ impl Watch {
     /// Updates the position for an event that is returned, if the client may still read it.
     fn take(&mut self, found: Arc<TreeEvent>) -> Result<Arc<TreeEvent>, WatchError> {
         self.permit.check(&self.past.published)?;
-        let TreeEvent { index, number, time, .. } = *found;
-        self.check_before_gap(Cursor::Number(number))?;
+        self.check_before_gap(Cursor::Number(found.number))?;
+        self.pass(&found);
+        Ok(found)
+    }
+
+    fn pass(&mut self, event: &TreeEvent) {
+        let TreeEvent { index, number, time, .. } = *event;
         self.cursor = Cursor::Number(number.next());
         if matches!(self.first_index, FirstIndex::Awaited(_)) {
             self.first_index = FirstIndex::Any;
         }
         // More events may have the same index.
         self.seen = Position { event: number, time, ..upto(index) };
-        Ok(found)
     }
 
     /// Ends the watch of a mirror, if its next event is in a gap or after one.

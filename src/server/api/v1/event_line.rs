@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::net::IpAddr;
 
-use etcd_log::{Index, KeyPath, Revision, Value};
+use etcd_log::{Index, KeyPath, LogTime, Revision, Value};
 use serde::Deserialize;
 
 use super::json_object::JsonObject;
@@ -35,7 +35,7 @@ pub(super) struct EventLine<'a> {
     pub(super) ttl: u64,
     pub(super) index: u64,
     pub(super) event: Option<u64>,
-    pub(super) time: Option<String>,
+    pub(super) time: Option<LogTime>,
     pub(super) by: Option<&'a str>,
     pub(super) client: Option<IpAddr>,
     pub(super) restored: Option<u64>,
@@ -50,9 +50,16 @@ impl<'a> EventLine<'a> {
 
     /// Returns the line, without a newline.
     pub(super) fn to_vec(&self) -> Vec<u8> {
+        let mut line = Vec::new();
+        self.write(&mut line);
+        line
+    }
+
+    /// Appends the line, without a newline.
+    pub(super) fn write(&self, out: &mut Vec<u8>) {
         let values = [self.prev_value, self.value].into_iter().flatten().map(Value::encoded_len);
-        let bytes = FRAME_BYTES + self.key.len() + values.sum::<usize>();
-        let mut line = JsonObject::of_action(self.action, bytes);
+        out.reserve(FRAME_BYTES + self.key.len() + values.sum::<usize>());
+        let mut line = JsonObject::of_action(out, self.action);
         line.text(b"key", &*self.key);
         line.text(b"prevValue", self.prev_value.map(Value::encoded).as_deref());
         line.text(b"value", self.value.map(Value::encoded).as_deref());
@@ -62,7 +69,7 @@ impl<'a> EventLine<'a> {
         line.number(b"ttl", (self.ttl > 0).then_some(self.ttl));
         line.number(b"index", self.index);
         line.number(b"event", self.event);
-        line.text(b"time", self.time.as_deref());
+        line.time(b"time", self.time);
         line.text(b"by", self.by);
         line.text(b"client", self.client.map(|client| client.to_string()).as_deref());
         line.number(b"restored", self.restored);
@@ -73,6 +80,6 @@ impl<'a> EventLine<'a> {
             line.number(b"revision", revision.map(|revision| revision.0));
             line.text(b"manager", manager.as_deref());
         }
-        line.end()
+        line.end();
     }
 }

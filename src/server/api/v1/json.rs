@@ -96,10 +96,10 @@ pub fn past_event(event: &TreeEvent, origin: &Origin, detail: Option<&EventDetai
     EventLine { client: *client, restored, machine, detail, ..streamed_line(event) }.to_vec()
 }
 
-fn streamed_line(event: &TreeEvent) -> EventLine<'_> {
+pub(super) fn streamed_line(event: &TreeEvent) -> EventLine<'_> {
     let mut line = event_line(event, utc);
     line.event = Some(event.number.0);
-    line.time = Some(utc(event.time));
+    line.time = Some(event.time);
     line.by = event.by.as_ref().map(UserName::as_str);
     if matches!(event.change, TreeChange::Expire { .. }) {
         line.action = "EXPIRE";

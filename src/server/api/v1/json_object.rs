@@ -3,19 +3,19 @@
 //! The responses to most requests are such objects. serde takes ten times as many instructions for
 //! them, mostly because it examines each byte of a value on its own.
 
+use etcd_log::LogTime;
 use serde::Serialize as _;
 
 use super::escapes::{GoFormatter, needs_no_escape};
 
 /// A JSON object that is being written.
-pub(in crate::api) struct JsonObject {
-    text: Vec<u8>,
+pub(in crate::api) struct JsonObject<'o> {
+    text: &'o mut Vec<u8>,
 }
 
-impl JsonObject {
-    /// Begins an object of this size with the field `action`, which has no character to escape.
-    pub(in crate::api) fn of_action(action: &str, bytes: usize) -> Self {
-        let mut text = Vec::with_capacity(bytes);
+impl<'o> JsonObject<'o> {
+    /// Begins an object after a text, with the field `action`, which has no character to escape.
+    pub(in crate::api) fn of_action(text: &'o mut Vec<u8>, action: &str) -> Self {
         text.extend_from_slice(br#"{"action":""#);
         text.extend_from_slice(action.as_bytes());
         text.push(b'"');
@@ -48,6 +48,17 @@ impl JsonObject {
         }
     }
 
+    /// Adds a time as RFC 3339 with nanoseconds and the offset `+00:00`, unless it is `None`.
+    #[inline]
+    pub(in crate::api) fn time<const N: usize>(&mut self, name: &[u8; N], time: Option<LogTime>) {
+        if let Some([without_zone @ .., _]) = time.map(LogTime::to_ascii) {
+            self.name(name);
+            self.text.push(b'"');
+            self.text.extend_from_slice(&without_zone);
+            self.text.extend_from_slice(br#"+00:00""#);
+        }
+    }
+
     /// Adds an object, unless it is `None`.
     #[inline]
     pub(in crate::api) fn object<const N: usize>(
@@ -70,9 +81,8 @@ impl JsonObject {
     }
 
     /// Ends the object.
-    pub(in crate::api) fn end(mut self) -> Vec<u8> {
+    pub(in crate::api) fn end(self) {
         self.text.push(b'}');
-        self.text
     }
 
     /// Begins a field. The names are constants without characters to escape. Their lengths
@@ -101,7 +111,7 @@ impl JsonObject {
 
     #[cold]
     fn escaped(&mut self, text: &str) {
-        let mut serializer = serde_json::Serializer::with_formatter(&mut self.text, GoFormatter);
+        let mut serializer = serde_json::Serializer::with_formatter(&mut *self.text, GoFormatter);
         text.serialize(&mut serializer).expect("any text can be written");
     }
 }

@@ -11,6 +11,7 @@
 //! All matching events up to a bookmark have been sent before it.
 
 use std::cell::RefCell;
+use std::iter;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
@@ -130,7 +131,18 @@ impl StreamFormat {
 
     /// Formats an event, and does not keep the result.
     pub(super) fn serialize(self, event: &TreeEvent) -> Bytes {
-        self.line_at(event.number, &json::streamed_event(event)).into()
+        let mut line = Vec::new();
+        self.write_event(&mut line, event);
+        line.into()
+    }
+
+    /// Appends an event.
+    fn write_event(self, out: &mut Vec<u8>, event: &TreeEvent) {
+        if self == Self::ServerSentEvents {
+            return out.append(&mut self.line_at(event.number, &json::streamed_event(event)));
+        }
+        json::streamed_line(event).write(out);
+        out.push(b'\n');
     }
 
     /// Formats a bookmark; `None` if the stream has none.
@@ -226,10 +238,7 @@ impl EventStream {
             }
             let event = match self.next_event().await? {
                 Ok(event) if event.size() > PIECE_BYTES => event,
-                Ok(event) => {
-                    self.watch.release_returned();
-                    return Some(Ok(Frame::data(self.format.event(&event))));
-                }
+                Ok(event) => return Some(Ok(Frame::data(self.piece_from(&event)))),
                 Err(other) => return Some(Ok(Frame::data(other.into()))),
             };
             let line = {
@@ -242,6 +251,25 @@ impl EventStream {
                 Counted::InPieces(pieces) => self.rest = Some(pieces),
             }
         }
+    }
+
+    /// Formats a small event, and as many of those that were read with it as make a piece.
+    fn piece_from(&mut self, first: &Arc<TreeEvent>) -> Bytes {
+        let end = self.end_of_past().unwrap_or(EventNumber(u64::MAX));
+        let more = self.watch.already_read(PIECE_BYTES - first.size(), end);
+        self.watch.release_returned();
+        if more.is_empty() {
+            return self.format.event(first);
+        }
+        let events = iter::once(first).chain(&more);
+        let mut piece = Vec::with_capacity(events.clone().map(|event| event.size()).sum());
+        events.for_each(|event| self.format.write_event(&mut piece, event));
+        piece.into()
+    }
+
+    /// Returns the last event of the past, if that end is still to be marked.
+    fn end_of_past(&self) -> Option<EventNumber> {
+        self.opening.as_ref()?.end_of_past
     }
 
     /// Returns the next event, or else another line; `None` after the end.
@@ -282,7 +310,7 @@ impl EventStream {
 
     /// Waits for the next event. Returns `None` at an end of the past that is to be marked.
     fn read(&mut self) -> impl Future<Output = Result<Option<Arc<TreeEvent>>, WatchError>> {
-        match self.opening.as_ref().and_then(|opening| opening.end_of_past) {
+        match self.end_of_past() {
             Some(end) => Box::pin(self.watch.next_upto(end)).left_future(),
             None => self.watch.next().map_ok(Some).right_future(),
         }
