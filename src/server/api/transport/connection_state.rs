@@ -7,6 +7,8 @@ use etcd_base::memory::{Memory, Pool, Reservation};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use super::renewals::Renewals;
+
 /// The state of a connection.
 #[derive(Debug)]
 pub(in crate::api) struct ConnectionState {
@@ -24,6 +26,7 @@ pub(in crate::api) struct ConnectionState {
     pub(in crate::api) has_calls: AtomicBool,
     /// Whether a client that closes its sending side counts as gone.
     pub(in crate::api) ends_at_half_close: AtomicBool,
+    pub(in crate::api) renewals: Mutex<Renewals>,
 }
 
 /// Counts a request as in progress, until this is dropped.
@@ -43,6 +46,7 @@ impl ConnectionState {
             is_http2: AtomicBool::new(false),
             has_calls: AtomicBool::new(false),
             ends_at_half_close: AtomicBool::new(false),
+            renewals: Mutex::default(),
         })
     }
 

@@ -257,6 +257,11 @@ impl<M> ResponseSender<M> {
         Self { counter, ..self }
     }
 
+    /// Returns the connection that carries the responses.
+    pub(in crate::api) fn connection(&self) -> &ConnectionState {
+        &self.output.connection
+    }
+
     fn append(&self, message: &M, further: &[u8], out: &mut Vec<u8>) {
         self.counter.count();
         (self.encode)(message, further, out);

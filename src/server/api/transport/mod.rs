@@ -30,6 +30,7 @@ pub(super) mod message_stream;
 mod monitor;
 mod parked;
 pub(super) mod protocol_detection;
+pub(super) mod renewals;
 mod request_guard;
 pub(crate) mod response;
 pub(super) mod slow_readers;

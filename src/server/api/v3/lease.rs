@@ -83,9 +83,13 @@ pub(super) async fn keep_alive(
     responses: ResponseSender<LeaseKeepAliveResponse>,
 ) -> Result<(), Failure> {
     let pattern = Mutex::new(KeepAlivePattern::default());
+    let renewals = &responses.connection().renewals;
     let extend = async |request: Result<LeaseKeepAliveRequest, Failure>| {
         let id = request?.id;
-        let is_routine = lock(&pattern).note_request(|| client.is_lease_due(lease_id(id)));
+        let is_due = || client.is_lease_due(lease_id(id));
+        let is_first = lock(&pattern).is_new();
+        let is_routine = lock(&pattern).note_request(is_due)
+            || (is_first && lock(renewals).note_request() && is_due());
         if let Some(delay) = is_routine.then(|| client.extension_delay(lease_id(id))).flatten() {
             tokio::time::sleep(delay).await;
         }
@@ -94,6 +98,9 @@ pub(super) async fn keep_alive(
             None => (client.revision(), 0),
         };
         lock(&pattern).note_response();
+        if is_first {
+            lock(renewals).note_response();
+        }
         Ok::<_, Failure>(LeaseKeepAliveResponse { header: header(&client, revision), id, ttl })
     };
     // Clients send the extensions of all their leases at once, and one batch can have them all.

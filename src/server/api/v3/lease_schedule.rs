@@ -1,14 +1,13 @@
 //! Whether the client of a stream of keep-alives follows a schedule.
 //!
 //! If so, its extensions may wait briefly, to share a sync with others. That must not slow down a client that waits for
-//! each response: one that opens a stream for an extension, or asks again at once.
-
-use std::time::Duration;
+//! each response, and asks again at once.
+//!
+//! Not here: the first request of a stream. Only its connection tells whether that follows a schedule (`renewals`).
 
 use tokio::time::Instant;
 
-/// A client that asks again after such a pause has not waited for its last response.
-const PAUSE: Duration = Duration::from_millis(200);
+use crate::api::transport::renewals::PAUSE;
 
 /// How a client has used its stream so far.
 #[derive(Default)]
@@ -26,6 +25,11 @@ impl KeepAlivePattern {
         self.sends_ahead |= self.unanswered > 0;
         self.unanswered += 1;
         self.last_response.is_some_and(|at| at.elapsed() >= PAUSE || (self.sends_ahead && is_due()))
+    }
+
+    /// Returns whether the stream has had no request yet.
+    pub(super) fn is_new(&self) -> bool {
+        self.last_response.is_none() && self.unanswered == 0
     }
 
     pub(super) fn note_response(&mut self) {
