@@ -9,6 +9,9 @@
 //! A checkpoint has the whole state. With a distance in proportion to that, each byte of log causes the
 //! same writes in a store of any size. A longer distance would write less, and a start would replay more.
 //!
+//! A small store has a start of less than a second anyway. So its distance is four times its size, up to four times
+//! the minimum.
+//!
 //! A replay takes time for each change, however few bytes its command has. So changes count, too.
 //!
 //! After a large deletion, a checkpoint is due at once: a start or a new machine would still need the memory
@@ -53,7 +56,8 @@ impl CheckpointDistance {
             Self::Fixed(bytes) => bytes,
             Self::Growing { min_bytes, retain } => {
                 let max = if let Retain::Bytes(kept) = retain { kept / 2 } else { u64::MAX };
-                (data_bytes / 4 * 3).min(max).max(min_bytes)
+                let of_small_store = data_bytes.min(min_bytes).saturating_mul(4);
+                (data_bytes / 4 * 3).max(of_small_store).min(max).max(min_bytes)
             }
         }
     }
@@ -203,7 +207,8 @@ mod tests {
         let due = |mebibytes| {
             until_due(CheckpointDistance::growing(Retain::Forever), mebibytes * MIB, batch(1))
         };
-        assert_eq!([0, 80, 256, 8192].map(due), [(64, 0), (64, 0), (192, 2), (6144, 95)]);
+        assert_eq!([0, 16, 32, 80].map(due), [(64, 0), (64, 0), (128, 1), (256, 3)]);
+        assert_eq!([256, 512, 8192].map(due), [(256, 3), (384, 5), (6144, 95)]);
     }
 
     #[test]
