@@ -80,7 +80,9 @@ impl Directories {
     pub(crate) fn make(&mut self, path: &KeyPath) -> u32 {
         let (mut above, mut made) = (TOP, 0);
         for name in path.levels() {
-            above = self.below(above, name).unwrap_or_else(|| {
+            // A new directory has no children.
+            let found = if made == 0 { self.below(above, name) } else { None };
+            above = found.unwrap_or_else(|| {
                 self.given += 1;
                 self.bytes += name.len() as u64;
                 made += 1;

@@ -7,7 +7,7 @@ use etcd_log::{EventNumber, IoError, KeyRange};
 use super::EventSpan;
 use super::builder::RunBuilder;
 use super::cursor::MergedCursor;
-use super::keys::{Bounds, FILE, text};
+use super::keys::{Bounds, FILE};
 use super::run::{self, DamagedRun, Run};
 use crate::directory::disk_space::DiskSpace;
 use crate::events::block_cache::Caching;
@@ -103,7 +103,7 @@ impl EventStore {
                 impact.visit_entries(key, |first, key, effect| {
                     let start = keys.len();
                     keys.push(first);
-                    keys.extend_from_slice(text(first, key));
+                    keys.extend_from_slice(key);
                     entries.push((start..keys.len(), event, effect));
                 });
             });

@@ -36,29 +36,36 @@ impl Impact {
         }
     }
 
-    /// Visits the entries of the index for a record with this key, each with its first byte.
-    pub(super) fn visit_entries(self, key: &KeyPath, mut visit: impl FnMut(u8, &KeyPath, Effect)) {
+    /// Visits the entries of the index for a record with this key, each with its first byte and the rest.
+    pub(super) fn visit_entries(self, key: &KeyPath, mut visit: impl FnMut(u8, &[u8], Effect)) {
+        if let Self::File(effect, _) = self {
+            visit(FILE, key.as_bytes(), effect);
+        }
+        let mut visit_directory = |path: &str, effect| {
+            let first = depth(path);
+            visit(first, text(first, path.as_bytes()), effect);
+        };
         match self {
-            Self::File(effect, 0) => visit(FILE, key, effect),
-            Self::File(effect, made) => {
-                visit(FILE, key, effect);
-                let above = std::iter::successors(key.parent(), KeyPath::parent);
-                above.take(made as usize).for_each(|it| visit(depth(&it), &it, Effect::Created));
+            Self::File(_, 0) | Self::Refresh | Self::None => {}
+            Self::File(_, made) => {
+                let made = key.directories().take(made as usize);
+                made.for_each(|path| visit_directory(path, Effect::Created));
             }
-            Self::DeletedDirectory => visit(depth(key), key, Effect::Deleted),
-            Self::Refresh | Self::None => {}
+            Self::DeletedDirectory => visit_directory(key.as_str(), Effect::Deleted),
         }
     }
 }
 
-/// Returns the first byte for a directory.
-pub(super) fn depth(directory: &KeyPath) -> u8 {
-    u8::try_from(directory.levels().count()).unwrap_or(u8::MAX).min(u8::MAX - 2)
+/// Returns the first byte for the path of a directory: the number of its [`KeyPath::levels`].
+pub(super) fn depth(path: &str) -> u8 {
+    let slashes = path.bytes().filter(|byte| *byte == b'/').count();
+    let levels = slashes + usize::from(slashes < path.len());
+    u8::try_from(levels).unwrap_or(u8::MAX).min(u8::MAX - 2)
 }
 
 /// Returns what follows the first byte. The directory `//` has an empty name in the root.
-pub(super) fn text(first: u8, key: &KeyPath) -> &[u8] {
-    match key.as_bytes() {
+pub(super) fn text(first: u8, key: &[u8]) -> &[u8] {
+    match key {
         [b'/', rest @ ..] if first != FILE && rest.iter().all(|byte| *byte == b'/') => rest,
         bytes => bytes,
     }

@@ -281,7 +281,7 @@ impl ChangedKeys {
     /// Returns the created or deleted directories in a directory that are in a range. The key of each is the
     /// prefix of the children, and its name. Below 250 levels, deeper ones are returned too.
     pub fn directories_in(&self, directory: &KeyPath, range: &KeyRange) -> ChangeCursor<'_> {
-        self.cursor(Bounds::of(depth(&directory.child("a")), range))
+        self.cursor(Bounds::of(depth(directory.child("a").as_str()), range))
     }
 
     /// Returns the first change of each of some directories, if it has any.
@@ -290,7 +290,10 @@ impl ChangedKeys {
     ///
     /// As [`Self::growth`].
     pub fn of_directories(&self, all: &[KeyPath]) -> Result<Vec<Option<Effect>>, LookupError> {
-        let key = |directory| join(depth(directory), text(depth(directory), directory));
+        let key = |directory: &KeyPath| {
+            let first = depth(directory.as_str());
+            join(first, text(first, directory.as_bytes()))
+        };
         let mut sorted: Vec<_> = all.iter().map(key).zip(0..).collect();
         sorted.sort_unstable();
         let (mut cursor, mut found) = (self.cursor(Bounds::from(FILE + 1)), vec![None; all.len()]);
@@ -335,8 +338,8 @@ impl ChangedKeys {
         impact.visit_entries(key, |first, key, effect| {
             let event = KeyEvent { number, effect };
             self.unindexed_growth += if first == FILE { effect.growth() } else { 0 };
-            let known = self.unindexed.entry(join(first, text(first, key))).or_insert_with(|| {
-                bytes += KEY_BYTES + key.as_bytes().len();
+            let known = self.unindexed.entry(join(first, key)).or_insert_with(|| {
+                bytes += KEY_BYTES + key.len();
                 [event; 2]
             });
             known[1] = event;
