@@ -185,7 +185,7 @@ pub struct ServeArgs {
 
     /// Write a checkpoint after this much
     /// log [default: 3/4 of the size of all keys
-    /// and values, at least 64MiB]
+    /// and values; 64 to 256MiB for small stores]
     #[arg(verbatim_doc_comment)]
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     #[arg(help_heading = "Storage")]

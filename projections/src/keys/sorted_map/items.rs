@@ -22,7 +22,7 @@ type Head = u64;
 /// At most `MAX` items, sorted by key. The keys of those before `FIRST` are not searched, and may be in any order.
 #[derive(Clone)]
 pub(super) struct Items<K, T, const MAX: usize, const FIRST: usize> {
-    items: Vec<(K, T)>,
+    sorted: Vec<(K, T)>,
     /// All searched keys begin with the same bytes up to this length, and may share more.
     shared: usize,
     /// The lowest head for each item that is not searched, and the highest for each unused place.
@@ -31,14 +31,14 @@ pub(super) struct Items<K, T, const MAX: usize, const FIRST: usize> {
 
 impl<K: Borrow<[u8]>, T, const MAX: usize, const FIRST: usize> Items<K, T, MAX, FIRST> {
     pub(super) fn new(items: Vec<(K, T)>) -> Self {
-        let mut new = Self { items, ..Self::default() };
+        let mut new = Self { sorted: items, ..Self::default() };
         new.find_heads();
         new
     }
 
     /// Returns the position of a key, or else where it belongs.
     pub(super) fn search(&self, key: &[u8]) -> Result<usize, usize> {
-        let length = self.items.len();
+        let length = self.sorted.len();
         if length <= FIRST {
             return Err(length);
         }
@@ -55,14 +55,14 @@ impl<K: Borrow<[u8]>, T, const MAX: usize, const FIRST: usize> Items<K, T, MAX, 
 
     /// Inserts an item where its key belongs.
     pub(super) fn insert(&mut self, at: usize, item: (K, T)) {
-        if self.items.len() == self.items.capacity() {
-            self.items.reserve_exact(GROWTH);
+        if self.sorted.len() == self.sorted.capacity() {
+            self.sorted.reserve_exact(GROWTH);
         }
         // A key between two others has the bytes that they share.
-        let length = self.items.len();
+        let length = self.sorted.len();
         let has_shared = (FIRST < at && at < length)
             || (FIRST < length && item.0.borrow().starts_with(&self.key(FIRST)[..self.shared]));
-        self.items.insert(at, item);
+        self.sorted.insert(at, item);
 
         if has_shared {
             self.heads[at..].rotate_right(1);
@@ -76,37 +76,37 @@ impl<K: Borrow<[u8]>, T, const MAX: usize, const FIRST: usize> Items<K, T, MAX, 
     pub(super) fn remove(&mut self, at: usize) -> (K, T) {
         self.heads[at] = Head::MAX;
         self.heads[at..].rotate_left(1);
-        let item = self.items.remove(at);
-        if self.items.capacity() > self.items.len() + 2 * GROWTH {
-            self.items.shrink_to_fit();
+        let item = self.sorted.remove(at);
+        if self.sorted.capacity() > self.sorted.len() + 2 * GROWTH {
+            self.sorted.shrink_to_fit();
         }
         item
     }
 
     /// Removes the second half of the items, and returns it.
     pub(super) fn second_half(&mut self) -> Vec<(K, T)> {
-        let second = self.items.split_off(self.items.len() / 2);
-        self.items.shrink_to_fit();
+        let second = self.sorted.split_off(self.sorted.len() / 2);
+        self.sorted.shrink_to_fit();
         self.find_heads();
         second
     }
 
     /// Appends items with later keys.
     pub(super) fn append(&mut self, later: Self) {
-        self.items.reserve_exact(later.items.len());
-        self.items.extend(later.items);
+        self.sorted.reserve_exact(later.sorted.len());
+        self.sorted.extend(later.sorted);
         self.find_heads();
     }
 
     fn key(&self, at: usize) -> &[u8] {
-        self.items[at].0.borrow()
+        self.sorted[at].0.borrow()
     }
 
     /// Returns the searched items with a head.
     fn with_head(&self, head: Head) -> Range<usize> {
         let start = self.heads.partition_point(|other| *other < head);
         let equal = self.heads[start..].iter().take_while(|other| **other == head).count();
-        start.max(FIRST)..(start + equal).min(self.items.len())
+        start.max(FIRST)..(start + equal).min(self.sorted.len())
     }
 
     /// `slice::binary_search` does not stop at an equal key, and so compares more of them.
@@ -124,7 +124,7 @@ impl<K: Borrow<[u8]>, T, const MAX: usize, const FIRST: usize> Items<K, T, MAX, 
     }
 
     fn find_heads(&mut self) {
-        let length = self.items.len();
+        let length = self.sorted.len();
         self.heads = [Head::MAX; MAX];
         self.heads[..FIRST].fill(Head::MIN);
         if length <= FIRST {
@@ -142,23 +142,23 @@ impl<K: Borrow<[u8]>, T, const MAX: usize, const FIRST: usize> Items<K, T, MAX, 
 impl<K, T, const MAX: usize, const FIRST: usize> Items<K, T, MAX, FIRST> {
     /// Returns an item without its key, for modification.
     pub(super) fn value_mut(&mut self, at: usize) -> &mut T {
-        &mut self.items[at].1
+        &mut self.sorted[at].1
     }
 
     pub(super) fn into_vec(self) -> Vec<(K, T)> {
-        self.items
+        self.sorted
     }
 
     /// Returns the number of items for which there is memory.
     #[cfg(test)]
     pub(super) fn capacity(&self) -> usize {
-        self.items.capacity()
+        self.sorted.capacity()
     }
 }
 
 impl<K, T, const MAX: usize, const FIRST: usize> Default for Items<K, T, MAX, FIRST> {
     fn default() -> Self {
-        Self { items: Vec::new(), shared: 0, heads: [Head::MAX; MAX] }
+        Self { sorted: Vec::new(), shared: 0, heads: [Head::MAX; MAX] }
     }
 }
 
@@ -166,7 +166,7 @@ impl<K, T, const MAX: usize, const FIRST: usize> Deref for Items<K, T, MAX, FIRS
     type Target = [(K, T)];
 
     fn deref(&self) -> &[(K, T)] {
-        &self.items
+        &self.sorted
     }
 }
 
