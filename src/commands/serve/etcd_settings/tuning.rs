@@ -26,7 +26,7 @@ pub(crate) struct TuningArgs {
     #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u64).range(1..=50_000))]
     election_timeout: Option<u64>,
 
-    /// Lower the data limit to this size
+    /// Limit the size of all current keys and values
     #[arg(long, value_name = "BYTES")]
     quota_backend_bytes: Option<i64>,
 
