@@ -8,6 +8,8 @@
 //! one by one       ▲                 │▲│▲│▲│▲│▲│▲│▲│▲│▲│▲│
 //! several workers  ▲▲▲               │▲▲▲│▲▲▲│▲▲▲│▲▲▲│▲▲▲│
 //! ```
+//!
+//! Both kinds may share a connection. So a request that directly follows a response never waits.
 
 use std::mem;
 use std::time::Duration;
@@ -20,10 +22,13 @@ pub(in crate::api) const PAUSE: Duration = Duration::from_millis(200);
 /// The same for a client that has asked before, and has no response to that yet.
 const SHORT_PAUSE: Duration = Duration::from_millis(50);
 
+/// A request within this time after a response may have waited for it.
+const REACTION: Duration = Duration::from_millis(2);
+
 /// How long renewals may wait after a sign of a schedule, or after the start of a trial: for two shared syncs.
 const TRUST: Duration = Duration::from_millis(200);
 
-/// The time between two trials. A client without a schedule loses at most a fifteenth of it.
+/// The time between two trials. A connection without a schedule loses at most a fifteenth of it.
 const TRIAL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How a client has used the first requests of its streams so far.
@@ -41,12 +46,13 @@ impl Renewals {
     pub(in crate::api) fn note_request(&mut self) -> bool {
         let Some(last_response) = self.last_response else { return false };
         let now = Instant::now();
+        let quiet = now - last_response;
         let pause = if mem::replace(&mut self.has_asked, true) { SHORT_PAUSE } else { PAUSE };
         let is_trial_due = self.trusted_at.is_none_or(|at| now - at >= TRIAL_INTERVAL);
-        if now - last_response >= pause || is_trial_due {
+        if quiet >= pause || is_trial_due {
             self.trusted_at = Some(now);
         }
-        self.trusted_at.is_some_and(|at| now - at < TRUST)
+        quiet >= REACTION && self.trusted_at.is_some_and(|at| now - at < TRUST)
     }
 
     pub(in crate::api) fn note_response(&mut self) {
@@ -57,48 +63,74 @@ impl Renewals {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use etcd_base::util::timeout;
     use tokio::time::advance;
 
     use super::*;
 
-    /// Runs a client for 20 s in steps of a millisecond. Renewals that wait are answered every 100 ms, and the others in
-    /// the next step. `sends` gets the time and the number of unanswered requests, and returns the number of new ones.
-    /// Returns the number of all requests, and of those that have waited.
-    async fn run(sends: impl Fn(usize, usize) -> usize) -> (usize, usize) {
-        let mut renewals = Renewals::default();
-        let (mut all, mut waited, mut waiting) = (0, 0, 0);
-        for millis in 1..=20_000 {
-            let new = sends(millis, waiting);
-            let may_wait = (0..new).filter(|_| renewals.note_request()).count();
-            all += new;
-            waited += may_wait;
-            waiting += may_wait;
+    const MILLIS: usize = 20_000;
 
+    /// What a connection has done in that time.
+    #[derive(Default)]
+    struct Counts {
+        scheduled: usize,
+        /// How many of the scheduled renewals have waited.
+        waited: usize,
+        by_workers: usize,
+    }
+
+    /// Runs a schedule with an interval, and workers that ask again so long after each response, all in milliseconds.
+    /// Renewals that wait are answered every 100 ms, and the others after 1 ms.
+    async fn run(interval: Option<usize>, workers: usize, reaction: usize) -> Counts {
+        let (mut renewals, mut counts) = (Renewals::default(), Counts::default());
+        let (mut responses, mut next_requests) = (BTreeSet::new(), vec![1; workers]);
+        for now in 1..=MILLIS {
             advance(Duration::from_millis(1)).await;
-            let released = if millis % 100 == 0 { mem::take(&mut waiting) } else { 0 };
-            if released > 0 || may_wait < new {
+            if responses.remove(&now) {
                 renewals.note_response();
             }
+            let mut ask = || {
+                let may_wait = renewals.note_request();
+                let response = if may_wait { (now + 1).next_multiple_of(100) } else { now + 1 };
+                responses.insert(response);
+                (may_wait, response)
+            };
+
+            if interval.is_some_and(|interval| now % interval == 0) {
+                counts.scheduled += 1;
+                counts.waited += usize::from(ask().0);
+            }
+            for next in next_requests.iter_mut().filter(|next| **next == now) {
+                counts.by_workers += 1;
+                *next = ask().1 + reaction;
+            }
         }
-        (all, waited)
+        counts
     }
 
     #[tokio::test(start_paused = true)]
-    async fn all_but_the_first_renewal_of_a_schedule_wait() {
+    async fn most_renewals_of_a_schedule_wait() {
         timeout::begin();
-        for interval in [2, 13, 40, 400, 3000] {
-            let (all, waited) = run(|millis, _| usize::from(millis % interval == 0)).await;
-            assert_eq!(waited, all - 1, "every {interval} ms");
+        for interval in [3, 13, 41, 410, 1010] {
+            let Counts { scheduled, waited, .. } = run(Some(interval), 0, 0).await;
+            assert!(waited * 10 >= scheduled * 9, "every {interval} ms: {waited} of {scheduled}");
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn workers_that_wait_for_responses_lose_only_the_time_of_the_trials() {
+    async fn distant_workers_lose_only_the_time_of_the_trials() {
         timeout::begin();
         for workers in [1, 8, 64] {
-            let (all, _) = run(|_, unanswered| workers - unanswered).await;
-            assert!(all >= workers * 20_000 * 14 / 15, "{workers} workers: {all} renewals");
+            let Counts { by_workers, .. } = run(None, workers, 9).await;
+            assert!(by_workers >= workers * MILLIS / 10 * 14 / 15, "{workers}: {by_workers}");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn schedule_does_not_slow_down_a_worker_on_its_connection() {
+        timeout::begin();
+        assert_eq!(run(Some(33), 1, 1).await.by_workers, MILLIS / 2);
     }
 }
