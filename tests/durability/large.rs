@@ -41,13 +41,18 @@ fn last_commands(dir: &Path, extension: &str) -> Vec<u64> {
 #[ignore = "slow_machine"]
 fn large_store_is_replayed_without_a_second_copy() {
     let dir = TempDir::new().unwrap();
-    let server = Server::start_with(dir.path(), &ARGS);
-    write(&server, 0..KEYS + KEYS / 8);
-    // There is a checkpoint after 64 MiB. After 128 MiB, the log is only sealed.
+    let early_checkpoint = [&ARGS[..], &["--checkpoint-bytes", "64MiB"]].concat();
+    let server = Server::start_with(dir.path(), &early_checkpoint);
+    write(&server, 0..KEYS / 2);
     let checkpoints = || last_commands(&dir.path().join("checkpoints"), "checkpoint");
+    eventually("the checkpoint", || !checkpoints().is_empty());
+    server.kill();
+
+    // By default, the next 64 MiB of the log are only sealed.
+    let server = Server::start_with(dir.path(), &ARGS);
+    write(&server, KEYS / 2..KEYS + KEYS / 8);
     let sealed = || last_commands(&dir.path().join("archive"), "sealed").into_iter().max();
     eventually("sealed files after the checkpoint", || sealed() > Some(KEYS / 2));
-    eventually("the checkpoint", || !checkpoints().is_empty());
     assert!(checkpoints().iter().all(|index| *index < KEYS / 2), "{:?}", checkpoints());
     server.kill();
 

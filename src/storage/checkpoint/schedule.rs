@@ -3,10 +3,10 @@
 //! ```text
 //! log         ├──────┼──────┼──────┼──────┼──────┼──────┼──▶
 //! sealed             ▲      ▲      ▲      ▲      ▲      ▲     after the minimum distance
-//! checkpoint  ▲                    ▲                    ▲     after 3/4 of the size of the keys
+//! checkpoint  ▲                    ▲                    ▲     in proportion to the size of the keys
 //! ```
 //!
-//! A checkpoint has the whole state. With a distance in proportion to that, each byte of log causes the
+//! A checkpoint has the whole state. With a distance of 3/4 of that, each byte of log causes the
 //! same writes in a store of any size. A longer distance would write less, and a start would replay more.
 //!
 //! A small store has a start of less than a second anyway. So its distance is four times its size, up to four times

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use etcd_base::retention_types::{Offer, Point, Settings};
 use etcd_log::{Index, NodeId, RaftIndex, Retain};
+use etcd_storage::checkpoint::CheckpointDistance;
 use etcd_storage::directory::disk_space::Volume;
 
 use super::*;
@@ -30,7 +31,7 @@ pub(super) struct Machine {
 
 impl Machine {
     pub(super) fn new(retain: Option<Retain>, data_bytes: u64, volume: u64) -> Self {
-        let distance = (data_bytes / 4 * 3).max(64 * MIB);
+        let distance = CheckpointDistance::growing(Retain::Forever).bytes(data_bytes);
         let has = Inventory {
             points: vec![Point::default()],
             data_bytes,
