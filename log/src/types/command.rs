@@ -24,6 +24,7 @@ use super::access::{AuthenticatedCommand, RoleChange, SecretHash, TokenChange, U
 use super::addressed::AddressedCommand;
 use super::alarm::Alarm;
 use super::binary::SetBytes;
+use super::class::Subject;
 use super::erase::Erase;
 use super::format::LogFormat;
 use super::key_path::KeyPath;
@@ -439,7 +440,8 @@ impl Command {
     /// Returns a copy in which [`SecretHash::LOCKED`] replaces the hash of a password or token;
     /// `None` if the command has no such hash.
     pub fn without_secrets(&self) -> Option<Self> {
-        if !matches!(self.inner(), Self::User { .. } | Self::Token { .. }) {
+        // Most commands are of keys or leases, and need no copy.
+        if self.class().subject != Subject::System {
             return None;
         }
         let mut command = self.clone();

@@ -13,9 +13,11 @@ use super::limit::{cores, limit};
 use super::plan::{MemoryPlan, Pool};
 use crate::util::lock::lock;
 
-/// What a replay takes for a key, and for the values that it keeps in memory.
+/// What a replay takes for a key.
 const REPLAYED_KEY_BYTES: u64 = 256;
-const REPLAYED_VALUE_BYTES: u64 = 12 << 20;
+
+/// What it takes for the values that it keeps in memory.
+pub const REPLAYED_VALUE_BYTES: u64 = 12 << 20;
 
 /// The memory of a machine. Clones share it.
 #[derive(Clone, Debug)]

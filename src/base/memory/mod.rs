@@ -21,7 +21,7 @@ mod plan;
 mod tests;
 
 pub use hold::{Hold, Shortage};
-pub use ledger::{Memory, Reservation};
+pub use ledger::{Memory, REPLAYED_VALUE_BYTES, Reservation};
 pub use limit::limit;
 pub use limit::limit_of_process;
 pub use plan::{CHANGE_BYTES, COMMAND_COPIES, MemoryPlan, Pool, cached_blocks, room_for_write};

@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use etcd_base::memory::REPLAYED_VALUE_BYTES;
 use etcd_log::{Entry, IoError, LogError};
 use etcd_projections::{Commit, KeyChange, PartialState, RestoreError, State, ValueStore as _};
 use etcd_storage::checkpoint::Contents;
@@ -11,10 +12,6 @@ use etcd_storage::directory::value_file::ValueFile;
 use tokio_stream::{Stream, StreamExt as _};
 
 use super::published::StateReader;
-
-/// The size of keys and values up to which a second state shares no new ones. Each would take a search of the live
-/// state, and the memory that is reserved for a replay has room for them.
-const UNSHARED_BYTES: u64 = 12 << 20;
 
 /// A state, and the entries that are still to be applied to it.
 pub struct Replay<S> {
@@ -85,7 +82,8 @@ impl SecondState {
             }
         };
         let commits = partial.replay_entry(entry)??;
-        if partial.state().quotas().total() <= UNSHARED_BYTES {
+        // Sharing takes a search of the live state for each value. It is needless while all of them fit.
+        if partial.state().quotas().total() <= REPLAYED_VALUE_BYTES {
             return Ok(commits);
         }
         let live = self.live.now();

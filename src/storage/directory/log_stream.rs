@@ -144,7 +144,7 @@ impl LogSource {
         })
     }
 
-    /// As [`Self::read`], for a task with a thread of its own, which it blocks. Entries that another core has decoded
+    /// As [`Self::read`], but blocks its caller, as a task of `spawn_busy` may. Entries that another core has decoded
     /// can take longer to fetch from its cache than to decode.
     pub fn read_in_place(
         &self,
