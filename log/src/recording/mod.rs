@@ -127,6 +127,8 @@
 
 pub mod first_state;
 mod reader;
+#[cfg(test)]
+mod serde_tests;
 mod text;
 
 use std::io::{self, BufRead};
@@ -332,7 +334,7 @@ impl RecordedBatch {
     }
 
     /// Reads a line quickly; `None` if that takes serde.
-    pub(crate) fn decode(line: &[u8]) -> Option<Self> {
+    fn decode(line: &[u8]) -> Option<Self> {
         let mut json = Decoder::new(line)?;
         json.take(r#"{"index":"#)?;
         let index = json.part()?;
