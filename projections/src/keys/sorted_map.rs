@@ -11,6 +11,8 @@
 //!
 //! This map holds the keys, and so most of the memory of a machine. Unlike those of imbl, its leaves
 //! take only as much memory as their entries, and it is built from sorted entries without a search.
+//!
+//! Not here: the search within a node (`items`).
 
 mod items;
 

@@ -2,6 +2,9 @@
 //!
 //! It can stop at any point, even within a batch, and continue later. Applying a batch in two parts
 //! has the same result as applying it at once, because the clock advances with the first part.
+//!
+//! It decodes and folds on one thread. With a second one, each command crosses between the caches of two cores: a
+//! replay was then a fifth faster on some pairs of cores, and up to half as slow again on others.
 
 use std::sync::Arc;
 

@@ -92,7 +92,8 @@ impl Outlet {
     /// Sends the chunk, if it has any commits. Returns `false` if the client has left, or stalls.
     async fn send(&mut self) -> bool {
         let Some(last) = self.chunk.last().map(|commit| commit.bookmark()) else { return true };
-        let (chunk, bytes) = (mem::take(&mut self.chunk), mem::take(&mut self.bytes));
+        let chunk = mem::take(&mut self.chunk);
+        let bytes = mem::take(&mut self.bytes);
         let commits = match &self.writer {
             // Large commits are written piece by piece, as the client reads.
             Some(write) if bytes <= 4 * CHUNK_BYTES => Commits::Written(write(chunk), last),
@@ -211,7 +212,10 @@ impl Past {
             }
         };
         // The client gets the commits before damage, too.
-        if outlet.send().await { Ok(ended.map(drop)?) } else { Ok(()) }
+        if outlet.send().await {
+            ended?;
+        }
+        Ok(())
     }
 
     /// Returns the newest state that is not after a bookmark, and from which the log can be replayed.

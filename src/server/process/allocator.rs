@@ -5,7 +5,8 @@
 //! keys after a start would double the memory.
 //!
 //! A thread keeps seven small blocks of each size for itself. A batch frees hundreds at once, which would all
-//! pass through the lock of the arena. That also costs `etcd log replay` a tenth of its time.
+//! pass through the lock of the arena. That also costs `etcd log replay` a tenth of its time, so it has these
+//! settings too.
 //!
 //! Without unsafe code, only the environment can change either.
 //!

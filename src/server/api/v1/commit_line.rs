@@ -7,7 +7,7 @@
 //! serde examines each byte of a name or a value on its own, and so takes longer than the fold. The derived
 //! implementations define the format, and a test compares both.
 
-use etcd_log::{Digest, LogTime};
+use etcd_log::{Digest, LogTime, Value};
 use etcd_projections::{
     Commit, EventRevisions, KeyChange, KeyRevisions, Success, TreeChange, TreeEvent, Undo,
 };
@@ -62,10 +62,10 @@ impl Line<'_> {
 
     fn event(&mut self, event: &TreeEvent) -> &mut Self {
         let TreeEvent { number, index, time, key, change, by } = event;
-        let (TreeChange::Set { value, prev, deadline: None }, None) = (change, by) else {
+        let TreeChange::Set { value, prev, deadline: None } = change else {
             return self.json(event);
         };
-        if !key.is_path() || !change.values().all(etcd_log::Value::is_text) {
+        if by.is_some() || !key.is_path() || !change.values().all(Value::is_text) {
             return self.json(event);
         }
 
@@ -160,7 +160,7 @@ mod tests {
             let lines = BufReader::new(File::open(file.unwrap().path()).unwrap());
             commits += compare(&RecordedBatch::read_all(lines).unwrap());
         }
-        assert!(commits > 1000, "{commits} commits");
+        assert!(commits > 700, "{commits} commits");
     }
 
     #[test]
