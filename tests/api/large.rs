@@ -168,6 +168,10 @@ fn thousand_clients_that_do_not_read_delay_no_other_request() {
     assert_eq!(small.unwrap().status(), 200);
     let grown = server.resident_kib().saturating_sub(before);
     assert!(grown < 100 << 10, "memory grew by {grown} KiB; each response alone has 10 MiB");
+    // Reading a response would make room for another, so first each must have begun.
+    for idle_client in &idle_clients {
+        let _has_begun = idle_client.peek(&mut [0]);
+    }
     // All but a few get an error. Which ones does not depend on the order of their requests.
     let is_refused = |mut idle_client: TcpStream| {
         let mut response = Vec::new();
@@ -176,7 +180,7 @@ fn thousand_clients_that_do_not_read_delay_no_other_request() {
     };
     let refused = idle_clients.into_iter().map(is_refused).filter(|is_refused| *is_refused).count();
     // Every ten seconds, clients that do not read are disconnected, and as many others are served.
-    let few = 100.max(16 * (1 + begun.elapsed().as_secs() / 10));
+    let few = 16 * (1 + begun.elapsed().as_secs() / 10);
     assert!(
         refused as u64 + few >= 1000,
         "{refused} of 1000 were refused; at most {few} may be served"
