@@ -180,10 +180,9 @@ impl KeyTree {
 
     /// Returns whether a directory exists, and has no children. The root always stays.
     pub(crate) fn is_removable(&self, directory: &KeyPath) -> bool {
-        let has_no_directories = |number| self.directories.children(number).next().is_none();
-        !directory.is_root()
-            && !self.has_files_below(directory)
-            && self.directories.find(directory).is_some_and(has_no_directories)
+        let found = self.directories.find(directory).filter(|_| !directory.is_root());
+        found.is_some_and(|number| self.directories.children(number).next().is_none())
+            && self.files_below(directory).next().is_none()
     }
 
     /// Returns the counter of revisions.

@@ -111,15 +111,6 @@ impl KeyTree {
             .take_while(move |(key, _)| directory.covers(key))
     }
 
-    /// Returns whether there are any [`Self::files_below`] a directory. Each deletion of a key asks that.
-    pub(super) fn has_files_below(&self, directory: &KeyPath) -> bool {
-        if !directory.is_clean() || directory.is_root() {
-            return self.files_below(directory).next().is_some();
-        }
-        let prefix = [directory.as_bytes(), b"/"].concat();
-        self.files.iter_from(&prefix).next().is_some_and(|(key, _)| directory.covers(&key.0))
-    }
-
     /// Returns all entries except the root directory, in the order of [`KeyPath`].
     pub fn entries(&self) -> impl Iterator<Item = KeyedEntry<'_>> {
         self.directories.in_order().flat_map(|(path, _)| {
