@@ -129,13 +129,16 @@ fn machine_with_a_disk_full_of_history_recovers_with_less_retention() {
     verify(&disk.data());
 }
 
-/// Adds keys below `/big` until the machine refuses them for good. Returns their number.
-fn add_keys_until_refused(server: &Server) -> u64 {
-    let mut count = 0;
+fn add_key(server: &Server, number: u64) -> u16 {
+    server.post(&format!("/v1/keys/big/{number}"), &[("value", &value(number))]).status
+}
+
+/// Adds further keys to `count` below `/big`, until the machine refuses them for good. Returns the number of all.
+fn add_keys_until_refused(server: &Server, mut count: u64) -> u64 {
     let mut refusals = 0;
     // Meanwhile it deletes all that it can.
     while refusals < 30 {
-        match server.post(&format!("/v1/keys/big/{count}"), &[("value", &value(count))]).status {
+        match add_key(server, count) {
             200 => count += 1,
             507 => {
                 refusals += 1;
@@ -151,9 +154,16 @@ fn add_keys_until_refused(server: &Server) -> u64 {
 #[ignore = "slow_machine: needs root, to mount a small disk"]
 fn data_that_has_filled_the_disk_can_be_deleted() {
     let disk = SmallDisk::mount();
-    let server = Server::start_with(&disk.data(), &[&ARGS[..14], &["-n", "node1"]].concat());
+    let mut server = Server::start_with(&disk.data(), &[&ARGS[..14], &["-n", "node1"]].concat());
     assert!(call_lease(&server, "grant", r#"{"ID":7,"TTL":600}"#).contains(r#""TTL":"600""#));
-    let count = add_keys_until_refused(&server);
+    // These keys fit, but their checkpoints do not. The warning comes before any refusal.
+    let fitting = 60;
+    (0..fitting).for_each(|number| assert_eq!(add_key(&server, number), 200));
+    server.wait_for_log("[data-outgrows-disk]");
+    let log = server.startup_log.join("\n");
+    assert!(!log.contains("[disk-full]"), "{log}");
+
+    let count = add_keys_until_refused(&server, fitting);
     until_condition(&server, "node1", "disk-full");
 
     assert_eq!(server.delete("/v1/keys/big/0").status, 200);
@@ -166,9 +176,7 @@ fn data_that_has_filled_the_disk_can_be_deleted() {
     eventually("writes are accepted again", || !is_refused(&server));
     until_healthy(&server);
 
-    let log = server.stop("-TERM").1.join("\n");
-    let (before_refusal, _) = log.split_once("[disk-full]").unwrap();
-    assert!(before_refusal.contains("[data-outgrows-disk]"), "{log}");
+    assert!(server.stop("-TERM").0.success());
     verify(&disk.data());
 }
 
