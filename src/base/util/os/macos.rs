@@ -65,7 +65,6 @@ pub fn unnamed_file() -> io::Result<File> {
 pub fn lower_thread_priority(_nice: i32) {}
 
 /// Does nothing, so a connection whose data is not acknowledged lasts until TCP gives up.
-#[expect(clippy::unnecessary_wraps, reason = "it can fail on Linux")]
 pub fn set_send_timeout(_stream: &TcpStream, _timeout: Duration) -> io::Result<()> {
     Ok(())
 }
@@ -82,7 +81,6 @@ pub fn own_program() -> io::Result<PathBuf> {
 pub struct Timer;
 
 impl Timer {
-    #[expect(clippy::unnecessary_wraps, reason = "it can fail on Linux")]
     pub fn new() -> io::Result<Self> {
         Ok(Self)
     }
