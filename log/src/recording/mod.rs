@@ -87,7 +87,6 @@
 //! | `stage`, `restoreStaged` | a restore in several commands: see `log/src/types/staged.rs` |
 //! | `shiftLeases` | `from`, `to`: a time that does not count for leases; optionally `grace` in seconds, and `fast`: see [`LeaseShift`](crate::LeaseShift) |
 //! | `member` | `node`, and a `change`: see [`MemberChange`](crate::MemberChange) |
-//! | `revert` | see [`Revert`](crate::Revert) |
 //! | `erase`, `retain` | see [`Erase`](crate::Erase); `range`, and optionally `seconds` |
 //! | `tested`, `refused` | what an erasure leaves of earlier commands: see `log/src/types/redacted.rs` |
 //!
@@ -125,30 +124,25 @@
 //!
 //! [`Recording`] reads all batches into memory, [`RecordingReader`] one at a time.
 
+mod error;
 pub mod first_state;
 mod reader;
 #[cfg(test)]
 mod serde_tests;
 mod text;
 
-use std::io::{self, BufRead};
+use std::io::BufRead;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use crate::types::decode::Decoder;
-use crate::types::{Batch, Check, Command, Digest, Index, LaterWord, LogFormat, LogTime};
+use crate::types::{Batch, Check, Command, Digest, Index, LogTime};
 
-pub use self::reader::RecordingReader;
-
-/// How to go on with a recording that contradicts itself.
 #[doc(hidden)]
-pub const IF_EDITED: &str =
-    "if the file was edited, repair it with: etcd log export --edited FILE > NEW";
-
-/// How to go on with an edited first state.
-const STATE_IS_FIXED: &str =
-    "keep the state as it was exported, and change keys with commands after it";
+pub use self::error::IF_EDITED;
+pub use self::error::RecordingError;
+pub use self::reader::RecordingReader;
 
 /// The maximum length of a line, in bytes. JSON escaping can make the largest command six times as long.
 const LINE_BYTES: usize = 6 * Command::MAX_BYTES;
@@ -221,104 +215,6 @@ pub struct Recording {
     pub end: Option<End>,
 }
 
-/// The error of reading a recorded log.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum RecordingError {
-    /// The operating system reported an error.
-    #[error("cannot be read")]
-    Io(#[from] io::Error),
-    /// The line is neither a batch nor an end marker.
-    #[error("line {line}: not a batch of commands; the last good command is {last}")]
-    Unreadable {
-        /// The line number, from 1.
-        line: usize,
-        /// The last command before the line.
-        last: Index,
-        /// The error in the JSON.
-        source: serde_json::Error,
-    },
-    /// A later version of the program wrote the line.
-    #[error(
-        "line {line}: {word}; this program reads log formats up to {}; the last command before it is {last}",
-        LogFormat::NEWEST
-    )]
-    LaterWord {
-        /// The line number, from 1.
-        line: usize,
-        /// The last command before the line.
-        last: Index,
-        /// The unknown command, value or field.
-        word: LaterWord,
-    },
-    /// The recording is a partial log, which cannot be replayed.
-    #[error(
-        "line {line}: partial log, from command {from} on: the state before that command is unknown; export it with --with-state"
-    )]
-    Part {
-        /// The line number, from 1.
-        line: usize,
-        /// The first command of the partial log.
-        from: Index,
-    },
-    /// A line within the first state does not belong there.
-    #[error("line {line}: not a part of a first state; {STATE_IS_FIXED}")]
-    UnreadableState {
-        /// The line number, from 1.
-        line: usize,
-        /// The error in the JSON.
-        source: serde_json::Error,
-    },
-    /// The first state does not match its hash.
-    #[error("line {line}: the first state was edited; {STATE_IS_FIXED}")]
-    EditedState {
-        /// The number of the line with the hash, from 1.
-        line: usize,
-    },
-    /// The file ends before the first state does.
-    #[error("line {line}: truncated within the first state")]
-    TruncatedState {
-        /// The number of the missing line, from 1.
-        line: usize,
-    },
-    /// The line is longer than any batch that a machine writes.
-    #[error("line {line}: {length} bytes exceed the limit of a batch")]
-    TooLong {
-        /// The line number, from 1.
-        line: usize,
-        /// The length read so far, in bytes.
-        length: usize,
-    },
-    /// The batch does not follow the one before it.
-    #[error("line {line}: batch begins with command {found}, expected {expected}; {IF_EDITED}")]
-    Gap {
-        /// The line number, from 1.
-        line: usize,
-        /// The index in the line.
-        found: Index,
-        /// The expected index.
-        expected: Index,
-    },
-    /// The end marker does not name the last command.
-    #[error(
-        "line {line}: end marker after command {found}, but the last command is {last}; {IF_EDITED}"
-    )]
-    OtherEnd {
-        /// The line number, from 1.
-        line: usize,
-        /// The index in the end marker.
-        found: Index,
-        /// The last command before the line.
-        last: Index,
-    },
-    /// There is text after the end marker.
-    #[error("line {line}: text after the end marker; {IF_EDITED}")]
-    BehindEnd {
-        /// The line number, from 1.
-        line: usize,
-    },
-}
-
 impl RecordedBatch {
     /// Creates the line for a batch whose first command has this index.
     pub fn new(index: Index, batch: &Batch) -> Self {
@@ -381,6 +277,8 @@ fn without_entry(check: Check) -> Check {
 
 #[cfg(test)]
 mod tests {
+    use std::io;
+
     use proptest::prelude::*;
 
     use super::*;
