@@ -266,7 +266,8 @@ impl Watch {
     /// Returns further events that were read from the store with the last one: as many as fit into `max_bytes`, until the
     /// watch has passed the event `end`. It never waits, and leaves errors to [`Self::next`].
     pub fn already_read(&mut self, max_bytes: usize, end: EventNumber) -> Vec<Arc<TreeEvent>> {
-        let (mut events, mut bytes) = (Vec::new(), 0);
+        let mut events = Vec::new();
+        let mut bytes = 0;
         if self.behind.is_none()
             || self.has_gap_ahead()
             || self.permit.check(&self.past.published).is_err()

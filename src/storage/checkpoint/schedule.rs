@@ -9,8 +9,8 @@
 //! A checkpoint has the whole state. With a distance of 3/4 of that, each byte of log causes the
 //! same writes in a store of any size. A longer distance would write less, and a start would replay more.
 //!
-//! A small store has a start of less than a second anyway. So its distance is four times its size, up to four times
-//! the minimum.
+//! A small store reads its checkpoint quickly, so its start has time to replay more. Its distance is four times its
+//! size, up to four times the minimum.
 //!
 //! A replay takes time for each change, however few bytes its command has. So changes count, too.
 //!

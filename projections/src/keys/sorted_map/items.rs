@@ -131,7 +131,8 @@ impl<K: Borrow<[u8]>, T, const MAX: usize, const FIRST: usize> Items<K, T, MAX, 
             return;
         }
 
-        let (first, last) = (self.key(FIRST), self.key(length - 1));
+        let first = self.key(FIRST);
+        let last = self.key(length - 1);
         self.shared = first.iter().zip(last).take_while(|(one, other)| one == other).count();
         for at in FIRST..length {
             self.heads[at] = head_of(self.key(at), self.shared);

@@ -84,8 +84,10 @@ mod tests {
     /// Runs a schedule with an interval, and workers that ask again so long after each response, all in milliseconds.
     /// Renewals that wait are answered every 100 ms, and the others after 1 ms.
     async fn run(interval: Option<usize>, workers: usize, reaction: usize) -> Counts {
-        let (mut renewals, mut counts) = (Renewals::default(), Counts::default());
-        let (mut responses, mut next_requests) = (BTreeSet::new(), vec![1; workers]);
+        let mut renewals = Renewals::default();
+        let mut counts = Counts::default();
+        let mut responses = BTreeSet::new();
+        let mut next_requests = vec![1; workers];
         for now in 1..=MILLIS {
             advance(Duration::from_millis(1)).await;
             if responses.remove(&now) {
