@@ -156,3 +156,23 @@ fn only_root_reads_commits_and_they_have_no_password_hash() {
     let text: String = lines.take_while(|line| !line.contains("/_etcd/auth/enabled")).collect();
     assert!(text.contains("/_etcd/auth/users/alice") && !text.contains("argon2"), "{text}");
 }
+
+/// A retry is small in the log, but its commit has the whole first result.
+#[test]
+fn retries_of_a_large_write_are_streamed_in_pieces() {
+    const RETRIES: u64 = 400;
+    const VALUE_KIB: u64 = 256;
+    let dir = TempDir::new().unwrap();
+    let server = Server::start(dir.path());
+    let value = "x".repeat(usize::try_from(VALUE_KIB << 10).unwrap());
+    assert_eq!(server.put("/v1/keys/large", &[("value", &value)]).status, 200);
+    for _ in 0..=RETRIES {
+        assert_eq!(server.ask("DELETE", "/v1/keys/large", &[("idempotency-key", "k")]).status, 200);
+    }
+
+    let before = server.peak_kib();
+    let retry = server.lines("/v1/commits", &[]).find(|line| line.contains("repeated"));
+    assert!(retry.unwrap().contains(&value));
+    let growth = server.peak_kib() - before;
+    assert!(growth < RETRIES * VALUE_KIB / 4, "{growth} KiB");
+}

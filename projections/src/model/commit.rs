@@ -147,9 +147,12 @@ impl Commit {
     /// Returns the approximate size of the commit in memory, in bytes.
     pub fn size(&self) -> usize {
         let events = self.events().map(|event| size_of::<KeyChange>() + event.size());
-        size_of::<Self>()
-            + events.sum::<usize>()
-            + self.result.as_ref().err().map_or(0, Refusal::size)
+        let refusal = match &self.result {
+            Ok(_) => 0,
+            Err(Refusal::Repeated(first)) => first.result.size(),
+            Err(refusal) => refusal.size(),
+        };
+        size_of::<Self>() + events.sum::<usize>() + refusal
     }
 }
 
