@@ -9,9 +9,9 @@
 //! several workers  ▲▲▲               │▲▲▲│▲▲▲│▲▲▲│▲▲▲│▲▲▲│
 //! ```
 //!
-//! Both kinds may share a connection. So a request that directly follows a response never waits.
+//! Both kinds may share a connection. So a request that directly follows a response never waits. A worker that takes
+//! longer to ask again waits with the schedule, and so do workers whose pauses are long, or differ much.
 
-use std::mem;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -19,8 +19,8 @@ use tokio::time::Instant;
 /// A client that asks again after such a pause has not waited for its last response.
 pub(in crate::api) const PAUSE: Duration = Duration::from_millis(200);
 
-/// The same for a client that has asked before, and has no response to that yet.
-const SHORT_PAUSE: Duration = Duration::from_millis(50);
+/// Workers that were answered together ask again together. Requests that are further apart than this have a schedule.
+const SPREAD: Duration = Duration::from_millis(40);
 
 /// A request within this time after a response may have waited for it.
 const REACTION: Duration = Duration::from_millis(2);
@@ -28,15 +28,15 @@ const REACTION: Duration = Duration::from_millis(2);
 /// How long renewals may wait after a sign of a schedule, or after the start of a trial: for two shared syncs.
 const TRUST: Duration = Duration::from_millis(200);
 
-/// The time between two trials. A connection without a schedule loses at most a fifteenth of it.
+/// The time between two trials. Workers that keep in step lose at most a fifteenth of it.
 const TRIAL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How a client has used the first requests of its streams so far.
 #[derive(Debug, Default)]
 pub(in crate::api) struct Renewals {
     last_response: Option<Instant>,
-    /// Whether it has sent a request since then.
-    has_asked: bool,
+    /// Its first request since then.
+    first_request: Option<Instant>,
     /// The last sign of a schedule, or the start of the last trial.
     trusted_at: Option<Instant>,
 }
@@ -47,9 +47,9 @@ impl Renewals {
         let Some(last_response) = self.last_response else { return false };
         let now = Instant::now();
         let quiet = now - last_response;
-        let pause = if mem::replace(&mut self.has_asked, true) { SHORT_PAUSE } else { PAUSE };
+        let spread = now - *self.first_request.get_or_insert(now);
         let is_trial_due = self.trusted_at.is_none_or(|at| now - at >= TRIAL_INTERVAL);
-        if quiet >= pause || is_trial_due {
+        if quiet >= PAUSE || spread >= SPREAD || is_trial_due {
             self.trusted_at = Some(now);
         }
         quiet >= REACTION && self.trusted_at.is_some_and(|at| now - at < TRUST)
@@ -57,7 +57,7 @@ impl Renewals {
 
     pub(in crate::api) fn note_response(&mut self) {
         self.last_response = Some(Instant::now());
-        self.has_asked = false;
+        self.first_request = None;
     }
 }
 
@@ -87,7 +87,7 @@ mod tests {
         let mut renewals = Renewals::default();
         let mut counts = Counts::default();
         let mut responses = BTreeSet::new();
-        let mut next_requests = vec![1; workers];
+        let mut next_requests: Vec<_> = (1..=workers).collect();
         for now in 1..=MILLIS {
             advance(Duration::from_millis(1)).await;
             if responses.remove(&now) {
@@ -125,13 +125,19 @@ mod tests {
     async fn distant_workers_lose_only_the_time_of_the_trials() {
         timeout::begin();
         for workers in [1, 8, 64] {
-            let Counts { by_workers, .. } = run(None, workers, 9).await;
-            assert!(by_workers >= workers * MILLIS / 10 * 14 / 15, "{workers}: {by_workers}");
+            for reaction in [9, 30, 60, 101, 190] {
+                let Counts { by_workers, .. } = run(None, workers, reaction).await;
+                let without_waiting = workers * MILLIS / (1 + reaction);
+                assert!(
+                    by_workers >= without_waiting * 14 / 15,
+                    "{workers} after {reaction} ms: {by_workers} of {without_waiting}"
+                );
+            }
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn schedule_does_not_slow_down_a_worker_on_its_connection() {
+    async fn schedule_does_not_slow_down_a_nearby_worker_on_its_connection() {
         timeout::begin();
         assert_eq!(run(Some(33), 1, 1).await.by_workers, MILLIS / 2);
     }

@@ -88,8 +88,9 @@ pub(super) async fn keep_alive(
         let id = request?.id;
         let is_due = || client.is_lease_due(lease_id(id));
         let is_first = lock(&pattern).is_new();
-        let is_routine = lock(&pattern).note_request(is_due)
-            || (is_first && lock(renewals).note_request() && is_due());
+        let stream_has_schedule = lock(&pattern).note_request(is_due);
+        let connection_has_schedule = is_first && lock(renewals).note_request();
+        let is_routine = stream_has_schedule || (connection_has_schedule && is_due());
         if let Some(delay) = is_routine.then(|| client.extension_delay(lease_id(id))).flatten() {
             tokio::time::sleep(delay).await;
         }
