@@ -40,6 +40,19 @@ fn edits(text: &[u8]) -> impl Iterator<Item = Vec<u8>> {
     })
 }
 
+#[test]
+fn key_that_is_no_path_is_written_as_by_serde() {
+    for key in [&b"/a/\xff"[..], b"no slash"] {
+        let key = KeyPath::from_bytes(key).unwrap();
+        let batch =
+            Batch::new(LogTime(1), vec![Command::Set { key, value: "1".into(), ttl: None }]);
+        let mut line = Vec::new();
+        RecordedBatch::write_line(&mut line, Index(7), &batch);
+        let by_serde = serde_json::to_vec(&RecordedBatch::new(Index(7), &batch)).unwrap();
+        assert_eq!(line.trim_ascii_end(), by_serde);
+    }
+}
+
 proptest! {
     #[test]
     fn sets_are_read_and_written_as_by_serde(batch in batches()) {
