@@ -124,9 +124,10 @@ func (r resource) watchChanges(watches int) *sync.WaitGroup {
 }
 
 // deepCreates writes transactions of new keys. Each key has six random parts, and so directories of its own.
+// Each round begins without such keys.
 func deepCreates(workers int) load {
 	deep := resource{prefix: "/deep", bytes: 64}
-	return repeat(workers, func(client *clientv3.Client, _ int) {
+	creates := repeat(workers, func(client *clientv3.Client, _ int) {
 		puts := make([]clientv3.Op, txnKeys)
 		for number := range puts {
 			key := deep.prefix
@@ -137,6 +138,12 @@ func deepCreates(workers int) load {
 		}
 		must(client.Txn(ctx).Then(puts...).Commit())
 	})
+	creates.restore = func() {
+		for first := range 256 {
+			must(clients[0].Delete(ctx, fmt.Sprintf("%s/%02x", deep.prefix, first), clientv3.WithPrefix()))
+		}
+	}
+	return creates
 }
 
 func (r resource) deletes(workers int) load {
