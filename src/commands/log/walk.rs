@@ -4,7 +4,7 @@
 //! has the same result as applying it at once, because the clock advances with the first part.
 //!
 //! It decodes and folds on one thread. With a second one, each command crosses between the caches of two cores: a
-//! replay was then a fifth faster on some pairs of cores, and up to half as slow again on others.
+//! replay then took a fifth less time on some pairs of cores, and up to a half more on others.
 
 use std::sync::Arc;
 
