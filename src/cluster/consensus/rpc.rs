@@ -209,7 +209,7 @@ impl Consensus {
     fn known(&self) -> LocalState {
         let log = (self.log_state)();
         let applied = self.raft.data_metrics().borrow_watched().last_applied.map(to_log_id);
-        let marks = [log.committed, log.purged, applied];
+        let marks = [log.committed, log.purged, applied, self.last_committed_change()];
         let committed = marks.into_iter().flatten().max_by_key(|id| id.index);
         LocalState { me: self.me, vote: log.vote.unwrap_or_default(), log, committed }
     }

@@ -98,6 +98,37 @@ fn only_member_with_the_writes_answers_no_read() {
     });
 }
 
+/// The commit point of the log is not synced. But all changes of the members except the last one are committed.
+#[test]
+fn member_that_has_lost_its_commit_point_keeps_the_entries_before_a_new_member() {
+    in_own_process(|| {
+        let mut simulation = Simulation::at_rest_with(config());
+        let (third, followers) = simulation.leader_and_followers();
+        let mut disks = simulation.copy_disks();
+        simulation.put(&third, "only here", 1);
+        simulation.add_machine();
+        simulation.run_until("all machines have a vote", Simulation::is_at_rest);
+
+        let log = simulation.log_of(&third).unwrap();
+        let LogId { term, node, .. } = log.last().unwrap().id;
+        let stored = simulation.world.stored(&third);
+        let mut disk = stored.empty();
+        disk.identity = Mutex::new(*stored.identity.lock().unwrap());
+        let vote = Vote { term, node, committed: false };
+        disk.disk().fill(vec![Write::Vote(vote), Write::Append(log)]);
+        simulation.replace_disk(&third, disk);
+
+        simulation.crash("x1");
+        for name in &followers {
+            simulation.replace_disk(name, disks.remove(name).unwrap());
+            simulation.restart(name);
+        }
+        simulation.run_for(LATER);
+        let leader = simulation.world.leader().unwrap();
+        simulation.check_stays_out(&third, &leader);
+    });
+}
+
 #[test]
 fn checkpoint_does_not_destroy_the_only_copy_of_the_writes() {
     in_own_process(|| {

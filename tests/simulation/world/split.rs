@@ -339,7 +339,7 @@ impl Inner {
         for (leader, leading, _) in self.leading() {
             let (log, members) = (self.log_of(leader), leading.membership().nodes);
             for (host, (node, consensus)) in &self.up {
-                let known = [consensus.committed(), node.now().applied];
+                let known = [consensus.last_committed(), node.now().applied];
                 let lacks_one = known.into_iter().flatten().any(|id| lacks_entry(&log, id));
                 if members.contains_key(&consensus.me())
                     && (lacks_one || self.split.contradict(host, leader))

@@ -97,7 +97,7 @@ impl Consensus {
     ///
     /// The commit point of the log may not survive a crash. The checkpoint does, and so do the changes of the members,
     /// of which all but the last one are committed.
-    fn last_committed(&self) -> Option<LogId> {
+    pub fn last_committed(&self) -> Option<LogId> {
         self.committed().max(self.published.applied()).max(self.last_committed_change())
     }
 

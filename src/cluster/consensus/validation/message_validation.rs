@@ -63,7 +63,7 @@ pub(in crate::consensus) struct LocalState {
     pub(in crate::consensus) me: NodeId,
     pub(in crate::consensus) vote: Vote,
     pub(in crate::consensus) log: LogState,
-    /// The last entry that is committed or applied.
+    /// The last entry that is known to be committed. The commit point in `log` may not have survived a crash.
     pub(in crate::consensus) committed: Option<LogId>,
 }
 
