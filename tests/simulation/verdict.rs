@@ -97,7 +97,11 @@ impl Simulation {
             let is_leader_new = self.sim.elapsed() < self.world.last_election() + NEW_LEADER;
             // Without it, the others may have no majority.
             let has_no_leader = reported.iter().any(|it| it.is_any(&[Code::NoLeader]));
-            !is_member || is_leader_new || has_no_leader || has(name, Code::MachineUnreachable)
+            !is_member
+                || is_leader_new
+                || self.is_between_leaders()
+                || has_no_leader
+                || has(name, Code::MachineUnreachable)
         };
         match fault {
             Fault::DiskFull(name) if self.runs(name) => has(name, Code::DiskFull),
@@ -114,6 +118,11 @@ impl Simulation {
             }
             _ => true,
         }
+    }
+
+    /// Returns whether the last leader has just left its office, as in a handover. Only a leader reports a member.
+    fn is_between_leaders(&self) -> bool {
+        self.world.leader().is_none() && self.sim.elapsed() < self.world.last_led() + INTERVAL
     }
 
     /// Returns whether the truth explains a condition.
@@ -133,6 +142,9 @@ impl Simulation {
         } else if condition.is_any(&[Code::NoLeader, Code::MachineUnreachable, Code::LinkBroken]) {
             faults.iter().any(|fault| !is_harmless(fault))
                 || self.names.iter().any(|it| !self.runs(it))
+        } else if condition.is_any(&[Code::MachineSetBack]) {
+            // It is still reported after the machine has stopped.
+            stored().disk().is_copy()
         } else if condition.is_any(&[Code::ClusterSplit]) {
             // Until the next digest in the log stops such a machine, it serves another state.
             self.world.is_any_machine_damaged()

@@ -99,6 +99,8 @@ struct Inner {
     /// The leader of each term, and since when. openraft may elect several in a term, one after the
     /// other, in the order of their ids.
     leaders: BTreeMap<(u64, u64), (String, Duration)>,
+    /// When one of them last ran.
+    last_led: Duration,
     /// The entry applied at each index, and the digest of the state at each position.
     applied: BTreeMap<RaftIndex, LogId>,
     digests: BTreeMap<(u64, u64, u64), Digest>,

@@ -42,12 +42,18 @@ impl World {
         self.lock().leaders.values().map(|(_, since)| *since).max().unwrap_or_default()
     }
 
+    /// When a leader last ran.
+    pub(crate) fn last_led(&self) -> Duration {
+        self.lock().last_led
+    }
+
     /// Notes whether a leader runs, as the last check has found.
     pub(crate) fn note_leader(&self, is_paused: impl Fn(&str) -> bool) {
-        let Inner { checked, up, v3, elapsed, .. } = &mut *self.lock();
+        let Inner { checked, up, v3, elapsed, last_led, .. } = &mut *self.lock();
         let mut leaders = checked.iter().filter(|(_, (term, ..))| term.is_some());
         if leaders.any(|(name, _)| up.contains_key(name) && !is_paused(name)) {
             v3.note_leader(*elapsed);
+            *last_led = *elapsed;
         }
     }
 
