@@ -10,7 +10,7 @@
 //! same writes in a store of any size. A longer distance would write less, and a start would replay more.
 //!
 //! A small store reads its checkpoint quickly, so its start has time to replay more. Its distance is four times its
-//! size, up to four times the minimum.
+//! size, up to four times the minimum. History is deleted up to a checkpoint, so that holds only up to an eighth of it.
 //!
 //! A replay takes time for each change, however few bytes its command has. So changes count, too.
 //!
@@ -52,14 +52,21 @@ impl CheckpointDistance {
 
     /// Returns the distance in bytes, for keys and values of this size.
     pub fn bytes(self, data_bytes: u64) -> u64 {
-        match self {
+        self.bytes_within(data_bytes, u64::MAX)
+    }
+
+    /// As [`Self::bytes`], on a disk that allows this distance at most.
+    pub fn bytes_within(self, data_bytes: u64, allowed: u64) -> u64 {
+        let wanted = match self {
             Self::Fixed(bytes) => bytes,
             Self::Growing { min_bytes, retain } => {
                 let max = if let Retain::Bytes(kept) = retain { kept / 2 } else { u64::MAX };
                 let of_small_store = data_bytes.min(min_bytes).saturating_mul(4);
-                (data_bytes / 4 * 3).max(of_small_store).min(max).max(min_bytes)
+                let short_step = max.min(allowed) / 4;
+                (data_bytes / 4 * 3).max(of_small_store.min(short_step)).min(max).max(min_bytes)
             }
-        }
+        };
+        wanted.min(allowed)
     }
 }
 
@@ -125,7 +132,7 @@ impl Schedule {
                 has_shrunk || (self.bytes >= min_bytes && is_long)
             }
         };
-        is_overdue || self.bytes >= self.distance.bytes(data_bytes).min(self.max_bytes)
+        is_overdue || self.bytes >= self.distance.bytes_within(data_bytes, self.max_bytes)
     }
 
     /// Returns whether the changes take longer to replay than a checkpoint with this footprint costs.
@@ -209,6 +216,16 @@ mod tests {
         };
         assert_eq!([0, 16, 32, 80].map(due), [(64, 0), (64, 0), (128, 1), (256, 3)]);
         assert_eq!([256, 512, 8192].map(due), [(256, 3), (384, 5), (6144, 95)]);
+    }
+
+    #[test]
+    fn small_store_with_a_short_history_keeps_short_distances() {
+        let unlimited = CheckpointDistance::growing(Retain::Forever);
+        let on_disk = |allowed| unlimited.bytes_within(100 * MIB, allowed * MIB) / MIB;
+        assert_eq!([50, 130, 600, 2000].map(on_disk), [50, 75, 150, 256]);
+        let retaining =
+            |kept| CheckpointDistance::growing(Retain::Bytes(kept * MIB)).bytes(100 * MIB) / MIB;
+        assert_eq!([400, 1200, 4000].map(retaining), [75, 150, 256]);
     }
 
     #[test]

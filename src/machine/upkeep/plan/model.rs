@@ -65,7 +65,9 @@ impl Machine {
                 bytes: FILE,
                 ..LogPart::default()
             });
-            let distance = self.tidy().max_distance.min(self.has.distance);
+            let allowed = self.tidy().max_distance;
+            let growing = CheckpointDistance::growing(self.settings.policy());
+            let distance = growing.bytes_within(self.has.data_bytes, allowed);
             if self.has.newest().log_after >= distance {
                 let (entry, has) = (self.end(), &mut self.has);
                 let bytes = has.data_bytes.min(entry.0 * FILE) + 8 * MIB;
