@@ -6,11 +6,12 @@
 //! ```
 //!
 //! An id does not identify an entry here: a leader that has forgotten its term may use it again. So each machine is
-//! followed through its own log, and the logged time tells two entries with one id apart.
+//! followed through its own log, and the logged time tells two entries with one id apart. A new leader first moves the
+//! leases, at the time of the last entry: there, the command does.
 
 use std::collections::BTreeMap;
 
-use etcd_log::{Digest, Entry, LogId, LogStorage, LogTime, MemoryLog, RaftIndex};
+use etcd_log::{Command, Digest, Entry, LogId, LogStorage, LogTime, MemoryLog, RaftIndex};
 
 /// An applied entry, which stands for the history up to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,6 +29,8 @@ struct Applied {
     id: LogId,
     /// The logged time after it.
     time: LogTime,
+    /// Its command that moves the leases, if it has one. Other commands may be erased.
+    shift: Option<Command>,
     before: Option<History>,
     /// The digest of the state after it, once a machine has shown that.
     digest: Option<Digest>,
@@ -86,14 +89,16 @@ impl Histories {
     fn extend(&mut self, before: Option<History>, entry: &Entry) -> History {
         let time_before = before.map_or(LogTime(0), |it| self.entries[it.0].time);
         let time = entry.batch().map_or(time_before, |batch| batch.time.max(time_before));
-        if let Some(known) = self.find(entry.id, |it| it.before == before && it.time == time) {
+        let shift = shift_in(entry);
+        let is_same = |it: &Applied| it.before == before && it.time == time && it.shift == shift;
+        if let Some(known) = self.find(entry.id, is_same) {
             return known;
         }
 
         let newest = self.entries.len().checked_sub(1).map(History);
         self.has_branches |= before != newest;
         let new = History(self.entries.len());
-        self.entries.push(Applied { id: entry.id, time, before, digest: None });
+        self.entries.push(Applied { id: entry.id, time, shift, before, digest: None });
         self.by_id.entry(entry.id).or_default().push(new);
         new
     }
@@ -105,6 +110,12 @@ impl Histories {
     fn next_index(&self, history: Option<History>) -> RaftIndex {
         history.map_or(RaftIndex(0), |it| self.entries[it.0].id.index.next())
     }
+}
+
+fn shift_in(entry: &Entry) -> Option<Command> {
+    let moves_leases =
+        |it: &&Command| matches!(it, Command::ShiftLeases { .. } | Command::ExtendLeases { .. });
+    entry.batch()?.commands.iter().find(moves_leases).cloned()
 }
 
 /// Whether a log has an entry with this id after its installed checkpoint.
