@@ -178,6 +178,11 @@ impl Year {
         let position = client.position();
         self.cluster.run(REST);
         let before = self.check_history(&name);
+        let first_entry = self.cluster.wal(&name).first();
+        // Restored events repeat previous values, and may take twice the space. History makes room for them.
+        let data = self.cluster.volumes[&name].data();
+        let restored_bytes = bytes_in(&data) + bytes_in(&data.join("events"));
+        let has_room = restored_bytes < self.cluster.setup.volume_bytes / 3 * 2;
         for _ in 0..2 {
             let volume = &self.cluster.volumes[&name];
             volume.set_foreign(
@@ -186,12 +191,13 @@ impl Year {
             self.cluster.run(REST);
         }
         let is_unchanged = client.position() == position;
+        let has_deleted = self.cluster.wal(&name).first() > first_entry;
         self.cluster.volumes[&name].set_foreign(0);
         let after = self.check_history(&name);
         // What is beyond an explicit retention may go at any time.
         if self.cluster.setup.retain.is_none() && is_unchanged {
             assert!(
-                after <= before,
+                !has_deleted && (after <= before || !has_room),
                 "{name} has deleted writes {before}..{after} for another program"
             );
         }
