@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_cluster::consensus::Consensus;
-use etcd_log::{Batch, Command, LogFormat};
+use etcd_log::{Batch, Command, Digest, LogFormat};
 use etcd_machine::operations::Node;
 use etcd_projections::{Position, State};
 
@@ -43,6 +43,10 @@ impl Inner {
             } else if is_late && known.is_some() {
                 return Err(format!("{name} lost a key before #{since}, but continues at {index}"));
             }
+            return Ok(());
+        }
+        // A machine that was behind may get entries from which values are erased. The erasure itself restores its digest.
+        if digest == Digest::ERASED {
             return Ok(());
         }
         let known = *self.digests.entry((index.0, event.0, time.0)).or_insert(digest);
