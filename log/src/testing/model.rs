@@ -57,6 +57,8 @@ impl Model {
                 if self.forgotten.is_none_or(|id| id.index < upto.index) {
                     self.forgotten = Some(*upto);
                 }
+                // The log writes this on its own, perhaps before it knew the current commit index.
+                return;
             }
         }
         self.noting = self.held().max(self.noting);
