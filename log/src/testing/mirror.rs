@@ -66,7 +66,7 @@ struct Mirror {
     term: u64,
     /// The last entry in the newest checkpoint, and in all checkpoints.
     checkpoints: (Option<RaftIndex>, Option<RaftIndex>),
-    /// The last entry of history that was fetched after an installed checkpoint.
+    /// The last entry of an installed checkpoint whose history was fetched, at least in part.
     backfilled: Option<RaftIndex>,
     seen: Seen,
     /// Dropped last, because the log uses this directory until then.

@@ -67,6 +67,10 @@ impl Mirror {
             assert_eq!(backfill.push(bytes).unwrap(), entry.id.index == upto);
         }
         let upto = expected.last().unwrap().id;
+        if comes > 0 {
+            // Retention applies to each sealed file, also if the rest never arrives.
+            self.backfilled = Some(upto.index);
+        }
         if matches!(rest, Rest::Unavailable) {
             backfill.give_up().unwrap();
         } else if comes < expected.len() {
@@ -77,7 +81,6 @@ impl Mirror {
             self.write_to_others(Write::Forget { upto });
         } else {
             self.see("backfilled");
-            self.backfilled = Some(upto.index);
         }
         self.write_to_others(Write::Backfill { upto });
     }
