@@ -13,7 +13,7 @@ use etcd_machine::operations::{
     WriteError,
 };
 use etcd_machine::operations::{Traversal, TreeView};
-use etcd_projections::{KeyTree, State, TreeEntry, TreeEvent};
+use etcd_projections::{KeyTree, Refusal, State, TreeEntry, TreeEvent};
 use etcd_storage::erasure_pass::{LogFiles, Progress};
 
 use super::world::World;
@@ -83,7 +83,12 @@ pub(crate) async fn restore_own_directory(world: &World, name: &str, node: &Clie
 async fn write(node: &Client, commands: impl IntoIterator<Item = Command>) -> Option<Index> {
     let mut last = None;
     for command in commands {
-        last = Some(node.propose(command, TIMEOUT).await.ok()?.commit.position.index);
+        let commit = node.propose(command, TIMEOUT).await.ok()?.commit;
+        // Authentication was enabled in between: the write had no effect.
+        if let Err(Refusal::Denied(_)) = commit.result {
+            return None;
+        }
+        last = Some(commit.position.index);
     }
     last
 }
