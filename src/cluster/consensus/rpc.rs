@@ -371,6 +371,22 @@ impl Consensus {
         }
     }
 
+    /// Removes the uncommitted entries that a checkpoint contradicts. openraft expects the checkpoint to have a
+    /// greater id than they have, and would itself truncate at a commit point that a crash may have set back.
+    async fn truncate_outdated(&self, vote: Vote, applied: LogId) -> Result<(), PeerRefusal> {
+        let Some(index) = self.validator.first_outdated_by(&self.known(), applied) else {
+            return Ok(());
+        };
+        // The log is truncated where the previous entry of an append does not match.
+        let request = AppendEntriesRequest {
+            vote: from_vote(vote),
+            prev_log_id: Some(from_log_id(LogId { index, ..applied })),
+            leader_commit: None,
+            entries: Vec::new(),
+        };
+        self.raft.append_entries(request).await.map(drop).map_err(stopped)
+    }
+
     async fn install_received(
         &self,
         vote: Vote,
@@ -382,6 +398,7 @@ impl Consensus {
             tracing::error!("cannot install a checkpoint: {}", ErrorChain(&error));
             PeerRefusal::Impossible(ErrorChain(&error).to_string())
         })?;
+        self.truncate_outdated(vote, applied).await?;
         let meta = data.checkpoint.as_deref().map(meta_of).unwrap_or_default();
         let snapshot = Snapshot { meta, snapshot: data };
         let installed = self.raft.install_full_snapshot(from_vote(vote), snapshot).await;

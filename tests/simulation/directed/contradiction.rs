@@ -3,8 +3,10 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use etcd_cluster::consensus::Consensus;
 use etcd_log::{
-    Batch, ClusterId, Command, Entry, KeyPath, LogId, Membership, NodeId, Payload, Vote, Write,
+    Batch, ClusterId, Command, Entry, KeyPath, LogId, Membership, NodeId, Payload, Term, Vote,
+    Write,
 };
 use etcd_machine::operations::Freshness;
 use etcd_projections::State;
@@ -53,6 +55,11 @@ impl Simulation {
 
     fn log_of(&self, name: &str) -> Option<Vec<Arc<Entry>>> {
         self.world.stored(name).disk().history()
+    }
+
+    fn consensus_of(&self, name: &str) -> Consensus {
+        let mut up = self.world.machines_up().into_iter();
+        up.find(|(other, ..)| other == name).unwrap().2
     }
 
     /// Stops the leader after writes that only it keeps: the followers restart on copies from before them. Returns
@@ -136,12 +143,49 @@ fn checkpoint_does_not_destroy_the_only_copy_of_the_writes() {
         let (third, leader) = simulation.set_followers_back();
         // The leader can then offer nothing but a checkpoint, which is beyond the log of the third.
         let last = simulation.log_of(&third).unwrap().last().map(|entry| entry.id.index);
-        let up = simulation.world.machines_up();
-        let (.., consensus) = up.into_iter().find(|(name, ..)| *name == leader).unwrap();
+        let consensus = simulation.consensus_of(&leader);
         while consensus.purged() <= last {
             simulation.put(&leader, &"x".repeat(200), 1);
         }
         simulation.check_stays_out(&third, &leader);
+    });
+}
+
+/// A leader that nobody followed has an entry of a later term than the checkpoint that it gets, at an earlier index.
+#[test]
+fn checkpoint_replaces_the_uncommitted_entry_of_a_later_leader() {
+    in_own_process(|| {
+        let mut simulation = Simulation::at_rest_with(config());
+        let (leader, [deposed, other]) = simulation.leader_and_followers();
+        simulation.crash(&deposed);
+        let mut log = simulation.log_of(&deposed).unwrap();
+        let last = log.last().unwrap().id;
+        let stored = simulation.world.stored(&deposed);
+        let identity = *stored.identity.lock().unwrap();
+        let (term, node) = (Term(last.term.0 + 1), identity.unwrap().node);
+        let id = LogId { term, node, index: last.index.next() };
+        log.push(Arc::new(Entry { id, payload: Payload::Blank }));
+        let mut disk = stored.empty();
+        disk.identity = Mutex::new(identity);
+        let vote = Vote { term, node, committed: false };
+        disk.disk().fill(vec![Write::Vote(vote), Write::Append(log)]);
+
+        let consensus = simulation.consensus_of(&leader);
+        while consensus.purged() <= Some(id.index) {
+            simulation.put(&leader, &"x".repeat(200), 1);
+        }
+        simulation.run_for(Duration::from_millis(500));
+        let end_of_term = consensus.committed().map(|id| id.index);
+        simulation.hand_over_to(&other);
+        simulation.hand_over_to(&leader);
+        simulation.put(&leader, "new", 1);
+
+        simulation.replace_disk(&deposed, disk);
+        simulation.restart(&deposed);
+        simulation.run_until("it has caught up", |this| this.world.is_ready(&deposed));
+        let installed = simulation.consensus_of(&deposed).purged();
+        assert!(Some(id.index) < installed && installed <= end_of_term, "it got {installed:?}");
+        assert_eq!(simulation.get(&deposed).as_deref(), Some("new"));
     });
 }
 

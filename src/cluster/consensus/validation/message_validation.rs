@@ -246,6 +246,22 @@ impl MessageValidator {
             && self.id_at(known, id.index).is_some_and(|here| here != id)
     }
 
+    /// Returns where the log visibly departs from the history that ends with the last entry of a checkpoint: at the
+    /// first entry of a later leader, or at another entry in its place. Committed entries are left to `check_offer`.
+    pub(in crate::consensus) fn first_outdated_by(
+        &self,
+        known: &LocalState,
+        applied: LogId,
+    ) -> Option<RaftIndex> {
+        let end = known.log.last?.index.min(applied.index);
+        let is_outdated = |here: LogId| {
+            leader_of(here) > leader_of(applied) || (here.index == applied.index && here != applied)
+        };
+        let backwards = (0..=end.0).rev().map(RaftIndex);
+        let uncommitted = backwards.take_while(|at| Some(*at) > index(known.committed));
+        uncommitted.take_while(|at| self.id_at(known, *at).is_some_and(is_outdated)).last()
+    }
+
     /// Logs a refusal if it shows a fault of the sender, at a limited rate.
     pub(in crate::consensus) fn refused(&self, from: NodeId, refusal: PeerRefusal) -> PeerRefusal {
         let is_fault = matches!(

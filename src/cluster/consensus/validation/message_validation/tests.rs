@@ -247,3 +247,18 @@ fn implausible_stored_term_is_reported_at_startup() {
     let poisoned = check_stored_vote(&log.state()).unwrap_err();
     assert!(poisoned.to_string().contains("with -C and an empty directory"), "{poisoned}");
 }
+
+#[test]
+fn checkpoint_outdates_the_uncommitted_entries_that_it_contradicts() {
+    let (validator, known) = validator(&log());
+    let first_outdated = |applied| validator.first_outdated_by(&known, applied);
+    assert_eq!(first_outdated(id(9, 3)), Some(RaftIndex(3)));
+    assert_eq!(first_outdated(id(9, 4)), None);
+    assert_eq!(first_outdated(id(9, 5)), None);
+    assert_eq!(first_outdated(id(9, 2)), Some(RaftIndex(3)));
+
+    // The log reaches these checkpoints.
+    assert_eq!(first_outdated(id(3, 4)), None);
+    assert_eq!(first_outdated(id(4, 3)), Some(RaftIndex(3)));
+    assert_eq!(first_outdated(id(4, 5)), Some(RaftIndex(4)));
+}
