@@ -22,10 +22,19 @@ impl World {
         disk.space.is_low() || disk.was_full.is_some_and(|at| now < at + REFILL)
     }
 
+    /// Whether a machine reports that an erasure has failed. It then lets no watch wait for the events that follow.
+    fn reports_failed_erasure(&self, name: &str) -> bool {
+        let node = self.lock().up.get(name).map(|(node, _)| node.clone());
+        let conditions = node.map(|node| node.conditions()).unwrap_or_default();
+        conditions.iter().any(|it| it.facts.contains("cannot remove erased values:"))
+    }
+
     /// Checks why a watch has ended. Returns whether its client tries again, after a pause.
     pub(crate) async fn retries_watch(&self, name: &str, error: WatchError) -> bool {
         match error {
-            WatchError::NoStore if self.may_lack_events(name) => {
+            WatchError::NoStore
+                if self.may_lack_events(name) || self.reports_failed_erasure(name) =>
+            {
                 tokio::time::sleep(Duration::from_millis(500)).await;
                 return true;
             }
