@@ -1,5 +1,6 @@
 //! `etcd backup erase`: removes the values that their clusters have erased from all series at a place.
 
+use std::collections::HashMap;
 use std::io::Write;
 
 use etcd_base::util::error_chain::ErrorChain;
@@ -21,6 +22,33 @@ use crate::shared::scratch_dir::{is_interrupted, wait_if_interrupted};
 struct Newest {
     state: State,
     series: StoredSeries,
+}
+
+/// Why series cannot be replayed, by their folder.
+type Faults = HashMap<String, ToolError>;
+
+impl Newest {
+    /// Replays the longest series of a history that allows it. Also returns the faults of those that are longer:
+    /// they may have erasures that the state lacks.
+    fn of(history: &History) -> (Option<Self>, Faults) {
+        let mut failed: Vec<(&Found, ToolError)> = Vec::new();
+        let mut newest = None;
+        for found in &history.series {
+            let replayed = found.read(Replay::to_end);
+            wait_if_interrupted();
+            match replayed {
+                Ok(replay) => {
+                    failed.retain(|(other, _)| other.listing.last() > found.listing.last());
+                    let state = replay.walk.into_state();
+                    newest = Some(Self { state, series: found.series.clone() });
+                    break;
+                }
+                Err(error) => failed.push((found, error)),
+            }
+        }
+        let faults = failed.into_iter().map(|(found, error)| (found.series.folder.clone(), error));
+        (newest, faults.collect())
+    }
 }
 
 /// Cleans all backups at a URL.
@@ -50,12 +78,17 @@ pub fn erase_all(
 
 /// Cleans the series of one cluster. Returns how many of them are not clean.
 fn clean_cluster(all: &[Found], out: &mut dyn Write) -> Result<usize, BackupCommandError> {
+    let histories = History::all(all.to_vec())?;
     // The longest series of the latest history knows of all erasures.
-    let mut newest = None;
+    let (newest, mut faults) = Newest::of(&histories[0]);
     let mut bad = 0;
-    for (age, history) in History::all(all.to_vec())?.iter().enumerate() {
+    for (age, history) in histories.iter().enumerate() {
         for found in &history.series {
-            let cleaned = clean(found, all, age == 0, &mut newest);
+            let cleaned = match (faults.remove(&found.series.folder), &newest) {
+                (Some(fault), _) => Err(fault),
+                (None, Some(newest)) => clean(found, all, age == 0, newest),
+                (None, None) => Err(BackupError::UnknownErasures.into()),
+            };
             wait_if_interrupted();
             let location = &found.series.location;
             match cleaned {
@@ -73,24 +106,17 @@ fn clean_cluster(all: &[Found], out: &mut dyn Write) -> Result<usize, BackupComm
     Ok(bad)
 }
 
-/// Cleans a series for the erasures of the `newest` state, which is its own if there is none yet. Returns the last one.
+/// Cleans a series for the erasures of the `newest` state. Returns the last one.
 fn clean(
     found: &Found,
     all: &[Found],
     is_of_latest: bool,
-    newest: &mut Option<Newest>,
+    newest: &Newest,
 ) -> Result<Index, ToolError> {
-    let (Newest { state, series: latest }, relation) = match newest {
-        Some(known) if is_of_latest && may_be_continued(found, all, &known.state) => {
-            (known, Relation::Continued)
-        }
-        Some(known) => (known, Relation::Ended),
-        None if is_of_latest => {
-            let state = found.read(Replay::to_end)?.walk.into_state();
-            (newest.insert(Newest { state, series: found.series.clone() }), Relation::Continued)
-        }
-        None => return Err(BackupError::UnknownErasures.into()),
-    };
+    let Newest { state, series: latest } = newest;
+    let is_continued = found.series.folder == latest.folder
+        || (is_of_latest && may_be_continued(found, all, state));
+    let relation = if is_continued { Relation::Continued } else { Relation::Ended };
     let erasures = state.tree().erasures();
     let others =
         all.iter().map(|it| it.series.clone()).filter(|it| it.folder != found.series.folder);

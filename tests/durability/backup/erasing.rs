@@ -173,6 +173,31 @@ fn series_before_a_gap_is_cleaned() {
 }
 
 #[test]
+fn series_that_cannot_be_replayed_is_cleaned_with_the_erasures_of_its_successor() {
+    let home = Home::new(true);
+    let server = home.start_with(SHORT_HISTORY);
+    let first = set(&server, "first", "x");
+    eventually("the history is deleted", || {
+        set(&server, "filler", &"x".repeat(8000));
+        server.get(&format!("/v1/keys/first?at={}", first + 1)).status == 410
+    });
+    server.kill();
+    let server = home.start("");
+    home.back_up(&server, "password", SECRET);
+    set(&server, "password", "rotated");
+    home.run("erase /password -d data");
+    home.until("status -d data", "it is encrypted");
+    server.stop("-TERM");
+
+    // Both series end with the same command, and the earlier one has no start.
+    let damaged = home.series().display().to_string();
+    home.copy(&damaged, &format!("{damaged}-5"));
+    fs::remove_dir_all(format!("{damaged}/checkpoints")).unwrap();
+    let printed = home.run("backup erase place -i key");
+    assert_eq!(printed.matches(": clean up to erasure").count(), 2, "{printed}");
+}
+
+#[test]
 fn backup_of_the_cluster_before_a_restore_is_not_called_clean() {
     let home = Home::new(false);
     home.back_up(&home.start(""), "password", SECRET);
