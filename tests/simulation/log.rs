@@ -321,7 +321,12 @@ impl LogStorage for SimLog {
         redact: Redact<'_>,
     ) -> Result<RaftIndex, LogError> {
         if let Store::Real(wal) = &self.store {
-            return wal.rewrite_last(range, redact);
+            let first = wal.rewrite_last(range, redact)?;
+            // The eraser records this in files that no crash sets back, so a crash must come later.
+            if let Some(real) = &self.disk.lock().unwrap().real {
+                real.mark_acknowledged();
+            }
+            return Ok(first);
         }
         let (disk, mut before) = (&mut *self.disk.lock().unwrap(), Index(0));
         for entry in disk.history().ok_or(LogError::NotRewritable("a part of it is missing"))? {
