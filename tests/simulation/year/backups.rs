@@ -68,10 +68,6 @@ impl Year {
         }
 
         self.cluster.next_crash = None;
-        self.cluster.serving(&name);
-        self.skip(7 * CHECK_INTERVAL);
-        self.cluster.run(BACKUP_INTERVAL + Duration::from_secs(1));
-        self.wait_for_backup(&name);
         self.check_restore(&name);
     }
 
@@ -100,7 +96,14 @@ impl Year {
         });
     }
 
+    /// Restores the newest and the oldest state that a machine claims to have in its backup.
     pub(super) fn check_restore(&mut self, name: &str) {
+        // After a fault or a restart, it takes this long until all older files are read.
+        self.cluster.serving(name);
+        self.skip(7 * CHECK_INTERVAL);
+        self.cluster.run(BACKUP_INTERVAL + Duration::from_secs(1));
+        self.wait_for_backup(name);
+
         let backup = self.cluster.volumes[name].backup();
         let task = self.cluster.serving(name).backup.clone();
         let home = memory_dir();
