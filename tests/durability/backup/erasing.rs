@@ -1,8 +1,9 @@
 //! An erasure rewrites only what it must, reaches ended series, and no repair brings its values back.
 
 use std::fs;
+use std::path::PathBuf;
 
-use super::home::{BASES, Home, SECRET, SHORT_HISTORY, get, set, with_secret};
+use super::home::{BASES, Home, SECRET, SHORT_HISTORY, files, get, set, with_secret};
 use crate::support::conditions::until_condition;
 use crate::support::{Server, WAIT_TIMEOUT, agent, eventually};
 
@@ -190,11 +191,15 @@ fn series_that_cannot_be_replayed_is_cleaned_with_the_erasures_of_its_successor(
     server.stop("-TERM");
 
     // Both series end with the same command, and the earlier one has no start.
-    let damaged = home.series().display().to_string();
+    let series = home.series();
+    let damaged = series.display().to_string();
     home.copy(&damaged, &format!("{damaged}-5"));
-    fs::remove_dir_all(format!("{damaged}/checkpoints")).unwrap();
+    fs::remove_dir_all(series.join("checkpoints")).unwrap();
     let printed = home.run("backup erase place -i key");
     assert_eq!(printed.matches(": clean up to erasure").count(), 2, "{printed}");
+    // Nothing tells which of its values have to stay.
+    assert_eq!(files(&series.join("archive")), Vec::<PathBuf>::new());
+    assert_eq!(get(&home.restored("restored", ""), "password"), "rotated");
 }
 
 #[test]

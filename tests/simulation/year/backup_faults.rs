@@ -174,8 +174,8 @@ impl Year {
             self.write(SEGMENT);
             self.wait_for_backup(&name);
         }
-        assert!(self.cluster.serving(&name).backup.checked().oldest <= Some(before));
         self.check_restore(&name);
+        assert!(self.cluster.serving(&name).backup.checked().oldest <= Some(before));
     }
 
     fn with_all_stopped(&mut self, change: fn(&Path)) {
