@@ -236,6 +236,7 @@ impl Simulation {
         let now = self.sim.elapsed();
         self.world.check(now)?;
         self.world.note_leader(is_paused);
+        self.world.note_pauses(is_paused);
         self.replace_stopped_machine();
         self.check_verdict()?;
         if now < self.liveness_checked + LIVENESS_INTERVAL || self.world.is_quiet() {

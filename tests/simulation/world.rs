@@ -101,6 +101,8 @@ struct Inner {
     leaders: BTreeMap<(u64, u64), (String, Duration)>,
     /// When one of them last ran.
     last_led: Duration,
+    /// When each machine was last paused.
+    last_paused: BTreeMap<String, Duration>,
     /// The entry applied at each index, and the digest of the state at each position.
     applied: BTreeMap<RaftIndex, LogId>,
     digests: BTreeMap<(u64, u64, u64), Digest>,

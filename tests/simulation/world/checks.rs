@@ -87,9 +87,11 @@ impl World {
                 let vote = (term.0, consensus.me().0);
                 let overruled = inner.leaders.range((Bound::Excluded(vote), Bound::Unbounded));
                 let first = overruled.map(|(_, (_, since))| *since).min();
+                // A machine that is paused after its election shows that only when it runs again.
+                let paused = inner.last_paused.get(&name).copied().unwrap_or_default();
                 if !has_split
                     && !inner.leaders.contains_key(&vote)
-                    && first.is_some_and(|first| first + SETTLING < elapsed)
+                    && first.is_some_and(|first| first.max(paused) + SETTLING < elapsed)
                 {
                     return Err(format!("{name} becomes leader in the past {term}"));
                 }

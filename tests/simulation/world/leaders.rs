@@ -57,6 +57,14 @@ impl World {
         }
     }
 
+    /// Notes which machines are paused now.
+    pub(crate) fn note_pauses(&self, is_paused: impl Fn(&str) -> bool) {
+        let Inner { up, elapsed, last_paused, .. } = &mut *self.lock();
+        for name in up.keys().filter(|name| is_paused(name)) {
+            last_paused.insert(name.clone(), *elapsed);
+        }
+    }
+
     /// The vote of the leader, unless there is a fault other than forged messages.
     pub(crate) fn undisturbed_leader(&self) -> Option<Vote> {
         let up = self.machines_up();
