@@ -7,8 +7,12 @@
 //! While a machine leads without interruption, no other one changes the members. Another leader may
 //! have removed a machine in the meantime, so a proposal is bound to the term in which the members
 //! were read.
+//!
+//! A change that has timed out or was cancelled releases the lock, but its command may still be committed.
+//! The next change waits for that, so that it does not decide by outdated members.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use etcd_log::{Command, LogFormat, Machine, Term};
@@ -24,6 +28,7 @@ use crate::reads_and_writes::{Proposer, Unavailable, WriteError};
 pub(super) struct MembershipChange<'m> {
     _alone: MutexGuard<'m, ()>,
     proposer: &'m Proposer,
+    is_change_in_flight: &'m AtomicBool,
     /// The term in which this machine leads.
     term: Term,
     deadline: Instant,
@@ -49,11 +54,17 @@ impl Members {
         let alone = tokio::time::timeout_at(deadline, self.lock_changes()).await;
         let alone = alone.map_err(|_| Unavailable::NoLeader)?;
         let term = self.consensus.leads_in().ok_or(Unavailable::NoLeader)?;
+        let is_change_in_flight = &self.inner.is_change_in_flight;
+        if is_change_in_flight.load(Ordering::Relaxed) {
+            self.proposer.flush(deadline).await?;
+            is_change_in_flight.store(false, Ordering::Relaxed);
+        }
         self.barrier.pass(deadline.saturating_duration_since(Instant::now())).await?;
         let now = self.published.now();
         Ok(MembershipChange {
             _alone: alone,
             proposer: &self.proposer,
+            is_change_in_flight,
             term,
             deadline,
             machines: now.state.machines().clone(),
@@ -70,7 +81,11 @@ impl MembershipChange<'_> {
 
     /// Proposes a command that was decided by these members.
     pub(super) async fn propose(&self, command: Command) -> Result<Receipt, WriteError> {
-        self.proposer.propose_in(self.term, command, self.left()).await
+        self.is_change_in_flight.store(true, Ordering::Relaxed);
+        let result = self.proposer.propose_in(self.term, command, self.left()).await;
+        let is_unknown = matches!(result, Err(WriteError::Unknown));
+        self.is_change_in_flight.store(is_unknown, Ordering::Relaxed);
+        result
     }
 
     /// Writes a machine into the log, or its new addresses.

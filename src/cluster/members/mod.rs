@@ -52,6 +52,7 @@ mod upgrade;
 
 use std::collections::BTreeSet;
 use std::ops::Deref;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
@@ -134,6 +135,8 @@ struct Inner {
     founding: watch::Sender<Option<ListedMachines>>,
     /// Held during a change of the members.
     changing: AsyncMutex<()>,
+    /// Whether the command of the last change may still be committed. Only used while `changing` is held.
+    is_change_in_flight: AtomicBool,
     /// Held while this machine checks whether it was removed.
     checking_removal: AsyncMutex<()>,
     /// Limits the log lines about a learner whose data limit is too low.
@@ -176,6 +179,7 @@ impl Members {
             stability: Mutex::default(),
             founding: watch::Sender::default(),
             changing: AsyncMutex::default(),
+            is_change_in_flight: AtomicBool::default(),
             checking_removal: AsyncMutex::default(),
             low_limit_warning: RateLimit::default(),
         };

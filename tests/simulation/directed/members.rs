@@ -2,6 +2,12 @@
 
 use std::time::Duration;
 
+use etcd_cluster::members::MemberError;
+use etcd_cluster::peers::MemberRefusal;
+use etcd_cluster::reads_and_writes::WriteError;
+use etcd_log::{MemberChange, MemberRole, NodeId};
+use etcd_machine::operations::{Client, MemberAction};
+
 use super::{LONG, TIMEOUT};
 use crate::config::Config;
 use crate::faults::Fault;
@@ -52,6 +58,29 @@ fn one_of_two_voters_restarts_during_its_removal() {
         simulation.for_some_time(Fault::Crash(vec![follower.clone()]), Duration::from_millis(1));
         simulation.run_until("it has stopped", |this| this.world.is_gone(&follower));
         simulation.write(&leader, TIMEOUT).unwrap();
+    });
+}
+
+/// The first change is in the leader's log, but not committed yet, when the second one is decided.
+#[test]
+fn change_of_the_members_sees_an_earlier_one_that_has_timed_out() {
+    in_own_process(|| {
+        let mut simulation = Simulation::at_rest_with(Config { machines: 2, ..Config::plain() });
+        let (leader, follower) = simulation.leader_and_follower();
+        simulation.world.quiet();
+        simulation.run_for(TIMEOUT);
+        simulation.world.stored(&follower).disk().latency = Duration::from_millis(400);
+        let add = |id, timeout| {
+            let peer_urls = vec!["http://a1:7001".into()];
+            let add =
+                MemberAction::Change(MemberChange::Add { peer_urls, role: MemberRole::Learner });
+            async move |client: Client| client.manage_member(NodeId(id), add, timeout).await
+        };
+
+        let first = simulation.call(&leader, add(1, Duration::from_millis(40)));
+        assert!(matches!(first, Err(MemberError::Write(WriteError::Unknown))), "{first:?}");
+        let second = simulation.call(&leader, add(2, TIMEOUT));
+        assert!(matches!(second, Err(MemberError::Refused(MemberRefusal::UrlTaken))), "{second:?}");
     });
 }
 

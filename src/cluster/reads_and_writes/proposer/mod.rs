@@ -213,6 +213,15 @@ impl Proposer {
         tried.unwrap_or_else(|_| self.timed_out(ticket))
     }
 
+    /// Waits until each command that this leader has proposed so far is applied, or can never be. It proposes a group
+    /// without commands, which follows them in the log.
+    pub(crate) async fn flush(&self, deadline: Instant) -> Result<(), Unavailable> {
+        match tokio::time::timeout_at(deadline, self.propose_group(Vec::new(), true)).await {
+            Ok(Ok(_)) => Ok(()),
+            Ok(Err(_)) | Err(_) => Err(unavailable(&self.consensus)),
+        }
+    }
+
     /// Admits a request of this size and timeout.
     pub fn admit(&self, bytes: usize, timeout: Duration) -> Result<(), Unavailable> {
         let is_admitted = self.load.admits(bytes <= SMALL_BYTES, timeout);
