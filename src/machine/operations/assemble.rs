@@ -89,7 +89,8 @@ pub async fn start<L: LogStorage>(
     let write_times = parts.environment.metrics.event_writes();
     parts.events = parts.events.map(|events| events.timed(write_times));
     parts.events.iter().for_each(|events| events.use_memory(&parts.memory));
-    let reached = reached_time(&parts, &checkpoint);
+    let stored_time = stored_time(&parts.stored.log, &checkpoint);
+    let reached = reached_time(stored_time, parts.environment.clock.now());
     let trimmer = busy(true, || trimmer(&parts, &checkpoint, reached));
     let NodeParts { identity, environment, stored, start, .. } = &parts;
     let StartPoint { file, starts_after, .. } = start;
@@ -136,7 +137,8 @@ pub async fn start<L: LogStorage>(
         state_machine,
         written,
         peers: peers.clone(),
-        leader_validation: LeaderValidation::new(log_clock.clone(), reader.clone()),
+        leader_validation: LeaderValidation::new(log_clock.clone(), reader.clone())
+            .with_stored_time(stored_time),
         published: reader.clone(),
     }))
     .await?;
@@ -194,15 +196,18 @@ fn start_tasks<L: LogStorage>(
     node
 }
 
-/// Returns a time that both the log and the clock have reached. A new machine has only its clock.
-fn reached_time<L: LogStorage>(parts: &NodeParts<L>, start: &Checkpoint) -> LogTime {
-    let (log, now) = (&parts.stored.log, parts.environment.clock.now());
+/// Returns the time of the last batch in the log, whether it is committed or not.
+fn stored_time(log: &impl LogStorage, start: &Checkpoint) -> LogTime {
     let after = |id: Option<LogId>| id.map_or(0, |id| id.index.next().0);
     let read = |at| log.entries(RaftIndex(at)..RaftIndex(at + 1), 0).ok()?.pop();
     let mut newest_first = (after(start.applied)..after(log.state().last)).rev().map_while(read);
     let last = newest_first.find_map(|entry| Some(entry.batch()?.time));
-    let logged = last.unwrap_or(start.state.position().time);
-    if logged == LogTime(0) { now } else { logged.min(now) }
+    last.unwrap_or(start.state.position().time)
+}
+
+/// Returns a time that both the log and the clock have reached. A new machine has only its clock.
+fn reached_time(stored: LogTime, now: LogTime) -> LogTime {
+    if stored == LogTime(0) { now } else { stored.min(now) }
 }
 
 /// Returns the trimmer of the files. On a full disk, it first makes room for what Raft writes at its start.

@@ -123,6 +123,30 @@ fn writes_continue_if_only_a_machine_with_a_wrong_log_clock_can_lead() {
     });
 }
 
+/// After a power failure, one of two voters starts before its clock is set. It does not know yet which of its
+/// entries are committed, so its state has no time.
+#[test]
+fn writes_continue_after_a_voter_has_started_a_year_behind() {
+    in_own_process(|| {
+        let mut simulation = Simulation::at_rest_with(Config { machines: 2, ..Config::plain() });
+        let (leader, follower) = simulation.leader_and_follower();
+        let forever = simulation.sim.elapsed() + 10 * LONG;
+        // The leader gets the longer log, so that it leads again.
+        simulation.begin(Fault::Cut(leader.clone(), follower.clone()), forever);
+        simulation.write(&leader, Duration::from_millis(100)).unwrap_err();
+        simulation.begin(Fault::Crash(vec![leader]), forever);
+        simulation.begin(Fault::ClockJumps(follower.clone(), -YEAR), forever);
+        simulation.for_some_time(Fault::Crash(vec![follower]), Duration::ZERO);
+        simulation.run_for(Duration::from_millis(100));
+        while let Some((_, fault)) = simulation.faults.pop() {
+            simulation.end(&fault);
+        }
+        // Each step checks that the healthy majority acknowledges writes in time.
+        simulation.run_for(LONG / 2);
+        simulation.finish_and_check();
+    });
+}
+
 impl Simulation {
     /// Writes through a machine, and returns the logged time that it has then.
     fn time_of_write(&mut self, name: &str) -> Duration {

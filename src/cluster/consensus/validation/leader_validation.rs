@@ -44,6 +44,8 @@ pub struct LeaderValidation {
     /// The latest time in suspicious entries that were accepted. Later entries are compared with it
     /// before those are applied.
     accepted_time: Arc<AtomicU64>,
+    /// The time of the last entry in the log when this machine started.
+    stored_time: LogTime,
 }
 
 /// A suspicious entry.
@@ -67,7 +69,20 @@ impl SuspectEntry {
 impl LeaderValidation {
     /// Makes the validation for a machine with this clock and this state.
     pub fn new(clock: LogClock, published: StateReader) -> Self {
-        Self { clock, published, suspect: Arc::default(), accepted_time: Arc::default() }
+        Self {
+            clock,
+            published,
+            suspect: Arc::default(),
+            accepted_time: Arc::default(),
+            stored_time: LogTime(0),
+        }
+    }
+
+    /// Accepts times up to that of the last stored entry, even if the clock is behind. After a start, the state
+    /// lacks the entries that are not known to be committed, so its time may be much earlier.
+    #[must_use]
+    pub fn with_stored_time(self, stored_time: LogTime) -> Self {
+        Self { stored_time, ..self }
     }
 
     /// Returns whether to refuse everything from a leader, given the last entry that it declares
@@ -188,7 +203,8 @@ impl LeaderValidation {
                 logged = logged.max(batch.time);
                 continue;
             }
-            let here = self.clock.now(logged);
+            // The stored entries may be discarded, so their time must not advance the log clock.
+            let here = self.clock.now(logged).max(self.stored_time);
             let ahead = Duration::from_nanos(batch.time.0.saturating_sub(here.0));
             if ahead > MAX_AHEAD {
                 let ahead = ahead.as_secs();
