@@ -146,6 +146,10 @@ impl SimLog {
     /// checkpoint.
     pub(crate) fn starts_after(&self, applied: Option<LogId>) -> Option<LogId> {
         match &self.store {
+            // The real log seals nothing while history is missing.
+            Store::Memory(memory) if memory.state().missing.is_some() => {
+                applied.min(memory.state().purged)
+            }
             Store::Memory(_) => applied,
             Store::Real(wal) => {
                 let reader = wal.reader();

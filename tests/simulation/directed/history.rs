@@ -76,6 +76,13 @@ fn leader_that_lacks_history_sends_entries_to_the_machine_that_has_it() {
         }
         simulation.fall_far_behind(&keeper);
         assert!(simulation.has_whole_history(&keeper), "the history is lost");
+
+        let reached = simulation.isolate_for_several_checkpoints(&keeper);
+        simulation.for_some_time(Fault::Crash(simulation.names.clone()), Duration::ZERO);
+        simulation.run_until("all machines are at rest", Simulation::is_at_rest);
+        simulation.run_until("it has caught up", |it| it.commands_applied_by(&keeper) > reached);
+        assert!(simulation.has_whole_history(&keeper), "the history is lost after a restart");
+
         simulation.hold_backfills(false);
         simulation.run_until("all machines have fetched the history", |this| {
             this.names.iter().all(|name| this.has_whole_history(name))
