@@ -136,9 +136,10 @@ impl Simulation {
         }
     }
 
-    /// Whether another machine has the whole history, as the manual demands before a removal.
+    /// Whether another machine that stays has the whole history, as the manual demands before a removal.
     pub(crate) fn may_lose_history_of(&self, name: &str) -> bool {
-        let mut others = self.live_machines().filter(|it| *it != name && self.world.is_ready(it));
+        let stays = |other: &&String| *other != name && !self.world.may_leave(other);
+        let mut others = self.live_machines().filter(stays).filter(|it| self.world.is_ready(it));
         let is_kept = others.any(|other| self.world.stored(other).disk().history().is_some());
         if !is_kept {
             self.world.note(format_args!("{name} stays for its history"));

@@ -38,6 +38,11 @@ impl World {
         inner.split.to_remove.insert(name.to_owned());
     }
 
+    /// Whether the removal of a machine was requested. It may take effect long after that.
+    pub(crate) fn may_leave(&self, name: &str) -> bool {
+        self.lock().split.to_remove.contains(name)
+    }
+
     /// Whether any machine still lists this one as a member.
     pub(crate) fn is_listed(&self, name: &str) -> bool {
         let up = self.machines_up();
