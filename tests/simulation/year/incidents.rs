@@ -261,6 +261,7 @@ impl Year {
         let Self { cluster, model, .. } = self;
         let names = cluster.names();
         model.release(cluster.setup, cluster.now());
+        model.promised_in_backups = model.promised_in_backups.max(model.promised);
         cluster.setup = setup;
         for name in &names {
             cluster.crash(name);

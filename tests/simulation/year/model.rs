@@ -39,6 +39,9 @@ pub(super) struct Model {
     pub(super) promised: usize,
     /// Whether a full destination may have cost a backup some of its retention.
     pub(super) has_short_backup: bool,
+    /// The first write that was promised when the retention last grew. Machines then fetch older ones from each
+    /// other, but their continuous backups do not.
+    pub(super) promised_in_backups: usize,
     /// Whether the backups may have another history too.
     pub(super) is_rolled_back: bool,
     /// The number of writes before the last erasure.
@@ -97,6 +100,8 @@ impl Model {
         self.compacted = self.writes.len();
         if setup.retain.is_none() || self.has_short_backup {
             self.promised = self.writes.len();
+        } else if setup.has_backup {
+            self.promised = self.promised.max(self.promised_in_backups);
         }
     }
 
