@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use etcd_log::Index;
-use etcd_projections::Position;
+use etcd_projections::{Position, WatchRing};
 use serde_json::json;
 use tempfile::{NamedTempFile, TempDir};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -44,6 +44,11 @@ impl OldStore {
         let server = start("2000B");
         server.post("/v1/keys/first", &[("value", "kept")]);
         server.post("/v1/keys/password", &[("value", SECRET)]);
+        // The ring would still serve the watch. To overwrite it may take longer than any wait.
+        let ring = WatchRing::DEFAULT_CAPACITY as u64;
+        while server.get("/v1/keys/first").number("x-etcd-event") < ring {
+            writer.write(&server);
+        }
         eventually("the oldest history is deleted", || {
             writer.write(&server);
             server.get("/v1/watch/?index=10&timeout=0").status == 410
