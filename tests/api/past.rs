@@ -385,6 +385,23 @@ fn pages_after_the_first_show_the_state_of_the_first() {
     assert_eq!(again.number("x-etcd-index"), first.number("x-etcd-index"));
 }
 
+/// A key expires after the last command, so the state at the index of the first page still has it.
+#[test]
+fn later_page_lacks_a_key_that_expired_before_the_first() {
+    let (_dir, server) = fresh();
+    set(&server, "/p/a", "1");
+    set(&server, "/p/b", "2");
+    set_for(&server, "/p/z", "1");
+    eventually("the key expires", || server.get("/v1/keys/p/z").status == 404);
+    let first = server.get("/v1/keys/p?recursive=true&limit=1");
+    set(&server, "/p/c", "later");
+
+    let (next, then) = (first.header("x-etcd-next"), first.header("x-etcd-time"));
+    let rest = server.get(&format!("/v1/keys/p?recursive=true&at={then}&start={next}"));
+    assert_eq!(json(&rest.body)["key"], "/p/b", "{}", rest.body);
+    assert_eq!(rest.number("x-etcd-event"), first.number("x-etcd-event"));
+}
+
 #[test]
 fn expired_key_is_in_the_past_and_can_be_restored() {
     let (_dir, server) = fresh();
