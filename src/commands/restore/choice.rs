@@ -76,7 +76,7 @@ impl Backups {
             return Ok(Self { all: histories.remove(0).series, ..self });
         }
         let describe = |history: &History| {
-            let location = &history.series[0].series.location;
+            let location = &offered(history).series.location;
             match history.end {
                 Some(end) => format!("{location} (up to {}, at {})", end.index, end.mark.time),
                 None => location.clone(),
@@ -222,6 +222,20 @@ impl Earlier {
         self.later.check("At", Some(self.asked), position)?;
         Ok(replay)
     }
+}
+
+/// Returns the series that stands for a history in a choice. Of several that are equally long, it is one whose
+/// newest state is intact.
+fn offered(history: &History) -> &Found {
+    let best = &history.series[0];
+    let longest: Vec<_> =
+        history.series.iter().filter(|it| it.listing.last() == best.listing.last()).collect();
+    if longest.len() == 1 {
+        return best;
+    }
+    let is_intact =
+        |found: &&Found| found.check_end().is_ok() && found.read(Replay::to_end).is_ok();
+    longest.into_iter().find(is_intact).unwrap_or(best)
 }
 
 /// Fails if the entry after the position that was `reached` has `logged` a time that had not come yet. The logged

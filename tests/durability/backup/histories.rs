@@ -2,9 +2,10 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
+use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use super::home::{Home, set};
+use super::home::{Home, files, flip_bit, random_value, set};
 use crate::support::{Server, eventually};
 
 fn keys_below(server: &Server, directory: &str) -> usize {
@@ -43,7 +44,9 @@ fn choices(home: &Home, places: &str) -> Vec<[usize; 2]> {
         let server = Server::start(&home.path(&format!("choice-{at}")));
         [keys_below(&server, "lost"), keys_below(&server, "new")]
     };
-    refused.split(' ').filter(|word| word.contains('/')).enumerate().map(restore).collect()
+    // A warning before it may name a series, too.
+    let (_, named) = refused.split_once("have diverged").unwrap();
+    named.split(' ').filter(|word| word.contains('/')).enumerate().map(restore).collect()
 }
 
 #[test]
@@ -67,6 +70,28 @@ fn series_at_several_places_are_compared() {
     assert!(restored.contains(&format!("up to index #{last},")), "{restored}");
     write_other_keys(&home, 2, "elsewhere");
     assert_eq!(choices(&home, "early place elsewhere"), [[0, 2], [5, 0]]);
+}
+
+#[test]
+fn damaged_series_is_no_choice_if_another_one_has_its_state() {
+    let damages: [fn(&Path); 2] = [flip_bit, |file| fs::remove_file(file).unwrap()];
+    for damage in damages {
+        let home = Home::new(false);
+        lose_five_keys(&home);
+        let server = home.start_with("");
+        set(&server, "new/0", "x");
+        let mut parts = Vec::new();
+        // The end of the damaged series stays readable, so it is the first of its history.
+        while parts.len() < 2 {
+            set(&server, "filler", &random_value(400_000));
+            home.run("backup make damaged -d data");
+            parts = files(&home.path("damaged"));
+            parts.retain(|file| file.parent().unwrap().ends_with("archive"));
+        }
+        home.run("backup make intact -d data");
+        damage(parts.iter().min().unwrap());
+        assert_eq!(choices(&home, "place damaged intact"), [[0, 1], [5, 0]]);
+    }
 }
 
 /// Releases before 0.8.0 have written no records.
