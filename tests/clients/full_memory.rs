@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
 use crate::clients::grpc::Grpc;
-use crate::support::{Server, StopOnDrop, WAIT_TIMEOUT, etcd, etcd_with_memory};
+use crate::support::{Lines, Server, StopOnDrop, WAIT_TIMEOUT, etcd, etcd_with_memory};
 
 fn start_smallest_machine(dir: &TempDir) -> Server {
     let mut command = etcd_with_memory(256, &["-c", "0", "-s", "0", "-d"]);
@@ -64,19 +64,13 @@ fn snapshot_is_taken_of_a_full_machine_in_use() {
     });
 }
 
-/// The newest commits stay in memory for the stream, while it replays the earlier ones.
-#[test]
-#[ignore = "slow_clients"]
-fn stream_of_commits_catches_up_on_a_full_machine() {
-    let dir = TempDir::new().unwrap();
-    let server = start_smallest_machine(&dir);
-    let commits = server.lines("/v1/commits", &[]);
-    fill(&server);
-    assert_eq!(server.put("/v1/keys/0-0", &[("value", "z")]).status, 200);
-
+/// Writes a short value, and reads a stream of commits until it has that.
+fn catch_up(server: &Server, commits: &mut Lines, value: char) {
+    assert_eq!(server.put("/v1/keys/0-0", &[("value", &value.to_string())]).status, 200);
+    let expected = format!(r#""value":"{value}""#);
     let mut progress_at = Instant::now();
     for line in commits {
-        if line.contains(r#""value":"z""#) {
+        if line.contains(&expected) {
             return;
         }
         if !line.contains("heartbeat") {
@@ -85,4 +79,24 @@ fn stream_of_commits_catches_up_on_a_full_machine() {
         assert!(progress_at.elapsed() < WAIT_TIMEOUT, "the stream has only heartbeats");
     }
     panic!("the stream has ended");
+}
+
+/// The newest commits stay in memory for the stream, while it replays the earlier ones.
+#[test]
+#[ignore = "slow_clients"]
+fn stream_of_commits_catches_up_on_a_full_machine() {
+    let dir = TempDir::new().unwrap();
+    let server = start_smallest_machine(&dir);
+    let (mut client, large) = (Grpc::of(&server), "v".repeat(256 << 10));
+    let mut write_large = || assert!(client.put(["/large".to_owned()].into_iter(), &large));
+    write_large();
+    fill(&server);
+    let mut commits = server.lines("/v1/commits", &[]);
+    catch_up(&server, &mut commits, 'y');
+
+    // A machine closes a stream that is not read for minutes. With large values, it falls behind in seconds.
+    for _ in 0..300 {
+        write_large();
+    }
+    catch_up(&server, &mut commits, 'z');
 }
