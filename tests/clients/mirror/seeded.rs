@@ -11,7 +11,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use super::checks::{events, events_before_gap, listings, read_current, revision_of, watch};
+use super::checks::{events, events_before_gap, listings, put, read_current, revision_of, watch};
 use super::pair::{Pair, all_keys};
 use crate::clients::caller::{list, revision, text};
 use crate::clients::choices::Choices;
@@ -89,6 +89,11 @@ impl Run {
         let now = revision(&read_current(&etcd, "a"));
         for _ in 0..REQUESTS {
             let (method, request) = self.choices.request(now);
+            if method == "lease/grant" {
+                // After a kill, etcd 3.4 repeats the requests since the last write on its disk. A put that it has
+                // refused for lack of this lease would then succeed, and etcd would have another history.
+                put(&etcd, "before-grant", "");
+            }
             if method != "kv/compaction" {
                 etcd.call(method, &request);
             }
