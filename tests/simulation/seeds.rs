@@ -17,8 +17,28 @@ use super::config::Config;
 use super::{Simulation, marks, trace_text};
 
 /// The seeds of every run of the tests.
-const FIXED: &[u64] =
-    &[1, 2, 3, 5, 8, 9, 12, 15, 22, 28, 38, 40, 41, 43, 45, 47, 52, 70, 1_812_142_200];
+const FIXED: &[u64] = &[
+    1,
+    2,
+    3,
+    5,
+    8,
+    9,
+    12,
+    15,
+    22,
+    28,
+    38,
+    40,
+    41,
+    43,
+    45,
+    47,
+    52,
+    70,
+    1_812_142_200,
+    3_758_190_932,
+];
 
 /// The seed that runs twice.
 const TWICE: u64 = 14;
