@@ -52,6 +52,8 @@ pub(crate) struct Config {
     pub(crate) is_calm: bool,
     /// Whether disks are set back and members are cloned at any time, so that writes may be lost.
     pub(crate) has_copies: bool,
+    /// Whether only the probes send requests. The other clients expect the whole history on each machine.
+    pub(crate) has_only_probes: bool,
     /// Whether the leader gets bursts of writes.
     pub(crate) has_bursts: bool,
 }
@@ -87,6 +89,7 @@ impl Config {
             action_pause_ms: *dice.pick(&[800, 3000, 6000]),
             is_calm: false,
             has_copies: false,
+            has_only_probes: false,
             has_bursts: false,
         };
         if seed % 6 == 4 {

@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
 
 use etcd_log::{
-    BackfillError, Done, Entry, Index, LogError, LogId, LogState, LogStorage, MemoryLog, NodeId,
-    RaftIndex, Redact, Wal, Write,
+    BackfillError, Done, Entry, Fetched, Index, LogError, LogFile, LogId, LogState, LogStorage,
+    MemoryLog, NodeId, RaftIndex, Redact, Wal, Write,
 };
 use etcd_machine::upkeep::FillHistory;
 use etcd_storage::directory::disk_space::DiskSpace;
@@ -92,6 +92,15 @@ impl Disk {
     /// The log in memory of the last process.
     pub(crate) fn opened(&self) -> Option<MemoryLog> {
         self.opened.clone()
+    }
+
+    /// The last entry that Raft no longer sends to a follower.
+    pub(crate) fn purged(&self) -> Option<RaftIndex> {
+        let state = match &self.real {
+            Some(real) => real.reader()?.state(),
+            None => self.opened.as_ref()?.state(),
+        };
+        state.purged.map(|id| id.index)
     }
 
     /// Whether a crash could lose a write of the log in memory.
@@ -308,6 +317,20 @@ impl LogStorage for SimLog {
             Store::Memory(memory) if memory.state().missing.is_some() => LogStorage::first(memory),
             Store::Memory(_) => RaftIndex(0),
             Store::Real(wal) => wal.first(),
+        }
+    }
+
+    fn files(&self) -> Vec<LogFile> {
+        match &self.store {
+            Store::Memory(memory) => memory.files(),
+            Store::Real(wal) => wal.files(),
+        }
+    }
+
+    fn prepend(&self, before: Index, entries: Fetched<'_>) -> Result<(), LogError> {
+        match &self.store {
+            Store::Memory(memory) => memory.prepend(before, entries),
+            Store::Real(wal) => wal.prepend(before, entries),
         }
     }
 

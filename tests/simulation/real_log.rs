@@ -73,6 +73,11 @@ impl RealDisk {
         is_whole().then(|| all.unwrap())
     }
 
+    /// A reader of the log, while that is open.
+    pub(crate) fn reader(&self) -> Option<LogReader> {
+        self.now.as_ref().map(|(_, reader)| reader.clone())
+    }
+
     /// The number of sealed files.
     pub(crate) fn sealed(&self) -> usize {
         self.now.as_ref().map_or(0, |(_, reader)| reader.archived().0)

@@ -1,12 +1,14 @@
 //! History survives while machines are still fetching it.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_log::{Command, Erase, KeyPath, KeyRange};
+use etcd_log::{Command, Erase, KeyPath, KeyRange, LogReader, RaftIndex};
 use etcd_storage::erasure_pass::{LogFiles, Progress};
 
 use super::{LONG, TIMEOUT};
+use crate::config::Config;
 use crate::faults::Fault;
 use crate::{Simulation, in_own_process};
 
@@ -24,14 +26,18 @@ impl Simulation {
     pub(super) fn isolate_for_several_checkpoints(&mut self, name: &str) -> u64 {
         let other = self.live_machines().find(|other| *other != name).unwrap().clone();
         self.begin(Fault::Isolate(name.to_owned()), self.sim.elapsed());
-        let mut written = BTreeSet::new();
-        while written.len() <= FAR_BEHIND {
-            written.insert(self.world.stored(&other).newest_checkpoint());
-            self.run_for(Duration::from_millis(100));
-        }
+        self.run_for_several_checkpoints_of(&other);
         let (_, fault) = self.faults.pop().unwrap();
         self.end(&fault);
         self.commands_applied_by(&other)
+    }
+
+    fn run_for_several_checkpoints_of(&mut self, name: &str) {
+        let mut written = BTreeSet::new();
+        while written.len() <= FAR_BEHIND {
+            written.insert(self.world.stored(name).newest_checkpoint());
+            self.run_for(Duration::from_millis(100));
+        }
     }
 
     pub(super) fn commands_applied_by(&self, name: &str) -> u64 {
@@ -41,6 +47,10 @@ impl Simulation {
 
     fn has_whole_history(&self, name: &str) -> bool {
         self.world.stored(name).disk().history().is_some()
+    }
+
+    fn real_log_of(&self, name: &str) -> LogReader {
+        self.world.stored(name).disk().real.as_ref().unwrap().reader().unwrap()
     }
 
     /// Erases a key through a machine, and waits until that has removed the values.
@@ -88,6 +98,53 @@ fn leader_that_lacks_history_sends_entries_to_the_machine_that_has_it() {
             this.names.iter().all(|name| this.has_whole_history(name))
         });
         simulation.finish_and_check();
+    });
+}
+
+/// The only machine with the whole history is removed. One of the others has its beginning, and one has its end.
+#[test]
+fn sealed_files_stay_until_a_new_machine_can_fill_their_gap() {
+    in_own_process(|| {
+        let mut simulation = Simulation::at_rest_with(Config {
+            machines: 2,
+            segment_bytes: Some(4 << 10),
+            checkpoint_bytes: 2000,
+            has_only_probes: true,
+            ..Config::plain()
+        });
+        let (keeper, old) = simulation.leader_and_follower();
+        simulation.run_for_several_checkpoints_of(&keeper);
+
+        simulation.add_machine();
+        let new = simulation.names.last().unwrap().clone();
+        simulation.hold_backfills(true);
+        simulation.run_until("the new machine has a vote", Simulation::is_at_rest);
+        simulation.run_for_several_checkpoints_of(&old);
+        simulation.run_until("the sealed files reach into the log of the new machine", |this| {
+            let last = this.real_log_of(&old).last_archived();
+            last.is_some_and(|id| id.index >= this.real_log_of(&new).first())
+        });
+        simulation.fall_far_behind(&old);
+        for name in [&old, &new] {
+            assert!(!simulation.has_whole_history(name), "{name} has received no checkpoint");
+        }
+
+        let removed = Arc::from(keeper.as_str());
+        simulation.world.request_removal(&keeper);
+        // The keeper first hands over its leadership, so the outcome may be unknown.
+        let _outcome = simulation.call(&new, async move |it| it.leave(&removed, LONG).await);
+        simulation.run_until("it has left", |this| !this.world.is_listed(&keeper));
+
+        // The old machine asks first, while the new one has no offer.
+        simulation.world.stored(&old).disk().holds_backfill = false;
+        simulation.run_for(Duration::from_secs(3));
+        simulation.hold_backfills(false);
+        for name in [&old, &new] {
+            simulation.run_until("it has the whole history", |this| {
+                let log = this.real_log_of(name);
+                log.state().missing.is_none() && log.first() == RaftIndex(0)
+            });
+        }
     });
 }
 

@@ -92,7 +92,7 @@ impl World {
         client: impl Future<Output = ()> + Send + 'static,
     ) -> JoinHandle<()> {
         let task = tokio::spawn(client);
-        if self.has_split() {
+        if self.has_split() || self.config.has_only_probes {
             task.abort();
         } else if self.config.has_copies {
             self.lock().split.clients.push(task.abort_handle());

@@ -16,7 +16,7 @@ use super::filler::{BackfillSource, FillHistory};
 use super::transfer::{self, FetchError, SILENCE, ask_entries, ask_offer, download, entries_in};
 use crate::upkeep::context::Context;
 use crate::upkeep::phase::{
-    MissingAttempt, PassExtent, PlannedFetch, Setback, Transfer, WaitStatus,
+    AbsentOffers, MissingAttempt, PassExtent, PlannedFetch, Setback, Transfer, WaitStatus,
 };
 use crate::upkeep::plan::{Fetch, Offers};
 use crate::upkeep::trim::TrimJobs;
@@ -67,7 +67,7 @@ impl<L: LogStorage> Fetcher<L> {
         if is_young || upkeep.published.format() < LogFormat::BYTES {
             return Offers::default();
         }
-        let (offers, _silent) = self.offers(None).await;
+        let (offers, _absent) = self.offers(None).await;
         offers
     }
 
@@ -118,9 +118,9 @@ impl<L: LogStorage> Fetcher<L> {
         let erasure = upkeep.published.erasures().last();
 
         let needed = Needed { first, last, erasure, skipped: waited.skipped };
-        let (mut offers, silent) = self.offers(Some(needed)).await;
-        attempt.silent = silent;
-        offers.is_overdue = waited.is_overdue;
+        let (mut offers, absent) = self.offers(Some(needed)).await;
+        offers.may_grow = waited.goes_on_for(&absent);
+        attempt.absent = absent;
         offers.is_out_of_space = waited.is_out_of_space;
         let fetch = self.trim.plan_fetch(offers).await?;
         // The plan must not be one for a later checkpoint.
@@ -161,8 +161,8 @@ impl<L: LogStorage> Fetcher<L> {
     }
 
     /// Asks all other machines at once for their offers. One that has all `needed` entries is enough.
-    /// Also returns the names of the voters that made none.
-    async fn offers(&self, needed: Option<Needed>) -> (Offers, Vec<Arc<str>>) {
+    /// Also returns the voters that made none.
+    async fn offers(&self, needed: Option<Needed>) -> (Offers, AbsentOffers) {
         let Context { upkeep, peers, consensus, .. } = &self.context;
         let machines = upkeep.published.machines();
         let required = needed.map(|needed| (needed.last, needed.erasure));
@@ -173,25 +173,29 @@ impl<L: LogStorage> Fetcher<L> {
 
         let skipped = needed.and_then(|needed| needed.skipped);
         let mut offers = Offers::default();
-        let mut silent = Vec::new();
+        let mut absent = AbsentOffers::default();
         while let Some((machine, response)) = responses.next().await {
             match response {
-                Ok(_) if skipped == Some(machine.node) => silent.push(Arc::clone(&machine.name)),
+                Ok(_) if skipped == Some(machine.node) => {
+                    absent.silent.push(Arc::clone(&machine.name));
+                }
                 Ok(offer) => {
                     let has_all = needed.is_some_and(|needed| offer.entries.start <= needed.first);
                     offers.known.insert(machine.node, offer);
                     if has_all {
-                        return (offers, Vec::new());
+                        return (offers, AbsentOffers::default());
                     }
                 }
-                Err(error) if error.refusal() == Some(&PeerRefusal::NoHistory) => {}
                 // Nothing waits for a machine without a vote.
                 Err(_) if machines.role(machine.node) != MemberRole::Voter => {}
-                Err(_) => silent.push(Arc::clone(&machine.name)),
+                Err(error) if error.refusal() == Some(&PeerRefusal::NoHistory) => {
+                    absent.is_voter_fetching = true;
+                }
+                Err(_) => absent.silent.push(Arc::clone(&machine.name)),
             }
         }
-        offers.is_partial = !silent.is_empty();
-        (offers, silent)
+        offers.is_partial = !absent.silent.is_empty();
+        (offers, absent)
     }
 
     async fn try_transfer(

@@ -15,7 +15,8 @@ use etcd_log::{Index, NodeId, RaftIndex};
 use tokio::time::Instant;
 
 use super::messages::{
-    Effect, Facts, Job, MissingAttempt, Notice, PlannedFetch, Setback, Transfer, WaitStatus,
+    AbsentOffers, Effect, Facts, Job, MissingAttempt, Notice, PlannedFetch, Setback, Transfer,
+    WaitStatus,
 };
 use crate::upkeep::plan::{Fetch, Offers};
 
@@ -29,6 +30,10 @@ const MAX_PAUSE: Duration = Duration::from_mins(1);
 /// Meanwhile nothing is sealed, and segments accumulate. If no other machine has any of the missing entries, the
 /// wait lasts until the directory has filled the disk.
 const MAX_SILENCE: Duration = Duration::from_mins(10);
+
+/// How long to wait for a voter that lacks entries itself, while no voter is silent. A new machine gives up at once if
+/// nobody has its entries, and may then offer those that this one lacks. But that voter may be waiting for this one.
+const MAX_WAIT_FOR_FETCHING: Duration = Duration::from_secs(10);
 
 /// How long the disk may be full before the plan may give up missing entries, which frees the space of what has
 /// arrived. It keeps the sealed files before them if another program has filled the volume.
@@ -70,6 +75,8 @@ enum Stage {
 struct WaitForEntries {
     /// Since when a voter has made no offer.
     silent_since: Option<Instant>,
+    /// Since when a voter lacks entries itself, and none is silent.
+    fetching_since: Option<Instant>,
     /// Since when the disk is full.
     full_since: Option<Instant>,
     /// The source of the last attempt.
@@ -149,10 +156,16 @@ impl Fetching {
     ) {
         assert_eq!(self.stage, Stage::FetchingMissing);
         self.wait.last_source = attempt.source;
-        if attempt.silent.is_empty() {
+        let AbsentOffers { silent, is_voter_fetching } = attempt.absent;
+        if is_voter_fetching && silent.is_empty() {
+            self.wait.fetching_since.get_or_insert(facts.now);
+        } else {
+            self.wait.fetching_since = None;
+        }
+        if silent.is_empty() {
             self.wait.silent_since = None;
         } else if facts.now >= *self.wait.silent_since.get_or_insert(facts.now) + WARN_AFTER {
-            effects.push(Effect::Log(Notice::WaitingFor(attempt.silent)));
+            effects.push(Effect::Log(Notice::WaitingFor(silent)));
         }
         self.become_idle(attempt.setback == Some(Setback::Delayed));
     }
@@ -272,6 +285,7 @@ impl WaitForEntries {
         WaitStatus {
             // The source that is skipped may have all entries, so its turn must come again.
             is_overdue: skipped.is_none() && has_lasted(self.silent_since, MAX_SILENCE),
+            has_waited_for_fetching: has_lasted(self.fetching_since, MAX_WAIT_FOR_FETCHING),
             is_out_of_space: has_lasted(self.full_since, MAX_SHORTAGE),
             skipped,
         }

@@ -145,12 +145,34 @@ pub(crate) struct PassExtent {
 /// How long a fetch of missing entries has waited.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct WaitStatus {
-    /// See [`Offers::is_overdue`].
+    /// Whether the wait for silent voters is over.
     pub(crate) is_overdue: bool,
+    /// Whether the wait for a voter that lacks entries itself is over.
+    pub(crate) has_waited_for_fetching: bool,
     /// See [`Offers::is_out_of_space`].
     pub(crate) is_out_of_space: bool,
     /// The source of the last attempt. That has failed, so the others get a turn.
     pub skipped: Option<NodeId>,
+}
+
+impl WaitStatus {
+    /// Returns whether the wait for these offers goes on.
+    pub(crate) fn goes_on_for(self, absent: &AbsentOffers) -> bool {
+        if absent.silent.is_empty() {
+            absent.is_voter_fetching && !self.has_waited_for_fetching
+        } else {
+            !self.is_overdue
+        }
+    }
+}
+
+/// The voters that made no offer, unless another machine had all entries.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct AbsentOffers {
+    /// Those that have not responded, or cannot send yet.
+    pub(crate) silent: Vec<Arc<str>>,
+    /// Whether one lacks entries itself. It has an offer once it has fetched them, or given up on them.
+    pub(crate) is_voter_fetching: bool,
 }
 
 /// An attempt to fetch missing entries. The facts show whether it has succeeded.
@@ -158,8 +180,7 @@ pub(crate) struct WaitStatus {
 pub(crate) struct MissingAttempt {
     /// The machine that was to send them.
     pub source: Option<NodeId>,
-    /// The voters that made no offer, unless another machine had all entries.
-    pub(crate) silent: Vec<Arc<str>>,
+    pub(crate) absent: AbsentOffers,
     pub(crate) setback: Option<Setback>,
 }
 

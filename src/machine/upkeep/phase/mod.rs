@@ -18,7 +18,7 @@ mod trimming;
 
 pub(super) use erasing::Erasing;
 pub(super) use messages::{
-    Effect, EraseStep, Event, Facts, Job, MissingAttempt, Notice, PassExtent, PlannedFetch,
-    Recorded, Setback, Transfer, WaitStatus,
+    AbsentOffers, Effect, EraseStep, Event, Facts, Job, MissingAttempt, Notice, PassExtent,
+    PlannedFetch, Recorded, Setback, Transfer, WaitStatus,
 };
 pub(super) use rules::Phase;

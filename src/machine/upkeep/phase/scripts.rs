@@ -10,6 +10,7 @@
 //! plan earlier|repair|nothing     ends the planning of a fetch
 //! transferred [fails=true]        ends the transfer
 //! attempted [silent=NAME]         ends the attempt at missing entries
+//! attempted fetching=true         the same, if a voter lacks entries itself
 //! refill   refilled               begins a refill that lasts, and ends it
 //! ```
 //!
@@ -83,6 +84,8 @@ enum Action {
     Attempted {
         #[arg(key, optional)]
         silent: Option<String>,
+        #[arg(key, optional)]
+        fetching: bool,
     },
     Refill,
     Refilled,
@@ -204,9 +207,10 @@ impl Runner {
             Action::Plan(name) => Event::FetchPlanned(planned_fetch(name)?),
             Action::Transferred { fails: false } => Event::Transferred(Ok(())),
             Action::Transferred { fails: true } => Event::Transferred(Err(Setback::Delayed)),
-            Action::Attempted { silent } => {
+            Action::Attempted { silent, fetching } => {
                 let silent = silent.iter().map(|name| name.as_str().into()).collect();
-                Event::MissingAttempted(MissingAttempt { silent, ..MissingAttempt::default() })
+                let absent = AbsentOffers { silent, is_voter_fetching: *fetching };
+                Event::MissingAttempted(MissingAttempt { absent, ..MissingAttempt::default() })
             }
             Action::Refill => {
                 self.lacks_events = true;
@@ -247,8 +251,10 @@ fn describe(effect: &Effect) -> String {
         Effect::Start(Job::PlanFetch(_)) => "start PlanFetch".to_owned(),
         Effect::Start(Job::FetchMissing(waited)) => {
             let overdue = if waited.is_overdue { ", without the silent voters" } else { "" };
+            let fetching =
+                if waited.has_waited_for_fetching { ", without the fetching voters" } else { "" };
             let full = if waited.is_out_of_space { ", may give up" } else { "" };
-            format!("start FetchMissing{overdue}{full}")
+            format!("start FetchMissing{overdue}{fetching}{full}")
         }
         Effect::Start(Job::Transfer(transfer)) => match transfer {
             Transfer::Earlier { erased, .. } => {

@@ -29,8 +29,8 @@ pub(crate) struct Offers {
     pub known: BTreeMap<NodeId, Offer>,
     /// Whether a voter has not responded, or cannot send yet.
     pub(crate) is_partial: bool,
-    /// Whether that has lasted so long that a shorter history will do.
-    pub(crate) is_overdue: bool,
+    /// Whether a voter may still make one, and the wait for it is not over. Afterwards, a shorter history will do.
+    pub(crate) may_grow: bool,
     /// Whether writes have been refused for so long that the log has to be sealed again.
     pub(crate) is_out_of_space: bool,
 }
@@ -123,6 +123,11 @@ impl Planner<'_> {
         let sources = offers.longest_first();
         let with_all = sources.iter().find(|(_, offer)| offer.entries.start <= missing.start);
         let with_some = sources.iter().find(|(_, offer)| offer.entries.start < missing.end);
+        // Older history can be added later, but sealed files before a gap would be lost.
+        let has_own_files = !self.has.sealed.is_empty();
+        if has_own_files && with_all.is_none() && offers.may_grow {
+            return None;
+        }
         let Some(&(source, offer)) = with_all.or(with_some) else {
             return if offers.is_partial {
                 None
@@ -130,13 +135,6 @@ impl Planner<'_> {
                 Some(Fetch::GiveUp("no machine keeps it"))
             };
         };
-
-        // Older history can be added later, but sealed files before a gap would be lost.
-        let has_own_files = !self.has.sealed.is_empty();
-        let may_get_more = offers.is_partial && !offers.is_overdue;
-        if has_own_files && with_all.is_none() && may_get_more {
-            return None;
-        }
 
         let offered: Vec<_> = offer.points.iter().map(|point| point.without_overhang()).collect();
         let mut checkpoints = self.wanted(&offered);
