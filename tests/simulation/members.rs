@@ -140,11 +140,18 @@ impl Simulation {
     pub(crate) fn may_lose_history_of(&self, name: &str) -> bool {
         let stays = |other: &&String| *other != name && !self.world.may_leave(other);
         let mut others = self.live_machines().filter(stays).filter(|it| self.world.is_ready(it));
-        let is_kept = others.any(|other| self.world.stored(other).disk().history().is_some());
+        let is_kept = others.any(|other| self.keeps_whole_history(other));
         if !is_kept {
             self.world.note(format_args!("{name} stays for its history"));
         }
         is_kept
+    }
+
+    /// Whether a machine has the whole history, and is not about to get a checkpoint, which would leave a gap in it.
+    fn keeps_whole_history(&self, name: &str) -> bool {
+        let Some(history) = self.world.stored(name).disk().history() else { return false };
+        let last = history.last().map(|entry| entry.id.index);
+        self.live_machines().all(|other| self.world.stored(other).disk().purged() <= last)
     }
 
     /// Lets a machine join, or one leave, or one die and be replaced.
