@@ -51,7 +51,8 @@ impl<L: LogStorage> Fetcher<L> {
 
     /// Fetches the history before a checkpoint from the leader, or gives up on it.
     pub(crate) async fn fetch_missing(self, waited: WaitStatus) -> MissingAttempt {
-        let mut attempt = MissingAttempt::default();
+        let began_empty = self.context.upkeep.log.sealed_bytes() == Some(0);
+        let mut attempt = MissingAttempt { began_empty, ..MissingAttempt::default() };
         if let Err(error) = self.attempt_missing(waited, &mut attempt).await {
             attempt.setback = Some(setback(&error));
         }

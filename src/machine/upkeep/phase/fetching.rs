@@ -31,9 +31,9 @@ const MAX_PAUSE: Duration = Duration::from_mins(1);
 /// wait lasts until the directory has filled the disk.
 const MAX_SILENCE: Duration = Duration::from_mins(10);
 
-/// How long to wait for a voter that lacks entries itself, while no voter is silent. A new machine gives up at once if
-/// nobody has its entries, and may then offer those that this one lacks. But that voter may be waiting for this one.
-const MAX_WAIT_FOR_FETCHING: Duration = Duration::from_secs(10);
+/// How many attempts wait for a voter that lacks entries itself; there is one each second. A new machine gives up at once
+/// if nobody has its entries, and may then offer those that this one lacks. But that voter may be waiting for this one.
+const MAX_WAITS_FOR_FETCHING: u32 = 10;
 
 /// How long the disk may be full before the plan may give up missing entries, which frees the space of what has
 /// arrived. It keeps the sealed files before them if another program has filled the volume.
@@ -75,8 +75,10 @@ enum Stage {
 struct WaitForEntries {
     /// Since when a voter has made no offer.
     silent_since: Option<Instant>,
-    /// Since when a voter lacks entries itself, and none is silent.
-    fetching_since: Option<Instant>,
+    /// The attempts at which a voter lacked entries itself. Those with a silent voter do not count: it waits for that, too.
+    waits_for_fetching: u32,
+    /// Whether there was no sealed file at first. All files are then only a part of what was fetched.
+    began_empty: bool,
     /// Since when the disk is full.
     full_since: Option<Instant>,
     /// The source of the last attempt.
@@ -158,10 +160,9 @@ impl Fetching {
         self.wait.last_source = attempt.source;
         let AbsentOffers { silent, is_voter_fetching } = attempt.absent;
         if is_voter_fetching && silent.is_empty() {
-            self.wait.fetching_since.get_or_insert(facts.now);
-        } else {
-            self.wait.fetching_since = None;
+            self.wait.waits_for_fetching += 1;
         }
+        self.wait.began_empty |= attempt.began_empty;
         if silent.is_empty() {
             self.wait.silent_since = None;
         } else if facts.now >= *self.wait.silent_since.get_or_insert(facts.now) + WARN_AFTER {
@@ -285,7 +286,8 @@ impl WaitForEntries {
         WaitStatus {
             // The source that is skipped may have all entries, so its turn must come again.
             is_overdue: skipped.is_none() && has_lasted(self.silent_since, MAX_SILENCE),
-            has_waited_for_fetching: has_lasted(self.fetching_since, MAX_WAIT_FOR_FETCHING),
+            has_waited_for_fetching: self.began_empty
+                || self.waits_for_fetching >= MAX_WAITS_FOR_FETCHING,
             is_out_of_space: has_lasted(self.full_since, MAX_SHORTAGE),
             skipped,
         }

@@ -180,6 +180,8 @@ pub(crate) struct AbsentOffers {
 pub(crate) struct MissingAttempt {
     /// The machine that was to send them.
     pub source: Option<NodeId>,
+    /// Whether the log had no sealed file before it.
+    pub(crate) began_empty: bool,
     pub(crate) absent: AbsentOffers,
     pub(crate) setback: Option<Setback>,
 }

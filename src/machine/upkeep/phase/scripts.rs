@@ -11,6 +11,7 @@
 //! transferred [fails=true]        ends the transfer
 //! attempted [silent=NAME]         ends the attempt at missing entries
 //! attempted fetching=true         the same, if a voter lacks entries itself
+//! attempted empty=true            the same, if this machine had no sealed file
 //! refill   refilled               begins a refill that lasts, and ends it
 //! ```
 //!
@@ -86,6 +87,8 @@ enum Action {
         silent: Option<String>,
         #[arg(key, optional)]
         fetching: bool,
+        #[arg(key, optional)]
+        empty: bool,
     },
     Refill,
     Refilled,
@@ -207,10 +210,14 @@ impl Runner {
             Action::Plan(name) => Event::FetchPlanned(planned_fetch(name)?),
             Action::Transferred { fails: false } => Event::Transferred(Ok(())),
             Action::Transferred { fails: true } => Event::Transferred(Err(Setback::Delayed)),
-            Action::Attempted { silent, fetching } => {
+            Action::Attempted { silent, fetching, empty } => {
                 let silent = silent.iter().map(|name| name.as_str().into()).collect();
                 let absent = AbsentOffers { silent, is_voter_fetching: *fetching };
-                Event::MissingAttempted(MissingAttempt { absent, ..MissingAttempt::default() })
+                Event::MissingAttempted(MissingAttempt {
+                    absent,
+                    began_empty: *empty,
+                    ..MissingAttempt::default()
+                })
             }
             Action::Refill => {
                 self.lacks_events = true;

@@ -29,7 +29,7 @@ pub(crate) struct Offers {
     pub known: BTreeMap<NodeId, Offer>,
     /// Whether a voter has not responded, or cannot send yet.
     pub(crate) is_partial: bool,
-    /// Whether a voter may still make one, and the wait for it is not over. Afterwards, a shorter history will do.
+    /// Whether a voter may still make an offer, and the wait for it is not over. Afterwards, a shorter history will do.
     pub(crate) may_grow: bool,
     /// Whether writes have been refused for so long that the log has to be sealed again.
     pub(crate) is_out_of_space: bool,
