@@ -14,7 +14,7 @@
 //! * Terms advance by elections, so none is far ahead of the known ones.
 //! * Entries have consecutive indexes, and terms that do not decrease.
 //! * A committed entry is the same everywhere, in every term (*leader completeness*), and entries
-//!   with the same id have the same content (*log matching*).
+//!   with the same id have the same content (*log matching*), unless an erasure has changed it.
 //!
 //! Not here: whether the sender is a member (`machine::operations`), and whether a received checkpoint is complete
 //! (`incoming_checkpoints`).
@@ -26,7 +26,7 @@ use etcd_base::util::rate_limit::RateLimit;
 use etcd_log::{Entry, LogId, LogState, Membership, NodeId, Payload, RaftIndex, Term, Vote};
 use tokio::sync::Mutex;
 
-use crate::peers::PeerRefusal;
+use crate::peers::{Landmark, PeerRefusal};
 
 /// How far a term may be ahead of the known one. A cluster in trouble has about two elections a
 /// second: this allows for a week of them.
@@ -286,7 +286,7 @@ impl MessageValidator {
             let upto = RaftIndex(first.id.index.0 + incoming.len() as u64);
             let here = (self.read)(first.id.index..upto, COMPARED_BYTES);
             if here.is_empty() {
-                // Purged entries cannot be compared. All uncommitted ones are kept.
+                // Deleted entries cannot be compared. All uncommitted ones are kept.
                 known.check_committed(append.from, first.id, self.id_at(known, first.id.index))?;
                 incoming = &incoming[1..];
             }
@@ -297,7 +297,13 @@ impl MessageValidator {
                     // It replaces the uncommitted entry here, and all after it.
                     return Ok(());
                 }
-                if *next != *here {
+                // An erasure may have redacted a purged entry here, but not yet at the leader.
+                let is_equal = if Some(here.id.index) <= index(known.log.purged) {
+                    Landmark::of(next) == Landmark::of(&here)
+                } else {
+                    *next == *here
+                };
+                if !is_equal {
                     return Err(differs(append.from, next.id, here.id));
                 }
                 incoming = rest;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use etcd_log::{Batch, LogStorage as _, LogTime, MemoryLog, Write};
+use etcd_log::{Batch, Command, KeyPath, LogStorage as _, LogTime, MemoryLog, Write};
 
 use super::*;
 
@@ -93,6 +93,25 @@ fn entry_with_the_same_id_and_another_content_is_refused() {
     }
 }
 
+/// An erasure changes the commands of purged entries. A new leader that has not erased yet may send the originals.
+#[test]
+fn purged_entry_may_have_other_commands_but_no_other_time() {
+    let log = log();
+    let (validator, mut known) = validator(&log);
+    let mut append = |purged, time, commands| {
+        known.log.purged = Some(purged);
+        let payload = Payload::Batch(Arc::new(Batch::new(LogTime(time), commands)));
+        let entries = &[Entry { id: id(2, 3), payload }];
+        let (vote, previous) = (vote(5, OTHER, true), Some(id(1, 1)));
+        validator.append(&known, &Append { from: OTHER, vote, previous, committed: None, entries })
+    };
+    let key = KeyPath::clean("/secret").unwrap();
+    let original = vec![Command::Set { key, value: "a".into(), ttl: None }];
+    assert_eq!(append(id(2, 3), 2, original.clone()), Ok(None));
+    differs_at(append(id(2, 3), 7, Vec::new()), id(2, 3));
+    differs_at(append(id(1, 1), 2, original), id(2, 3));
+}
+
 #[test]
 fn entries_that_do_not_follow_each_other_are_refused() {
     for entries in [&[entry(6, 5)][..], &[entry(5, 5), entry(7, 5)]] {
@@ -131,7 +150,7 @@ fn only_present_entries_are_committed() {
     assert!(matches!(other, Err(PeerRefusal::Differs { .. })), "{other:?}");
 }
 
-/// Purged entries cannot be compared, but their terms are.
+/// Entries that are no longer here cannot be compared, but their terms are.
 #[test]
 fn purged_entries_are_checked_by_their_term() {
     let log = MemoryLog::new();
