@@ -204,11 +204,19 @@ fn go_up_and_back_and_up(released: &Path, version: &str) {
         use_every_kind_of_file(cluster);
         check_backup(released, place);
 
+        // After a kill, the tool of a release refuses a checkpoint whose last entry is not noted as committed.
+        let dir = cluster.dir(2).to_str().unwrap().to_owned();
+        cluster.terminate(2);
+        run_release(released, &["log", "verify", "-d", &dir]);
+        cluster.launch(2, &[]);
+        cluster.wait(2);
+        writers.go_on();
+
         // The release gets a checkpoint and old history from this version.
         cluster.kill(2);
         cluster.make_leader(0, 0);
         write_history(cluster.server(0));
-        run_release(released, &["log", "verify", "-d", cluster.dir(2).to_str().unwrap()]);
+        run(&["log", "verify", "-d", &dir]);
         Version::Released(released).choose(cluster, 2);
         cluster.launch(2, &[]);
         cluster.wait(2);

@@ -205,10 +205,16 @@ impl Cluster {
         }
     }
 
-    /// Stops a machine with SIGTERM, and starts it again. Returns the last log lines of the old process.
-    pub fn restart(&mut self, at: usize) -> Vec<String> {
+    /// Stops a machine with SIGTERM. Returns its last log lines.
+    pub fn terminate(&mut self, at: usize) -> Vec<String> {
         let (status, log) = self.servers[at].take().unwrap().stop("-TERM");
         assert!(status.success(), "{log:?}");
+        log
+    }
+
+    /// Stops a machine with SIGTERM, and starts it again. Returns the last log lines of the old process.
+    pub fn restart(&mut self, at: usize) -> Vec<String> {
+        let log = self.terminate(at);
         self.launch(at, &[]);
         self.wait(at);
         log
