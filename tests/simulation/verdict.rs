@@ -93,7 +93,7 @@ impl Simulation {
             |name: &str, code| reported.iter().any(|it| it.machine == name && it.is_any(&[code]));
         let is_leader = |name: &String| self.world.leader().as_ref() == Some(name);
         let is_missed = |name: &str| {
-            // A machine that is still joining misses nobody.
+            // A machine that is still joining reports no other machine.
             let has_witness = self.names.iter().any(|other| other != name && self.runs(other));
             let is_member = self.runs(name) && has_witness;
             let is_leader_new = self.sim.elapsed() < self.world.last_election() + NEW_LEADER;

@@ -32,7 +32,8 @@ const MAX_PAUSE: Duration = Duration::from_mins(1);
 const MAX_SILENCE: Duration = Duration::from_mins(10);
 
 /// How many attempts wait for a voter that lacks entries itself; there is one each second. A new machine gives up at once
-/// if nobody has its entries, and may then offer those that this one lacks. But that voter may be waiting for this one.
+/// if no machine has its entries, and may then offer those that this one lacks.
+/// The wait has a limit, since two voters may wait for each other.
 const MAX_WAITS_FOR_FETCHING: u32 = 10;
 
 /// How long the disk may be full before the plan may give up missing entries, which frees the space of what has
@@ -75,7 +76,7 @@ enum Stage {
 struct WaitForEntries {
     /// Since when a voter has made no offer.
     silent_since: Option<Instant>,
-    /// The attempts at which a voter lacked entries itself. Those with a silent voter do not count: it waits for that, too.
+    /// The attempts at which a voter lacked entries itself, and none was silent. Only then can that voter give up.
     waits_for_fetching: u32,
     /// Whether there was no sealed file at first. All files are then only a part of what was fetched.
     began_empty: bool,
