@@ -297,8 +297,8 @@ impl MessageValidator {
                     // It replaces the uncommitted entry here, and all after it.
                     return Ok(());
                 }
-                // An erasure may have redacted a purged entry here, but not yet at the leader.
-                let is_equal = if Some(here.id.index) <= index(known.log.purged) {
+                // An erasure may have redacted a committed batch here, but not yet at the leader.
+                let is_equal = if is_committed && here.batch().is_some() {
                     Landmark::of(next) == Landmark::of(&here)
                 } else {
                     *next == *here

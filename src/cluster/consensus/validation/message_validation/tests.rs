@@ -93,13 +93,14 @@ fn entry_with_the_same_id_and_another_content_is_refused() {
     }
 }
 
-/// An erasure changes the commands of purged entries. A new leader that has not erased yet may send the originals.
+/// An erasure changes the commands of committed entries, of which the log need not have recorded a purge.
+/// A new leader that has not erased yet may send the originals.
 #[test]
-fn purged_entry_may_have_other_commands_but_no_other_time() {
+fn committed_entry_may_have_other_commands_but_no_other_time() {
     let log = log();
     let (validator, mut known) = validator(&log);
-    let mut append = |purged, time, commands| {
-        known.log.purged = Some(purged);
+    let mut append = |committed, time, commands| {
+        known.committed = Some(committed);
         let payload = Payload::Batch(Arc::new(Batch::new(LogTime(time), commands)));
         let entries = &[Entry { id: id(2, 3), payload }];
         let (vote, previous) = (vote(5, OTHER, true), Some(id(1, 1)));
