@@ -169,6 +169,10 @@ impl Fetching {
         } else if facts.now >= *self.wait.silent_since.get_or_insert(facts.now) + WARN_AFTER {
             effects.push(Effect::Log(Notice::WaitingFor(silent)));
         }
+        // Another gap may open before the next tick.
+        if !facts.lacks_entries {
+            self.wait = WaitForEntries::default();
+        }
         self.become_idle(attempt.setback == Some(Setback::Delayed));
     }
 
