@@ -203,6 +203,30 @@ fn erasure_continues_after_a_kill_and_damage_is_still_found() {
     assert!(try_run(&["log", "verify", "-d", text(dir.path())]).1.contains("is damaged"));
 }
 
+/// Without its checkpoints, a machine replays the whole log, and Raft can read the redacted entries again.
+#[test]
+fn leader_that_has_lost_its_checkpoints_sends_no_redacted_entry() {
+    let mut cluster = Cluster::start(1, &[]);
+    let first = leak(cluster.server(0));
+    run(&["erase", "/db/password", "-d", text(&cluster.dir(0))]);
+    until_status(cluster.server(0), ": done", 1);
+    cluster.terminate(0);
+    for file in fs::read_dir(cluster.dir(0).join("checkpoints")).unwrap() {
+        let path = file.unwrap().path();
+        if path.extension().is_some_and(|end| end == "checkpoint") {
+            fs::remove_file(path).unwrap();
+        }
+    }
+
+    cluster.launch(0, &[]);
+    cluster.wait(0);
+    cluster.add();
+    cluster.wait_for_log(1, "received a checkpoint");
+    until_status(cluster.server(0), ": done", 2);
+    assert_hidden(cluster.server(0), first);
+    assert_clean(&cluster.dir(1));
+}
+
 /// Starts a machine that has deleted the history of [`leak`], which its backup has.
 fn with_longer_backup(dir: &TempDir, place: &TempDir) -> Server {
     let server = start(dir.path(), &SMALL);

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_base::util::task;
-use etcd_log::{LogId, LogStorage};
+use etcd_log::{Index, LogId, LogStorage, RaftIndex};
 use etcd_storage::checkpoint::{CheckpointDistance, CheckpointFile};
 use etcd_storage::directory::machine_storage::MachineStorage;
+use etcd_storage::erasure_pass::Progress;
 use futures_util::FutureExt as _;
 use openraft::errors::{InitializeError, RaftError};
 use openraft::{BasicNode, Config, Raft, SnapshotPolicy};
@@ -71,6 +72,7 @@ impl Consensus {
         let store = LogStore {
             log: log.clone(),
             starts_after: Some(LogStart(options.starts_after)),
+            redacted_upto: redacted_upto(&stored),
             incoming_checkpoints: incoming_checkpoints.clone(),
             unsynced: unsynced.clone(),
             unreadable: unreadable.clone(),
@@ -202,4 +204,12 @@ fn config(timing: &Timing) -> Arc<Config> {
         ..Config::default()
     };
     Arc::new(config.validate().expect("the times were checked when they were given"))
+}
+
+/// Returns the last entry that a completed erasure may have redacted.
+/// It is at most the commit point, since no checkpoint can be written beyond that.
+fn redacted_upto<L: LogStorage>(stored: &MachineStorage<L>) -> Option<RaftIndex> {
+    let progress = Progress::read(&stored.checkpoints);
+    let committed = stored.log.state().committed?;
+    (progress.done > Index(0)).then_some(progress.last.min(committed.index))
 }

@@ -2,6 +2,7 @@
 //!
 //! Any read error of the log is fatal to openraft, and this machine does not need its settled history
 //! to continue. So entries in a damaged sealed file are read as none, until they are purged.
+//! The same holds for entries that a completed erasure has redacted.
 //!
 //! While a new machine fetches older history, it purges nothing that it can read. Otherwise, as the leader, it could
 //! send a checkpoint that replaces the log of a follower with that history.

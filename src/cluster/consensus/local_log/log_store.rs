@@ -6,6 +6,7 @@ use std::ops::{Bound, Range, RangeBounds};
 use std::sync::Arc;
 
 use etcd_base::util::blocking::{blocking, busy};
+use etcd_base::util::error_chain::ErrorChain;
 use etcd_log::{Entry, Index, LogError, LogFormat, LogId, LogStorage, RaftIndex, Write};
 use etcd_storage::directory::data_dir::DataDirError;
 use etcd_storage::directory::identity::RequiredFormat;
@@ -31,6 +32,8 @@ pub struct LogStore<L> {
     pub(in crate::consensus) log: L,
     /// Replaces the purge point of the log, if given.
     pub(in crate::consensus) starts_after: Option<LogStart>,
+    /// How far the erasures before this start have redacted the log. A new erasure purges its entries first.
+    pub(in crate::consensus) redacted_upto: Option<RaftIndex>,
     pub(in crate::consensus) incoming_checkpoints: IncomingCheckpoints,
     pub(in crate::consensus) unsynced: Unsynced,
     pub(in crate::consensus) unreadable: Unreadable,
@@ -50,6 +53,7 @@ impl<L: LogStorage> LogStore<L> {
         Self {
             log,
             starts_after: None,
+            redacted_upto: None,
             incoming_checkpoints: IncomingCheckpoints::default(),
             unsynced: Unsynced::default(),
             unreadable: Unreadable::default(),
@@ -125,9 +129,15 @@ impl<L: LogStorage> LogStore<L> {
         self.read(next..end, MESSAGE_BYTES).map_err(|error| self.read_failed(error))
     }
 
-    /// Reads entries for another machine. Returns none if they are in a damaged sealed file.
+    /// Reads entries for another machine. Returns none if they are redacted, or in a damaged sealed file.
     fn read_for_another(&self, range: Range<u64>) -> io::Result<Vec<EntryOf<TypeConfig>>> {
         let start = range.start;
+        // A start from an older checkpoint, after damage, has given them back to Raft.
+        if let Some(upto) = self.redacted_upto.filter(|upto| start <= upto.0) {
+            self.unreadable.note(upto, "an erasure has redacted them");
+            return Ok(Vec::new());
+        }
+
         let error = match self.read(range, MESSAGE_BYTES) {
             Ok(entries) => return Ok(entries),
             Err(error) => error,
@@ -135,7 +145,7 @@ impl<L: LogStorage> LogStore<L> {
         let Some(upto) = self.log.sealed_upto(RaftIndex(start)) else {
             return Err(self.read_failed(error));
         };
-        self.unreadable.note(upto, &error);
+        self.unreadable.note(upto, ErrorChain(&error));
         Ok(Vec::new())
     }
 }

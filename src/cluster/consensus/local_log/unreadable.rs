@@ -1,10 +1,10 @@
 //! The entries that this machine cannot read for others. `purge` replaces them by a checkpoint.
 
+use std::fmt::Display;
 use std::sync::Arc;
 
-use etcd_base::util::error_chain::ErrorChain;
 use etcd_base::util::rate_limit::RateLimit;
-use etcd_log::{LogError, RaftIndex};
+use etcd_log::RaftIndex;
 use tokio::sync::watch;
 
 /// The entries that could not be read for other machines. Clones share the state.
@@ -15,12 +15,11 @@ pub(in crate::consensus) struct Unreadable {
 }
 
 impl Unreadable {
-    /// Notes a failed read, and the last entry of the damaged file.
-    pub(in crate::consensus) fn note(&self, upto: RaftIndex, error: &LogError) {
+    /// Notes a failed read, and the last entry that fails for the same cause.
+    pub(in crate::consensus) fn note(&self, upto: RaftIndex, cause: impl Display) {
         self.upto.send_replace(upto);
         if self.log_limit.is_due() {
-            let error = ErrorChain(error);
-            tracing::error!("cannot read entries, sending a checkpoint instead: {error}");
+            tracing::error!("cannot read entries, sending a checkpoint instead: {cause}");
         }
     }
 }

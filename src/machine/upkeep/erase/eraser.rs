@@ -82,7 +82,6 @@ impl<L: LogStorage> Eraser<L> {
     /// Carries out a step.
     pub(crate) async fn run(&mut self, step: EraseStep) -> Result<(), StepError> {
         match step {
-            EraseStep::Resume => self.resume().await,
             EraseStep::MarkMixed => self.record_files(LogFiles::Mixed).await?,
             EraseStep::Begin => self.begin().await?,
             EraseStep::Redact => self.redact().await?,
@@ -90,12 +89,6 @@ impl<L: LogStorage> Eraser<L> {
             EraseStep::CleanEvents => self.clean_events().await?,
         }
         Ok(())
-    }
-
-    async fn resume(&self) {
-        while self.purge(self.progress.last).await.is_err() {
-            sleep(TIMEOUT).await;
-        }
     }
 
     async fn begin(&mut self) -> Result<(), EraseError> {

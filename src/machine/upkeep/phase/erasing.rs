@@ -49,8 +49,6 @@ pub(crate) struct Erasing {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// The process has just started.
-    Starting,
     Idle,
     Postponed {
         due: Instant,
@@ -91,7 +89,7 @@ impl Circumstances {
 impl Erasing {
     pub(super) fn new(recorded: Recorded) -> Self {
         Self {
-            stage: Stage::Starting,
+            stage: Stage::Idle,
             recorded,
             failure: None,
             passed_by_streams: Index(0),
@@ -133,9 +131,6 @@ impl Erasing {
 
     /// Makes a pass due if it is time for one.
     pub(super) fn check_due(&mut self, facts: &Facts, effects: &mut Vec<Effect>) {
-        if self.stage == Stage::Starting {
-            self.resume(facts, effects);
-        }
         match &self.stage {
             Stage::Idle if facts.last_erasure > self.recorded.done => self.schedule(facts, effects),
             &Stage::Postponed { due, seen, seen_at } => {
@@ -185,7 +180,6 @@ impl Erasing {
             return;
         }
         match step {
-            EraseStep::Resume => self.stage = Stage::Idle,
             EraseStep::MarkMixed => self.stage = Stage::Due,
             EraseStep::Begin => self.run(EraseStep::Redact, effects),
             EraseStep::Redact => self.run(EraseStep::Wipe, effects),
@@ -205,15 +199,6 @@ impl Erasing {
         self.pause = (self.pause * 2).min(MAX_PAUSE);
         self.failure = Some(why.clone());
         effects.push(Effect::Log(Notice::ErasureFailed(why)));
-    }
-
-    /// A start from an older checkpoint, after damage, has given redacted entries back to Raft.
-    fn resume(&mut self, facts: &Facts, effects: &mut Vec<Effect>) {
-        if self.recorded.done > Index(0) && !facts.lacks_entries {
-            self.run(EraseStep::Resume, effects);
-        } else {
-            self.stage = Stage::Idle;
-        }
     }
 
     /// Makes the pass for a new erasure due, or postpones it.

@@ -109,8 +109,6 @@ pub(crate) enum Job {
 /// A step of an erasure. Each can be repeated, so a pass starts again after a crash or a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum EraseStep {
-    /// After a start: take the entries that earlier passes have redacted away from Raft.
-    Resume,
     /// Record that the log is [mixed](LogFiles::Mixed), before missing entries are fetched.
     MarkMixed,
     /// Write a checkpoint, take the entries before it away from Raft, and record that a pass has begun.

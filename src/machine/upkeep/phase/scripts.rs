@@ -152,7 +152,7 @@ impl Runner {
         };
         let mut recorded = self.phase.erasing.recorded;
         match step {
-            EraseStep::Resume | EraseStep::Wipe => {}
+            EraseStep::Wipe => {}
             EraseStep::MarkMixed => recorded.files = LogFiles::Mixed,
             EraseStep::Begin => {
                 recorded.files = recorded.files.with_pass();
