@@ -34,7 +34,7 @@ install_conda() { timeout 600 micromamba create --yes --quiet --prefix "$PWD/too
 install_crate() { cargo install --locked --debug --root tool "$1"; }
 
 # Puts cargo-zigbuild and zig, which compile and link for other systems, on the PATH.
-zig_tools() { pypi cargo-zigbuild==0.24.1 ziglang==0.15.2; }
+zig_tools() { pypi cargo-zigbuild==0.25.1 ziglang==0.17.1; }
 
 cargo_deb() { PATH="$(cached cargo-deb-3.8.0 install_crate cargo-deb@3.8.0)/tool/bin:$PATH"; }
 
@@ -53,7 +53,7 @@ install_deny() { install_conda "cargo-deny=$1" || install_crate "cargo-deny@$1";
 
 # Puts tsc and eslint on the PATH, and their modules and axe-core in NODE_PATH.
 page_tools() {
-  local packages=(typescript@7.1.2 axe-core@4.14.1 eslint@10.17.0 @eslint/js@10.0.1 globals@17.15.1) folder
+  local packages=(typescript@7.1.2 axe-core@4.14.2 eslint@10.17.0 @eslint/js@10.0.1 globals@17.16.0) folder
   folder=$(cached "page-$(checksum <<<"${packages[*]}")" timeout 300 npm install --prefix . "${packages[@]}")
   export NODE_PATH="$folder/node_modules"
   PATH="$NODE_PATH/.bin:$PATH"
@@ -61,7 +61,7 @@ page_tools() {
 
 # Puts tsc and oxlint on the PATH, and the types of Node.js in TYPE_ROOTS. ESLint has no parser for TypeScript 7.
 typescript_tools() {
-  local packages=(oxlint@1.100.0 @types/node@26.6.12) folder
+  local packages=(oxlint@1.101.0 @types/node@26.6.13) folder
   page_tools
   folder=$(cached "typescript-$(checksum <<<"${packages[*]}")" timeout 300 npm install --prefix . "${packages[@]}")
   export TYPE_ROOTS="$folder/node_modules/@types"
@@ -79,7 +79,7 @@ openapi_generator() {
 install_jar() {
   debian mvn maven
   timeout 600 mvn --batch-mode --quiet -Dmaven.repo.local="$PWD/repository" \
-    org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy -Dartifact="$1" -DoutputDirectory="$PWD"
+    org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy -Dartifact="$1" -DoutputDirectory="$PWD"
   rm -rf repository
 }
 

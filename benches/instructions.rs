@@ -93,8 +93,7 @@ fn main() {
         let runs = (0..RUNS).map(|_| machine.count(row.request, &keys, row.in_flight));
         let instructions = runs.min().unwrap();
         let figures = [Some(instructions), recorded.get(row.id)];
-        let [instructions_shown, recorded] =
-            figures.map(|figure| figure.map(thousands).unwrap_or_default());
+        let [instructions_shown, recorded] = figures.map(|figure| figure.map_or_default(thousands));
         println!("| {} | {instructions_shown} | {recorded} |", row.name);
         counted.insert(row.id, instructions);
     }

@@ -6,7 +6,7 @@
 //! cargo bench --bench kubernetes -- 3 3 one pods get     only one member (or `three`, `far`), and only these loads
 //! ```
 //!
-//! `kubernetes/rows.rs` has the names of the loads. Needs Go 1.26, with which it builds etcd and
+//! `kubernetes/rows.rs` has the names of the loads. Needs Go 1.27, with which it builds etcd and
 //! `kubernetes/load/`. `ETCD_OTHER=PROGRAM` compares with another build of this store instead of etcd.
 //! `ETCD_REFERENCE=PROGRAM` names an existing build of etcd.
 #![expect(clippy::unwrap_used, reason = "a benchmark that cannot run stops")]

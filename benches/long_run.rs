@@ -7,7 +7,7 @@
 //! cargo bench --bench long_run -- report        only the table and the chart of the last runs
 //! ```
 //!
-//! Needs Go 1.26, with which it builds etcd and the load in `long_run/`. `ETCD_REFERENCE=PROGRAM` names an
+//! Needs Go 1.27, with which it builds etcd and the load in `long_run/`. `ETCD_REFERENCE=PROGRAM` names an
 //! existing build of etcd. The samples, the members' logs and the chart stay in `target/tmp/long_run`.
 //! `TMPDIR` must be on a disk that nothing else writes to.
 #![expect(clippy::unwrap_used, reason = "a benchmark that cannot run stops")]

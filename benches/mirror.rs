@@ -6,7 +6,7 @@
 //! MIRROR_DATA=200MB cargo bench --bench mirror -- copy   a first copy of this size instead of 2 GB
 //! ```
 //!
-//! Needs Go 1.26, with which it builds etcd. `ETCD_REFERENCE=PROGRAM` names an existing, optimised build. The
+//! Needs Go 1.27, with which it builds etcd. `ETCD_REFERENCE=PROGRAM` names an existing, optimised build. The
 //! copy takes about eight times its size in `TMPDIR`, and must fit into etcd's quota of 8 GiB about twice.
 #![expect(clippy::unwrap_used, reason = "a benchmark that cannot run stops")]
 #![expect(clippy::print_stdout, reason = "a benchmark prints its figures")]

@@ -1,6 +1,5 @@
 //! Checks of the source text that the compiler does not make: file headers and lengths, the order
 //! of imports, timeouts of tests, the documentation, and the licences of dependencies.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 #[path = "tidy/advice.rs"]
 mod advice;

@@ -58,7 +58,7 @@ impl SourceCluster {
 
     /// Starts a mirror in a new directory, with a memory limit in KiB or without one.
     pub(crate) fn start_mirror(&self, memory: Option<u64>) -> Mirror {
-        let limit = memory.map(|kib| format!("ulimit -d {kib} && ")).unwrap_or_default();
+        let limit = memory.map_or_default(|kib| format!("ulimit -d {kib} && "));
         let [clients, peers] = [(); 2].map(|()| kept_port().to_string());
         let dir = self.dir.path().join(format!("mirror-{clients}"));
         let mut command = command("sh");

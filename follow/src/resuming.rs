@@ -219,7 +219,7 @@ impl Source {
         if let Some(on_fault) = &self.on_fault {
             on_fault(url, fault);
         } else if self.failures.rounds == SILENT_ROUNDS && self.failures.attempts == 0 {
-            let cause = fault.source().map(|cause| format!(": {cause}")).unwrap_or_default();
+            let cause = fault.source().map_or_default(|cause| format!(": {cause}"));
             // There is no other place to report a failure of this write.
             let _written = writeln!(io::stderr(), "etcd-follow: {url}: {fault}{cause}; retrying");
         }

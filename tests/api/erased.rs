@@ -1,5 +1,4 @@
 //! What clients get around an erased value, both before and after it has left the files.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::io::{BufRead as _, BufReader};

@@ -1,5 +1,4 @@
 //! The error responses of a single healthy machine, and the size limits of requests.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;

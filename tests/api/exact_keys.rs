@@ -1,5 +1,4 @@
 //! Keys that no path names: writes, pages, watches, restores and permissions with `exact=`.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

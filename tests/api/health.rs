@@ -4,7 +4,6 @@
 //! With three processes, this state is very short. So this test uses a single machine whose log
 //! begins with a joint configuration of itself and itself. It leads and serves reads, and leaves
 //! the joint configuration once it is registered as a member.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

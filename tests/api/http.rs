@@ -1,5 +1,4 @@
 //! HTTP on the wire: malformed requests, connection limits, and detection of closed connections.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod connection_limit;
 
@@ -376,7 +375,7 @@ fn client_that_closes_its_sending_side_gets_its_response() {
     let set = "POST /v1/keys/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: 7\r\n\r\nvalue=1";
     assert!(rest(half_closed(set)).ends_with("\"index\":3}\n"));
     let get = "GET /v1/keys/a HTTP/1.1\r\nHost: localhost\r\n\r\n";
-    assert!(rest(half_closed(&get.repeat(2))).matches("\"value\":\"1\"").count() == 2);
+    assert_eq!(rest(half_closed(&get.repeat(2))).matches("\"value\":\"1\"").count(), 2);
     let watch = half_closed("GET /v1/watch/b HTTP/1.1\r\nHost: localhost\r\n\r\n");
     let stream = half_closed("GET /v1/watch/b?stream=true HTTP/1.1\r\nHost: localhost\r\n\r\n");
     let mut lines = BufReader::new(stream).lines().map(Result::unwrap);

@@ -1,6 +1,5 @@
 //! Large responses: each shows a single state, however slowly it is read, and is never truncated
 //! unnoticed.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fmt::Write as _;
 use std::io::{Read as _, Write as _};
@@ -150,7 +149,7 @@ fn connection_of_a_client_that_does_not_read_is_reset() {
     ask(&server, NOW, "1.0").read_to_string(&mut reply).unwrap();
     let (headers, body) = reply.split_once("\r\n\r\n").unwrap();
     assert!(headers.starts_with("HTTP/1."), "{headers}");
-    assert!(body == array(2 * KEYS as u64 + 2));
+    assert_eq!(body, array(2 * KEYS as u64 + 2));
 }
 
 /// A thousand clients request large responses and do not read them. The responses take no memory,

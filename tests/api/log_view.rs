@@ -1,5 +1,4 @@
 //! `/v1/log`: the commands with their results, and the projections after one.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::path::Path;

@@ -1,5 +1,4 @@
 //! Monitoring: metrics, and liveness and readiness checks.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

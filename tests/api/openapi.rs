@@ -1,7 +1,6 @@
 //! The OpenAPI description has exactly the routes, methods and fields of the server.
 //!
 //! Not here: whether real responses match it, which `tests/openapi/responses.py` checks.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,4 @@
 //! Reads and restores of the past against a real process, with exact responses.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use chrono::{DateTime, FixedOffset};
 use serde_json::Value;

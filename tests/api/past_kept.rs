@@ -1,6 +1,5 @@
 //! Retained history: the same after any restart, even if the event store is lost or damaged.
 //! Deleted history is reported as deleted.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::path::Path;

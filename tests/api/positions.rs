@@ -1,5 +1,4 @@
 //! Where a watch begins: every response about keys names its event, and a position of another history is refused.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use serde_json::Value;
 use tempfile::TempDir;

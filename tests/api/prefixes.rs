@@ -1,5 +1,4 @@
 //! Reads of a prefix of bytes, and users whose permission is for a prefix, as etcdctl grants it.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use serde_json::Value;
 use tempfile::TempDir;

@@ -1,6 +1,5 @@
 //! Refreshes move the deadline of a key, without an event. Recursive deletes remove a directory
 //! with everything below it.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use serde_json::Value;
 use tempfile::TempDir;

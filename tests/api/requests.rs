@@ -1,6 +1,5 @@
 //! Idempotent writes: a write that is sent again under the same `Idempotency-Key` gets the first
 //! response, to the byte, and changes nothing.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io::{Read as _, Write as _};
 use std::os::unix::net::UnixStream;

@@ -1,5 +1,4 @@
 //! Restores of several keys, of some commands, and with leases.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;

@@ -1,5 +1,4 @@
 //! Watch streams: filters, progress information, and how a stream ends.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use serde_json::Value;
 use tempfile::TempDir;

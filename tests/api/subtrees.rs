@@ -1,5 +1,4 @@
 //! Reads of subtrees and pages of listings: sorted, complete, and followed without gaps or repeats.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,4 @@
 //! TLS on the client port: handshakes with valid and invalid certificates, and invalid files at the start.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod created_certificates;
 mod renewal;
@@ -158,12 +157,11 @@ fn shake_hands(
 ) -> io::Result<()> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(ca.pem().as_bytes()).unwrap()).unwrap();
-    let config =
-        ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
-            .with_protocol_versions(&[version])
-            .unwrap()
-            .with_root_certificates(roots)
-            .with_no_client_auth();
+    let config = ClientConfig::builder_with_provider(etcd_base::tls::provider())
+        .with_protocol_versions(&[version])
+        .unwrap()
+        .with_root_certificates(roots)
+        .with_no_client_auth();
     let host = "127.0.0.1".try_into().unwrap();
     let mut tls = ClientConnection::new(Arc::new(config), host).unwrap();
     let mut stream = TcpStream::connect(server.url.trim_start_matches("https://")).unwrap();

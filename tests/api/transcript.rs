@@ -1,5 +1,4 @@
 //! The transcript in the README of the first etcd, against a real process.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::time::{Duration, Instant};
 

@@ -1,5 +1,4 @@
 //! Users: permissions, authentication, and the errors for requests that are not permitted.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io::Write as _;
 use std::path::Path;

@@ -1,6 +1,5 @@
 //! Values of any bytes: files go in and out unchanged. Bodies that are neither forms nor sent with
 //! `raw=true` are refused, with the ways to send them.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;

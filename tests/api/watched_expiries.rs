@@ -1,5 +1,4 @@
 //! Expiries, as clients see them that watch from the index of their last event plus one.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use serde_json::Value;
 use tempfile::TempDir;

@@ -1,5 +1,4 @@
 //! Watches against a real process: streams, cursors, history and timeouts.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::HashMap;
 use std::fs;

@@ -1,5 +1,4 @@
 //! A start adopts the `member/` that etcd's own tool has restored, and no other.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::path::{Path, PathBuf};

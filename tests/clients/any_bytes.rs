@@ -1,5 +1,4 @@
 //! Keys and values of any bytes: through both APIs, the commands, and the files of a machine.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::path::Path;

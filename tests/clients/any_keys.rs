@@ -1,5 +1,4 @@
 //! Keys that no path names, as the v1 API and its clients see them.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use etcd_follow::Follower;
 use etcd_log::KeyPath;

@@ -1,5 +1,4 @@
 //! The steps of the start script of Bitnami's image, with the variables of its chart.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::io::{Read as _, Write as _};

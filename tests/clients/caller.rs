@@ -1,5 +1,4 @@
 //! A client of the JSON gateway, of this program or of etcd.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fmt::Display;
 use std::io::{BufRead as _, BufReader};

@@ -1,5 +1,4 @@
 //! `etcd check` finds the obstacles while a real etcd serves, and the differences after the move.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod v2;
 

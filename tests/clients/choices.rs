@@ -1,5 +1,4 @@
 //! Random requests to the gateway, from a seed.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use serde_json::{Value, json};
 

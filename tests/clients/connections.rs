@@ -1,5 +1,4 @@
 //! An HTTP/2 connection outlasts what goes wrong with its streams, and with it the leases of its client.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::convert::Infallible;
 use std::io::{Read as _, Write as _};

@@ -1,5 +1,4 @@
 //! The data limit, with processes whose memory is limited by `ulimit -d`; and the status that shows it.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};

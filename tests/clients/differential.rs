@@ -1,5 +1,4 @@
 //! The same random requests to this program and to etcd 3.7. Only identities may differ.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,4 @@
 //! The metrics of etcd 3.7: which exist here, what they count, and who may read them.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::path::Path;
 

@@ -1,5 +1,4 @@
 //! etcdctl 3.4, with the output that it has with etcd.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;

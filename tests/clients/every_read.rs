@@ -1,6 +1,5 @@
 //! No read ends a machine: a full one gets every kind of read, many at once and some slowly, beside
 //! overwrites. `READS_SEED` chooses another order.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io::{self, Read as _, Write as _};
 use std::net::TcpStream;

@@ -1,5 +1,4 @@
 //! The JSON gateway: one truth for the clients of etcd and of the v1 API.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::time::Duration;
 

@@ -1,5 +1,4 @@
 //! The forms of requests that the gateway of etcd takes, and those of its errors.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::thread;
 

@@ -1,5 +1,4 @@
 //! The official Go client of etcd 3.7, with the settings that its users and other clients have.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io::{BufRead as _, BufReader};
 use std::process::{Command, Stdio};

@@ -1,5 +1,4 @@
 //! A blocking client of gRPC, for tests that need more keys or bytes than the gateway passes quickly.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};

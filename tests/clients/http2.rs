@@ -1,5 +1,4 @@
 //! A client of HTTP/2 and of gRPC, which sends what a test gives it.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::convert::Infallible;
 use std::io::Read as _;

@@ -1,16 +1,28 @@
 //! The settings for the tokens of `Authenticate`, and JSON Web Tokens of another issuer.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use jsonwebtoken::{EncodingKey, Header, decode_header, encode, get_current_timestamp};
-use serde_json::json;
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use jsonwebtoken::{decode_header, get_current_timestamp};
+use ring::hmac;
+use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::clients::caller::{Caller, bytes};
-use crate::support::require::{OPENSSL, require};
+use crate::support::etcd3::Etcd;
+use crate::support::require::{ETCD_3_7, OPENSSL, require};
 use crate::support::{Credentials, Server, etcd, eventually};
+
+/// Issues a token with HS256.
+fn signed_with(secret: &[u8], claims: &Value) -> Credentials {
+    let header = URL_SAFE_NO_PAD.encode(r#"{"typ":"JWT","alg":"HS256"}"#);
+    let message = format!("{header}.{}", URL_SAFE_NO_PAD.encode(claims.to_string()));
+    let signature = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, secret), message.as_bytes());
+    Credentials(format!("{message}.{}", URL_SAFE_NO_PAD.encode(signature)))
+}
 
 #[test]
 fn token_is_refused_before_its_start() {
@@ -23,8 +35,10 @@ fn token_is_refused_before_its_start() {
     caller.enable_auth();
     let status_from = |start: u64| {
         let claims = json!({"username": "root", "nbf": start, "exp": start + 3600});
-        let token = encode(&Header::default(), &claims, &EncodingKey::from_secret(b"shared"));
-        caller.with(&Credentials(token.unwrap())).call("kv/range", &json!({"key": bytes("/a")})).0
+        caller
+            .with(&signed_with(b"shared", &claims))
+            .call("kv/range", &json!({"key": bytes("/a")}))
+            .0
     };
     assert_eq!(status_from(get_current_timestamp() + 50), 401);
     assert_eq!(status_from(get_current_timestamp() - 1), 200);
@@ -89,6 +103,57 @@ fn keys_are_read_as_openssl_writes_them() {
         let error = Server::launch(command.current_dir(&dir)).wait_for_log("etcd: ");
         assert!(error.contains(expected), "{error}");
     }
+}
+
+/// A machine starts only if it accepts its own tokens, so this also shows that it signs as etcd does.
+#[test]
+#[ignore = "slow_clients: builds etcd 3.7, and needs OpenSSL"]
+fn tokens_of_etcd_are_verified_with_every_sign_method() {
+    require(&OPENSSL);
+    let dir = TempDir::new().unwrap();
+    for line in [
+        "rand -hex -out secret 32",
+        "genrsa -out rsa 2048",
+        "ecparam -genkey -name prime256v1 -noout -out p256",
+        "ecparam -genkey -name secp384r1 -noout -out p384",
+        "genpkey -algorithm ed25519 -out ed",
+    ] {
+        openssl(&dir, line);
+    }
+    for (key, methods) in [
+        ("secret", "HS256 HS384 HS512"),
+        ("rsa", "RS256 RS384 RS512 PS256 PS384 PS512"),
+        ("p256", "ES256"),
+        ("p384", "ES384"),
+        ("ed", "EdDSA"),
+    ] {
+        for method in methods.split(' ') {
+            let key = dir.path().join(key);
+            let flag = format!("--auth-token=jwt,sign-method={method},priv-key={}", key.display());
+            let [of_root, of_alice] = tokens_of_etcd(&dir.path().join(method), &flag);
+            let (_server, caller) = start_with_auth(&dir, &flag);
+            let status_with = |token: String| {
+                caller.with(&Credentials(token)).call("kv/range", &json!({"key": bytes("a")})).0
+            };
+            let (message, _) = of_root.rsplit_once('.').unwrap();
+            let (_, other_signature) = of_alice.rsplit_once('.').unwrap();
+            assert_eq!(status_with(format!("{message}.{other_signature}")), 401, "{method}");
+            assert_eq!(status_with(format!("{message}.")), 401, "{method}");
+            assert_eq!(status_with(of_root), 200, "{method}");
+        }
+    }
+}
+
+/// Returns the tokens that etcd issues for root and alice.
+fn tokens_of_etcd(data: &Path, flag: &str) -> [String; 2] {
+    let flags = ["--bcrypt-cost=4", "--heartbeat-interval=10", "--election-timeout=100", flag];
+    let etcd = Etcd::start_with(require(&ETCD_3_7).as_path(), data, &flags);
+    let caller = Caller::of(&etcd.url);
+    caller.enable_auth();
+    ["root", "alice"].map(|name| {
+        let login = json!({"name": name, "password": "secret"});
+        caller.succeed("auth/authenticate", &login)["token"].as_str().unwrap().to_owned()
+    })
 }
 
 #[test]

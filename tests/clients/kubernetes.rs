@@ -6,7 +6,6 @@
 //! meanwhile   lists in pages, compactions, events that end with a lease; the leader is killed
 //! at the end  each list equals the caches as they were at its revision
 //! ```
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;

@@ -1,5 +1,4 @@
 //! Values that only `--max-request-bytes` permits, on a machine whose memory holds few of them.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::thread;
 

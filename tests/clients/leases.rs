@@ -1,6 +1,5 @@
 //! Leases: the revisions in their responses, the permissions on their keys, and their end after an
 //! election.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;

@@ -1,6 +1,5 @@
 //! `etcd lock` beside the other programs that lock the same name: `etcdctl lock`, and `etcd lock` of the
 //! last release.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::path::Path;

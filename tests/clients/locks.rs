@@ -1,5 +1,4 @@
 //! The services for locks and elections.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io::Write as _;
 use std::net::TcpStream;

@@ -1,6 +1,5 @@
 //! With 1,000 leases, scheduled renewals wait for each other. With more than 100,000, an outage changes one key instead of
 //! all, and clients see the true deadlines.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs::File;
 use std::io::Write as _;

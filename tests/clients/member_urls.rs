@@ -1,5 +1,4 @@
 //! The list of the members has all their URLs.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use serde_json::{Value, json};
 use tempfile::TempDir;

@@ -1,5 +1,4 @@
 //! Sessions, alarms, hashes, snapshots and changes of the members, in a cluster.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

@@ -1,5 +1,4 @@
 //! Names of users and roles that etcd allows, such as `system:master` and `/app`.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::path::Path;
 

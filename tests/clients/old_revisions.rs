@@ -1,5 +1,4 @@
 //! Reads at old revisions of a real process, which indexes its events in the background.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::path::Path;

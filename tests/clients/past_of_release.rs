@@ -1,5 +1,4 @@
 //! The last release as the oracle of the past: on the same data, this program responds as it does.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::path::Path;
 

@@ -1,7 +1,6 @@
 //! `--max-request-bytes` and `--max-txn-ops`: what one member accepts, all others and all tools can handle.
 //!
 //! That a large request causes no election depends on time: see `tests/simulation/directed/large_writes.rs`.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::convert::Infallible;
 use std::path::Path;
@@ -108,8 +107,9 @@ impl Data {
         let many =
             json!({"key": bytes("/many/"), "range_end": bytes("/many0"), "count_only": true});
         assert_eq!(number(&read(server, &many)["count"]), self.keys as u64);
-        assert!(
-            text(&read(server, &json!({"key": bytes("/large")}))["kvs"][0]["value"]) == self.value
+        assert_eq!(
+            text(&read(server, &json!({"key": bytes("/large")}))["kvs"][0]["value"]),
+            self.value
         );
     }
 
@@ -117,7 +117,7 @@ impl Data {
         let all = json!({"key": bytes("/"), "range_end": bytes("0"), "start_revision": 1});
         let responses = Caller::of(&server.url).stream("watch", &json!({"create_request": all}));
         let mut events = responses.flat_map(|response| list(&response["events"]).to_vec());
-        assert!(text(&events.next().unwrap()["kv"]["value"]) == self.value);
+        assert_eq!(text(&events.next().unwrap()["kv"]["value"]), self.value);
         let many = events.filter(|event| text(&event["kv"]["key"]).starts_with("/many/"));
         assert_eq!(many.take(self.keys).count(), self.keys);
     }
@@ -298,7 +298,7 @@ async fn raised_limit_applies_after_decompression() {
         assert_eq!(http2::status(response.unwrap()).await, expected, "{length} bytes");
     }
     let value = text(&read(&server, &json!({"key": bytes("/a")}))["kvs"][0]["value"]);
-    assert!(value == "v".repeat(limit - 100));
+    assert_eq!(value, "v".repeat(limit - 100));
 }
 
 /// Each holds 30 of the 80 MiB for bodies when it has arrived, and needs another 30 to be decompressed.
@@ -359,7 +359,8 @@ fn small_member_lowers_its_limits_and_those_of_the_others() {
     cluster.wait_for_log(0, "the smallest voter has 128.0 MiB for one write");
     let value = "v".repeat((10 << 20) - 100);
     write(cluster.server(1), PUT, &put("/a", &value));
-    assert!(
-        text(&read(cluster.server(1), &json!({"key": bytes("/a")}))["kvs"][0]["value"]) == value
+    assert_eq!(
+        text(&read(cluster.server(1), &json!({"key": bytes("/a")}))["kvs"][0]["value"]),
+        value
     );
 }

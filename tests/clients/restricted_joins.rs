@@ -1,5 +1,4 @@
 //! With etcd's flags and authentication, only founders and added members join.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::path::PathBuf;

@@ -1,5 +1,4 @@
 //! Procedures of etcd's operations guide work as written, or end in a message with the equivalent.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,5 +1,4 @@
 //! After a restore or a change of programs, a directory serves the data that its operator expects, or none.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::ffi::OsString;
 use std::fs;

@@ -1,5 +1,4 @@
 //! A restored snapshot is as closed as its cluster was, here and in etcd.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::path::Path;
 

@@ -1,5 +1,4 @@
 //! `etcd restore` takes over the keys, revisions, leases and accounts of a snapshot.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::path::{Path, PathBuf};

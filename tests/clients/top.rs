@@ -1,5 +1,4 @@
 //! `etcd top` and its route: what they count, for which span, and for whom.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 

@@ -1,6 +1,5 @@
 //! A rolling upgrade while clients of both APIs write, watch and hold a lease. One of them writes binary
 //! values.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicUsize};

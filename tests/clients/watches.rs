@@ -1,5 +1,4 @@
 //! Several watches on one stream: what clients rely on to lose no event, and to get none twice.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,6 +1,5 @@
 //! Disaster recovery: all machines of a cluster are lost under load, and a new one is restored from
 //! their backups.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::cmp::Reverse;
 use std::fs;

@@ -1,7 +1,6 @@
 //! Three real processes under faults: killed, paused or cut off, one or all at once, while clients
 //! write, test and set, read and watch. The responses must be linearizable, and the watches
 //! complete.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 #![expect(clippy::print_stderr, reason = "the test prints how many outcomes were unknown")]
 
 mod injection;

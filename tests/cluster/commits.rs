@@ -1,5 +1,4 @@
 //! A read model gets the same commits from a running cluster as from its log.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
@@ -41,7 +40,7 @@ impl Commits {
 
 impl ReadModel for Commits {
     fn bookmark(&self) -> Bookmark {
-        self.0.lock().unwrap().last().map(Commit::bookmark).unwrap_or_default()
+        self.0.lock().unwrap().last().map_or_default(Commit::bookmark)
     }
 
     fn apply(&mut self, commit: &Commit) -> Result<(), ModelError> {

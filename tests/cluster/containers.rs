@@ -1,6 +1,5 @@
 //! The command lines for Kubernetes and Docker Compose start a cluster. The Helm chart has its own
 //! tests, in `tests/clients/suites/chart`.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use crate::support::cluster::Cluster;
 use crate::support::{Server, etcd};

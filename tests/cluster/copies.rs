@@ -1,5 +1,4 @@
 //! Copies of a data directory: an older one, a second one, and one that was taken under writes.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::path::Path;

@@ -1,5 +1,4 @@
 //! Damaged files of a leader: it continues to serve, and other machines can still join.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,5 +1,4 @@
 //! Erasures and retention by prefix: a marker leaves all responses, all files and all backups.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::path::{Path, PathBuf};

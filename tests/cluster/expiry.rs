@@ -1,6 +1,5 @@
 //! Very many keys that expire at once, on real processes. Each log entry expires a limited number
 //! of them, and writes of clients are processed in between.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -1,6 +1,5 @@
 //! A follower of real processes receives each event once and in order, whatever happens to the
 //! machine it uses.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};

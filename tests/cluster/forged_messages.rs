@@ -1,6 +1,5 @@
 //! Forged and invalid messages on the peer ports of real processes are refused. They neither stop a
 //! machine nor get into its log.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io::Write as _;
 use std::net::{TcpListener, TcpStream};

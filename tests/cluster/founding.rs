@@ -1,6 +1,5 @@
 //! Machines that are started with the same command line: one of them creates the cluster, the
 //! others join, and no fault leads to a second cluster.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 

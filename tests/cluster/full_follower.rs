@@ -1,5 +1,4 @@
 //! A follower with a full disk fails no client: it forwards writes, or lets clients try another machine.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use crate::support::cluster::Cluster;
 use crate::support::conditions::until_condition;

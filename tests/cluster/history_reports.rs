@@ -1,5 +1,4 @@
 //! What operators learn of the kept history: from the status, the metrics, a removal and a recovery.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 

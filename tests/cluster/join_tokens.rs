@@ -1,6 +1,5 @@
 //! Machines with generated certificates: admission by join token, and availability while
 //! certificates and the certificate authority change.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

@@ -1,6 +1,5 @@
 //! The last release and the current version: an upgrade under load, a downgrade, and mixed
 //! clusters.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};

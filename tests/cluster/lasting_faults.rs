@@ -3,7 +3,6 @@
 //!
 //! These tests have real disks and links. `tests/simulation/directed/progress.rs` has the variants of their
 //! faults: on a follower, and in one direction.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

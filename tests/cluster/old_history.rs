@@ -1,5 +1,4 @@
 //! An old cluster, whose retention has begun to delete: maintenance and damage cost it no history.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};

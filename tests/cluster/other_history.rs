@@ -1,5 +1,4 @@
 //! A majority starts on older copies, and the third member returns with the writes that they have lost.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};

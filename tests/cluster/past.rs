@@ -1,6 +1,5 @@
 //! The past in a cluster: every machine returns the same history, even one that joined later, and
 //! any of them can restore an earlier state.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use serde_json::Value;
 

@@ -1,5 +1,4 @@
 //! Faults that a leader's heartbeats do not show: a second history, and a broken link between followers.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::net::TcpListener;

@@ -1,6 +1,5 @@
 //! The documented production set-up: `ops/etcd.toml`, the same on all machines, with automatic TLS.
 //! No lost disk leads to a second, open cluster, and no restore to one without TLS.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,5 +1,4 @@
 //! Machines that speak another version of the peer protocol: both sides log which.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};

@@ -1,6 +1,5 @@
 //! The printed remedies, followed in the production set-up: with TLS, users and backups, and always started as the
 //! service does. The commands are taken from the printed text.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::path::Path;

@@ -1,5 +1,4 @@
 //! Read replicas: machines that serve clients without a vote.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use serde_json::Value;
 

@@ -6,7 +6,6 @@
 //! ```
 //!
 //! The programs use the resolver of the system, with files of their own in a mount namespace.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr, TcpStream, UdpSocket};

@@ -1,6 +1,5 @@
 //! A cluster of three real processes: a transcript, and machines that join, leave, move and
 //! recover.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 #![expect(clippy::print_stderr, reason = "the measured time is printed")]
 
 use std::io::Write as _;

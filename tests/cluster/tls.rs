@@ -1,6 +1,5 @@
 //! TLS between machines: which certificates are accepted, the errors for the others, and the
 //! migration of a cluster to TLS under load.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io::{BufRead as _, BufReader};
 use std::path::Path;

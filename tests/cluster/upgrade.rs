@@ -1,5 +1,4 @@
 //! Rolling upgrades of three machines from an earlier version, while clients write.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,5 +1,4 @@
 //! Files that are removed, moved or replaced under a running machine.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::path::Path;

@@ -2,7 +2,6 @@
 //!
 //! The tests with real releases guard the promise. A change of what machines store or send adds its case to
 //! [`use_every_kind_of_file`].
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::path::Path;
 

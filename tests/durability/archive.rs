@@ -1,6 +1,5 @@
 //! The archive of a real process: history served from sealed files, backups by copying, deletion of
 //! old files, and detection of damage.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::path::{Path, PathBuf};

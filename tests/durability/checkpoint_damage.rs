@@ -1,6 +1,5 @@
 //! Damaged checkpoints: every bit of a small one flipped, and every shorter length. All are
 //! rejected without a panic, which would keep a machine from starting because of a mere cache.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::path::PathBuf;

@@ -1,6 +1,5 @@
 //! Checkpoints of a real process: written while it runs, used at the start and by old watches,
 //! skipped if damaged, and refused if they contradict the log.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::path::{Path, PathBuf};

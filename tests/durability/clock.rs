@@ -1,6 +1,5 @@
 //! A TTL keeps its length even if the wall clock is corrected and the machine restarts. The tests
 //! run a real machine with an adjustable clock.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

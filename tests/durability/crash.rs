@@ -1,6 +1,5 @@
 //! `kill -9` under load, repeatedly: no acknowledged write is lost. Small segments and frequent
 //! checkpoints let the kills interrupt sealing and checkpointing too.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeMap;
 use std::path::Path;

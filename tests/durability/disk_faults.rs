@@ -2,7 +2,6 @@
 //! writes after a restart.
 //!
 //! strace injects the faults.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::path::Path;
 use std::process::{Command, Stdio};

@@ -3,7 +3,6 @@
     deprecated,
     reason = "these items also lose the revisions, so that the next write diverges"
 )]
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::path::Path;
 use std::sync::Arc;

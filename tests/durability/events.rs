@@ -1,6 +1,5 @@
 //! The event store of a real process: if it is lost or damaged, old watches still return the same
 //! events, and the store is rebuilt from the log.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::os::unix::fs::FileExt as _;

@@ -1,5 +1,4 @@
 //! A full disk, on small file systems.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt as _;

@@ -1,6 +1,5 @@
 //! A machine created from the exported log of a cluster runs beside that cluster, without any
 //! effect on it.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::path::Path;

@@ -1,6 +1,5 @@
 //! A store with more data than the minimum distance of checkpoints: what it writes, and the memory of its
 //! replays.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::ops::Range;

@@ -1,6 +1,5 @@
 //! A lease lasts for its whole lifetime in real time, however the wall clock jumps, and without the
 //! time in which its computer is suspended. The tests run a real machine on the runtime's paused clock.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -140,7 +139,7 @@ async fn jumps_on_an_idle_machine_do_not_double_a_lifetime() {
     let machine = Machine::start().await;
     let granted = machine.grant().await;
     let jumping = async {
-        for seconds in 1.. {
+        for seconds in 1..u64::MAX {
             sleep(LIFETIME / 4).await;
             machine.jump(seconds).await;
         }
@@ -161,7 +160,7 @@ async fn abandoned_lease_ends_on_a_busy_machine_whose_clock_keeps_stepping() {
         let machine = Machine::start().await;
         let granted = machine.grant().await;
         let stepping = async {
-            for step in 1.. {
+            for step in 1..u64::MAX {
                 machine.jump(ahead(step)).await;
                 let (other, ttl) = (LeaseId(1 + step), Ttl::MIN);
                 machine.client.grant_lease(other, ttl, WAIT_TIMEOUT).await.unwrap();

@@ -17,7 +17,6 @@
 //!
 //! The second command records all scripts again. Check each difference against the claims of its
 //! script.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::error::Error;
 use std::fmt::Write as _;

@@ -1,5 +1,4 @@
 //! The files that releases have written, in `tests/released`, open whole in this version.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::path::{Path, PathBuf};

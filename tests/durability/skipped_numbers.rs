@@ -1,5 +1,4 @@
 //! After a restore or a recovery, no number that a client of the lost cluster has seen is used again.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::path::Path;

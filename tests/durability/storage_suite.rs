@@ -1,5 +1,4 @@
 //! The storage test suite of openraft, for the log on disk and the one in memory.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::sync::Arc;
 

@@ -44,7 +44,7 @@ def build_typescript(folder: Path) -> list[str | Path]:
 
     shutil.copy(HERE / "clients/client.ts", folder)
     types = ("--types", "node", "--typeRoots", os.environ["TYPE_ROOTS"])
-    run_tool(folder, "tsc", "--strict", "--target", "es2022", "--module", "nodenext", *types, "client.ts")
+    run_tool(folder, "tsc", "--strict", "--target", "esnext", "--module", "nodenext", *types, "client.ts")
 
     node = shutil.which("node")
     assert node, "node is not on the PATH"

@@ -1,5 +1,4 @@
 //! The files of the page, as they are served. These tests need no browser.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::path::Path;
 use std::{fs, io};

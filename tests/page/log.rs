@@ -1,5 +1,4 @@
 //! The view of the log: its rows, filters and links, the projections of a replay, and the undo of a cluster.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs::File;
 use std::io::{BufWriter, Write as _};

@@ -1,5 +1,4 @@
 //! The web page in a real browser: current keys, past states and restores.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod activity;
 mod any_keys;

@@ -1,6 +1,5 @@
 //! The advice in errors and alerts helps: each test provokes a message, takes the command or flag from
 //! it, and runs that.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::path::Path;

@@ -1,5 +1,4 @@
 //! `etcd bench`: its results, and what it reports if machines fail.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs::File;
 use std::process::{Child, Output};

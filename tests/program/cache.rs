@@ -1,5 +1,4 @@
 //! The cache of the checks, `tests/support/cache.sh`: it is bounded, may be missing, and has no half entries.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::path::Path;
@@ -60,14 +59,16 @@ fn target_directory_replaces_a_cache_that_cannot_be_written() {
 fn only_crates_of_the_registry_outlast_a_target_directory() {
     let home = TempDir::new().unwrap();
     let script = r#"
-        mkdir -p "$target/debug/deps"
-        touch "$target"/debug/deps/lib{serde-00000000000000aa,etcd-00000000000000bb}.rlib
+        mkdir -p "$target"/debug/build/{serde/00000000000000aa,etcd/00000000000000bb}/out
+        touch "$target"/debug/build/{serde/00000000000000aa,etcd/00000000000000bb}/out/lib.rlib
         save_dependencies build "$target" <<END
-{"package_id":"registry+serde","filenames":["debug/deps/libserde-00000000000000aa.rlib"]}
-{"package_id":"path+etcd","filenames":["debug/deps/libetcd-00000000000000bb.rlib"]}
+{"package_id":"registry+serde","filenames":["debug/build/serde/00000000000000aa/out/lib.rlib"]}
+{"package_id":"path+etcd","filenames":["debug/build/etcd/00000000000000bb/out/lib.rlib"]}
 END
         rm -r "$target"
         restore_dependencies build "$target"
-        ls "$target/debug/deps""#;
-    assert_eq!(run(home.path(), script).unwrap(), "libserde-00000000000000aa.rlib\n");
+        cd "$target"
+        find debug -type f"#;
+    let kept = "debug/build/serde/00000000000000aa/out/lib.rlib\n";
+    assert_eq!(run(home.path(), script).unwrap(), kept);
 }

@@ -1,5 +1,4 @@
 //! The connection of the commands, from variables and from flags.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::io::{BufRead as _, BufReader};

@@ -18,7 +18,6 @@
 //!
 //! `UPDATE_GOLDENFILES=1` writes the actual output into the pages. `PAGE=docs/develop/curl.md` runs a
 //! single page.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod shell;
 

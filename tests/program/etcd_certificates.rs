@@ -1,5 +1,4 @@
 //! The certificates of an etcd cluster, with etcd's flags.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::process::Command;
 

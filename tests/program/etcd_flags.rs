@@ -1,5 +1,4 @@
 //! Starts this program and etcd 3.7 with every flag in the help of that, in each spelling.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,5 +1,4 @@
 //! Port 0 in the URLs that a machine with etcd's flags announces.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use serde_json::{Value, json};
 use tempfile::TempDir;

@@ -1,5 +1,4 @@
 //! Where a machine with etcd's flags serves clients and metrics: Unix sockets, and TLS for both.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::process::Command;
 

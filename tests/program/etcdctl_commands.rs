@@ -1,5 +1,4 @@
 //! The habits of etcdctl: its commands get an answer, no guess is destructive, and a real etcd is named as such.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::path::Path;
 

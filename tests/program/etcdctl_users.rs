@@ -1,5 +1,4 @@
 //! The commands as a user of etcdctl types them: its flags, its variables, prefixes and grants.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io::{BufRead as _, BufReader};
 

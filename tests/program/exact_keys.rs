@@ -1,5 +1,4 @@
 //! Keys that no path names, as clients of etcd v3 write them, in every command.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::process::Stdio;

@@ -1,5 +1,4 @@
 //! Runs the examples by calling the same functions as their `main`.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 #[expect(dead_code, reason = "its main is for the command line")]
 #[path = "../../examples/changes.rs"]

@@ -1,6 +1,5 @@
 //! Which versions open which data: log formats, unknown commands, the data of other etcd versions,
 //! and the output of `--version`.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 #[path = "../../log/tests/support/segments.rs"]
 mod segments;

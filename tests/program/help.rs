@@ -1,6 +1,5 @@
 //! The help: `-h` fits on a screen, and `--help` describes everything, in groups. For the program itself,
 //! `--help` fits on two screens, and `--help-all` describes everything.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use clap::CommandFactory as _;
 use etcd_commands::command_line::Cli;
@@ -31,7 +30,7 @@ fn short_help_fits_on_a_screen_and_no_help_omits_a_flag() {
             // A machine has too many flags.
             assert!(path.is_empty() || short.contains(&flag), "{flag}: {short}");
         }
-        let examples = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+        let examples = command.get_after_help().map_or_default(ToString::to_string);
         assert!(long.contains(&examples), "{long}");
         for below in command.get_subcommands() {
             assert!(short.contains(below.get_name()), "{}: {short}", below.get_name());

@@ -1,5 +1,4 @@
 //! Importing keys from other stores into a running machine.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io::Write as _;
 use std::process::Stdio;

@@ -1,5 +1,4 @@
 //! The program installed from a Git repository or an archive, as users install it, and run outside the checkout.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod release;
 

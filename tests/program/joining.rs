@@ -1,6 +1,5 @@
 //! A machine that is starting: its responses while it waits for its cluster, and tools that wait
 //! for it.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;

@@ -1,6 +1,5 @@
 //! The commands for keys: `etcd get`, `set`, `delete`, `list`, `history`, `diff` and `revert`, for
 //! people and for scripts.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::io::Write as _;
@@ -64,7 +63,7 @@ fn value_comes_from_the_line_a_file_or_the_standard_input() {
     // A form with this value would exceed the limit of a request.
     let long = "\"".repeat(600 << 10);
     assert!(run(&["set", "/long", "-u", url], long.as_bytes()).status.success());
-    assert!(output(&["get", "/long", "--raw", "-u", url]) == long);
+    assert_eq!(output(&["get", "/long", "--raw", "-u", url]), long);
 }
 
 #[test]

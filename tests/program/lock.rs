@@ -1,5 +1,4 @@
 //! `etcd lock`: it runs a command while it holds a key, and ends the command if the lock is lost.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader, Write as _};

@@ -1,5 +1,4 @@
 //! The ways to name a log and a point in it: all of them give the same result in every tool.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::io::{Read as _, Write as _};

@@ -1,5 +1,4 @@
 //! Exports that begin with a state, and the repair of an edited one.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 

@@ -1,6 +1,5 @@
 //! The log tools beside running machines: queries, following, and reading of their files; and a
 //! machine started from a fork.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::io::{BufRead as _, BufReader};

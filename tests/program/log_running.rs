@@ -1,5 +1,4 @@
 //! The log tools on the data directory of a running machine, which writes, seals and trims meanwhile.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::io::{BufRead as _, BufReader};

@@ -12,7 +12,6 @@
 //! Lines of the standard error begin with `!`, without the time of a warning. An exit status other
 //! than 0 comes last. Generated ids are shown as `<id>`, and digests that depend on them, in NEW
 //! and OTHER, as `<digest>`.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::error::Error;
 use std::path::Path;

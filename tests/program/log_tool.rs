@@ -1,5 +1,4 @@
 //! The log tools on the directory of a stopped machine.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -308,7 +307,7 @@ fn import_refuses_invalid_recordings_and_existing_data() {
     assert_eq!(fs::read_dir(empty.path()).unwrap().count(), 0);
     let before = contents(dir.path());
     assert!(import(dir.path()).contains("already holds the data of a machine"));
-    assert!(before == contents(dir.path()));
+    assert_eq!(before, contents(dir.path()));
 }
 
 /// A recording truncated at any position is refused, and the error names its last command.
@@ -442,7 +441,7 @@ fn log_tools_do_not_change_the_directory() {
     for args in [&["show"][..], &["show", "--json"], &["replay"], &["verify"], &["export"]] {
         tool(args, dir.path());
     }
-    assert!(before == contents(dir.path()));
+    assert_eq!(before, contents(dir.path()));
 }
 
 #[test]

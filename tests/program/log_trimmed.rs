@@ -1,5 +1,4 @@
 //! The log tools on a log whose beginning was deleted. They report what they cannot know.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::path::{Path, PathBuf};

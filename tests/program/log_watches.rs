@@ -1,5 +1,4 @@
 //! Watches of `etcd log replay --serve`.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::path::Path;
 

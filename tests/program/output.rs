@@ -1,5 +1,4 @@
 //! Output for other programs: JSON log lines, manual pages and shell completions.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 

@@ -1,5 +1,4 @@
 //! P-521, and P-256 with SHA-512, as OpenSSL makes them. The feature `aws-lc-rs` accepts them; without it, errors name it.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::process::Command;

@@ -1,5 +1,4 @@
 //! Points in time as people type them, in the time zone of the command and not that of the machine.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use chrono::{DateTime, FixedOffset, SecondsFormat, TimeDelta, Utc};
 use tempfile::TempDir;

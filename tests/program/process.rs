@@ -1,5 +1,4 @@
 //! The server process: start, refusal to start, and shutdown.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -7,7 +7,6 @@
 //! ```text
 //! UPDATE_GOLDENFILES=1 cargo test --test processes reference::
 //! ```
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod command_line;
 mod markdown;

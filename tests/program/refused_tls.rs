@@ -1,5 +1,4 @@
 //! Refused TLS handshakes are logged with address, cause and remedy, on every port.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::net::TcpStream;
 use std::path::Path;
@@ -91,7 +90,7 @@ fn client_port_logs_each_cause() {
 
 /// Begins a handshake that offers only this application protocol.
 fn offer_protocol(url: &str, protocol: &[u8]) {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = etcd_base::tls::provider();
     let config = rustls::ClientConfig::builder_with_provider(provider);
     let config = config.with_safe_default_protocol_versions().unwrap();
     let mut config =

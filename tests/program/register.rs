@@ -1,5 +1,4 @@
 //! `etcd register`: a key exists while a command runs.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::Path;

@@ -1,5 +1,4 @@
 //! `etcd log replay --serve` is a read-only machine. Its watches are in `log_watches`.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

@@ -1,5 +1,4 @@
 //! A machine as a service: signals, and the systemd unit.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::io::{BufRead as _, BufReader};

@@ -1,5 +1,4 @@
 //! Values of settings that are easily meant in another way: `6m`, and paths with `~`.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::path::PathBuf;

@@ -1,5 +1,4 @@
 //! Mistaken starts: their errors and warnings, and that they leave nothing behind.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::net::TcpListener;

@@ -1,5 +1,4 @@
 //! `etcd status`: what it reports about a cluster that is healthy, degraded or unavailable.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use serde_json::{Value, json};
 use tempfile::TempDir;

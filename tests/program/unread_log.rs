@@ -1,5 +1,4 @@
 //! A machine whose standard error is not read.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io::{self, Read as _, Write as _};
 use std::os::fd::OwnedFd;

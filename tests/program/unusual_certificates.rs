@@ -1,5 +1,4 @@
 //! Certificates that only the flags of etcd accept, and those that they still refuse.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod as_in_etcd;
 
@@ -17,9 +16,9 @@ use rcgen::{
     RevokedCertParams, SigningKey as _, date_time_ymd,
 };
 #[cfg(feature = "aws-lc-rs")]
-use rustls::crypto::aws_lc_rs::{default_provider, sign::any_supported_type};
+use rustls::crypto::aws_lc_rs::sign::any_supported_type;
 #[cfg(not(feature = "aws-lc-rs"))]
-use rustls::crypto::ring::{default_provider, sign::any_supported_type};
+use rustls::crypto::ring::sign::any_supported_type;
 use rustls::pki_types::CertificateDer;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::{TLS12, TLS13};
@@ -183,7 +182,7 @@ impl Shown {
 
     /// Returns whether a machine with these files sends its request to join to a server that shows this.
     fn is_joined(&self, dir: &TempDir) -> bool {
-        let config = ServerConfig::builder_with_provider(default_provider().into());
+        let config = ServerConfig::builder_with_provider(etcd_base::tls::provider());
         let config = config.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
         let tls = ServerConnection::new(config.with_cert_resolver(self.resolver()).into());
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -197,7 +196,7 @@ impl Shown {
     fn config(&self, version: &'static SupportedProtocolVersion, ca: &Party) -> Arc<ClientConfig> {
         let mut roots = RootCertStore::empty();
         roots.add(ca.certificate.der().clone()).unwrap();
-        let config = ClientConfig::builder_with_provider(default_provider().into())
+        let config = ClientConfig::builder_with_provider(etcd_base::tls::provider())
             .with_protocol_versions(&[version])
             .unwrap()
             .with_root_certificates(roots)

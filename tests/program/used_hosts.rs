@@ -1,5 +1,4 @@
 //! The commands of the units and of the manifest, on a host that has etcd or a store already.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::process::Command;

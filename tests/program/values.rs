@@ -1,5 +1,4 @@
 //! Decoded values in `etcd get --decode`, `history` and `diff`, and over HTTP.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use serde_json::json;
 use tempfile::TempDir;

@@ -1,5 +1,4 @@
 //! `etcd watch`: it prints changes, or runs a command for them, also after a restart of the machine.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::io::{BufRead as _, BufReader};

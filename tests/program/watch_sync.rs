@@ -1,5 +1,4 @@
 //! `etcd watch --sync`: its command runs at the start, after changes, and again after a failure.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;

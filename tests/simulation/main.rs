@@ -26,7 +26,6 @@
 //!
 //! The tests in `seeds` run drawn configurations. Those in `directed` inject one chosen fault each.
 //! `year` uses the same processes and links for a cluster that grows old.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 #![expect(clippy::print_stderr, reason = "a failure prints the command that repeats it")]
 
 mod aftermath;

@@ -195,7 +195,7 @@ impl Signed {
 /// The TLS configuration of a client that trusts a CA and may present a certificate.
 pub fn trust(authority: &[u8], own: Option<&Signed>) -> TlsConfig {
     let root = Certificate::from_pem(authority).unwrap().to_owned();
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = etcd_base::tls::provider();
     let config = TlsConfig::builder()
         .root_certs(RootCerts::Specific(Arc::new(vec![root])))
         .unversioned_rustls_crypto_provider(provider);

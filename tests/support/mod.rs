@@ -251,7 +251,7 @@ impl Server {
         let request = headers
             .iter()
             .fold(request.uri(format!("{}{path}", self.url)), |request, (name, value)| {
-                request.header(*name, *value)
+                request.header(*name, value.as_bytes())
             });
         let agent = self.client();
         let request = agent.configure_request(request.body(()).unwrap());
@@ -271,7 +271,7 @@ impl Server {
             .timeout_per_read(Some(WAIT_TIMEOUT));
         let mut request = request.build();
         for (name, value) in headers {
-            request = request.header(*name, *value);
+            request = request.header(*name, value.as_bytes());
         }
         let reply = request.call().unwrap_or_else(|error| panic!("GET {url}: {error}"));
         assert_eq!(reply.status(), 200, "GET {url}");

@@ -28,7 +28,7 @@ pub static ETCD_3_4: Tool =
 
 /// The folder with `etcd`, `etcdctl`, `etcdutl`, and with `client`, which uses its Go client.
 pub static ETCD_3_7: Tool =
-    Tool::new("Go 1.26, to build etcd 3.7", || provide("tests/clients/reference/build.sh"));
+    Tool::new("Go 1.27, to build etcd 3.7", || provide("tests/clients/reference/build.sh"));
 
 pub static LAST_RELEASE: Tool = Tool::new("the Git history, or ETCD_LAST_RELEASE", || {
     named_by("ETCD_LAST_RELEASE").or_else(|| provide("tests/support/last-release/build.sh"))
@@ -53,7 +53,7 @@ pub static CURL: Tool<()> = Tool::new("curl", || probe("curl --version"));
 
 pub static JQ: Tool<()> = Tool::new("jq", || probe("jq --version"));
 
-pub static PYTHON: Tool<()> = Tool::new("Python 3.10 or later", || probe("python3 --version"));
+pub static PYTHON: Tool<()> = Tool::new("Python 3.15", || probe("python3 --version"));
 
 pub static OPENSSL: Tool<()> = Tool::new("OpenSSL 3", || probe("openssl version"));
 

@@ -109,7 +109,7 @@ impl Client<'_> {
             .uri(format!("{}{path}", self.server.url))
             .header("content-type", "application/x-www-form-urlencoded");
         for (name, value) in headers {
-            request = request.header(*name, *value);
+            request = request.header(*name, value.as_bytes());
         }
         let sent = if form.is_empty() {
             self.agent.run(request.body(()).unwrap())

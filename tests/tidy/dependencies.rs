@@ -25,17 +25,17 @@ const LICENCES: [&str; 11] = [
 
 /// Dependencies in several versions, and which crates need the earlier ones.
 const SEVERAL: [(&str, &str); 15] = [
-    ("base64", "jsonwebtoken"),
     ("block-buffer", "openraft by sha2"),
     ("console", "goldenscript, in tests"),
     ("cpufeatures", "openraft by sha2"),
     ("crypto-common", "openraft by sha2"),
     ("digest", "openraft by sha2"),
     ("getrandom", "okaywal by flume, and ring"),
+    ("itertools", "openraft, and a macro of prost"),
     ("nom", "x509-parser by asn1-rs"),
-    ("pem", "jsonwebtoken"),
     ("rand_core", "imbl"),
     ("sha2", "openraft"),
+    ("similar", "goldenscript, in tests"),
     ("syn", "macros of derive_more, and others, when they are built"),
     ("thiserror", "age by i18n-embed"),
     ("thiserror-impl", "age by i18n-embed"),

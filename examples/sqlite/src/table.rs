@@ -4,7 +4,7 @@
 use std::io::{self, Write as _};
 
 use etcd_projections::{Bookmark, Commit, ModelError, ReadModel};
-use rusqlite::types::{ToSqlOutput, ValueRef};
+use rusqlite::types::ValueRef;
 use rusqlite::{Connection, OptionalExtension as _, params};
 
 /// With `synchronous = NORMAL`, a power failure can undo the latest transactions. The next run
@@ -56,8 +56,7 @@ impl ReadModel for Table {
                 let bytes = after.value.as_bytes();
                 let is_text = after.value.as_str().is_some();
                 let value = if is_text { ValueRef::Text(bytes) } else { ValueRef::Blob(bytes) };
-                let (value, command) =
-                    (ToSqlOutput::Borrowed(value), commit.position.index.0.cast_signed());
+                let command = commit.position.index.0.cast_signed();
                 let deadline = after.deadline.map(|deadline| deadline.to_string());
                 let set = "INSERT OR REPLACE INTO keys VALUES (?1, ?2, ?3, ?4)";
                 self.execute(set, params![key, value, command, deadline])?;

@@ -129,7 +129,8 @@ impl Drop for Process {
 /// Returns the path of a program of this build, given relative to the target directory. Builds it
 /// if it does not exist: `cargo test` does so only when it runs all tests.
 fn program(place: &str, target: [&str; 2]) -> PathBuf {
-    let program = std::env::current_exe().unwrap().ancestors().nth(2).unwrap().join(place);
+    // This test is `build/PACKAGE/HASH/out/NAME` there.
+    let program = std::env::current_exe().unwrap().ancestors().nth(5).unwrap().join(place);
     if !program.exists() {
         let mut cargo = Command::new(env!("CARGO"));
         assert!(cargo.arg("build").args(target).status().unwrap().success());
@@ -198,7 +199,7 @@ fn table_equals_a_replay_after_any_kill() {
     let (other, _) = other.split_once("{\"end\"").unwrap();
     fs::write(&log, other.to_owned() + "\n").unwrap();
     assert!(!Example::start(&database, source).ends_well());
-    assert!(Keys::of_table(&database) == folded);
+    assert_eq!(Keys::of_table(&database), folded);
 }
 
 #[test]

@@ -141,7 +141,7 @@ impl Opening<'_> {
         };
         let from = Predecessor {
             before: Index(first_command.0.saturating_sub(1)),
-            ..before.map(Sealed::as_predecessor).unwrap_or_default()
+            ..before.map_or_default(Sealed::as_predecessor)
         };
         Ok(Sealed::inferred(path, from, first, (last, last_command))?)
     }
@@ -161,7 +161,7 @@ impl Opening<'_> {
 /// Returns the last entry of the file between two others. Its term is not known, but is at least that of the first.
 fn last_between(before: Option<&Sealed>, after: &Sealed) -> Option<LogId> {
     let index = RaftIndex(after.footer.first.0.checked_sub(1)?);
-    Some(LogId { index, ..before.map(|it| it.footer.last).unwrap_or_default() })
+    Some(LogId { index, ..before.map_or_default(|it| it.footer.last) })
 }
 
 /// Returns the entry and the command that follow some files.

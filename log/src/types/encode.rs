@@ -98,7 +98,7 @@ fn write_command(out: &mut Vec<u8>, command: &Command) {
 
 fn write_address(out: &mut Vec<u8>, address: IpAddr) {
     let IpAddr::V4(address) = address else { return write_json(out, &address) };
-    for (before, octet) in [b'"', b'.', b'.', b'.'].into_iter().zip(address.octets()) {
+    for (&before, octet) in b"\"...".iter().zip(address.octets()) {
         out.push(before);
         if octet >= 100 {
             out.push(b'0' + octet / 100);

@@ -159,7 +159,7 @@ fn said(command: &Command) -> Option<RequestHash> {
         }
         _ => return None,
     };
-    let ttl = ttl.map(|ttl| ttl.to_string()).unwrap_or_default();
+    let ttl = ttl.map_or_default(|ttl| ttl.to_string());
     Some(RequestHash::of([name, key, value, prev, &ttl]))
 }
 

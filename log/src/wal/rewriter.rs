@@ -90,7 +90,7 @@ impl Rewriter<'_> {
         self.exclusively(|| {
             let file = archive.file_of(first).ok_or(MISFIT)?;
             let previous = first.0.checked_sub(1).and_then(|it| archive.file_of(RaftIndex(it)));
-            let time = previous.as_ref().map(|it| it.footer.time).unwrap_or_default();
+            let time = previous.as_ref().map_or_default(|it| it.footer.time);
             let from = Predecessor { before: file.footer.before, time, ..file.as_predecessor() };
             let sealed = if file.is_inferred() && previous.is_none() {
                 // The oldest file may be trimmed, and then has fewer commands than its name says.
@@ -105,7 +105,7 @@ impl Rewriter<'_> {
                 self.write_fetched(from, entries)?
             };
             let ends = |it: &Sealed| {
-                let id = Some(it.footer.last).filter(|_| !file.is_inferred());
+                let id = (!file.is_inferred()).then_some(it.footer.last);
                 (it.footer.first, it.footer.last.index, it.footer.index, id)
             };
             if ends(&sealed) != ends(&file) {

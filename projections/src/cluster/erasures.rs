@@ -72,7 +72,7 @@ pub(crate) fn decide_erase(
         return Err(Refusal::NothingToDo);
     }
     let (index, by) = (now.index.next(), by.filter(|_| !retention));
-    let user = by.map(|user| format!(" {user}")).unwrap_or_default();
+    let user = by.map_or_default(|user| format!(" {user}"));
     let text = format!("{range} {} {} {} {kind}{user}", upto.index.0, upto.event.0, index.0);
     let command = Erased { index, by: by.cloned(), retention: *retention };
     Ok((Erasure { range: range.clone(), upto, command }, tree.overwriting(key, text)))

@@ -49,7 +49,7 @@ impl Machines {
 
     /// Returns whether a member is meant to have a vote.
     pub fn role(&self, node: NodeId) -> MemberRole {
-        self.settings(node).map(|settings| settings.role).unwrap_or_default()
+        self.settings(node).map_or_default(|settings| settings.role)
     }
 
     /// Returns the members that were added, and have not started yet.

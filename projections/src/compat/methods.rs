@@ -31,7 +31,7 @@ impl BatchRevisions {
     /// Returns those of an event.
     pub fn of(&self, number: EventNumber) -> EventRevisions {
         let at = self.0.binary_search_by_key(&number, |(number, _)| *number);
-        at.map(|at| self.0[at].1).unwrap_or_default()
+        at.map_or_default(|at| self.0[at].1)
     }
 
     /// Returns the number of events.

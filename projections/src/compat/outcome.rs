@@ -31,7 +31,7 @@ impl Commit {
         let first = first.map(|what| {
             let mut position = self.position;
             position.event.0 -= self.changes.len() as u64;
-            let undo = self.refresh().map(Refresh::undo).unwrap_or_default();
+            let undo = self.refresh().map_or_default(Refresh::undo);
             Outcome { undo, ..Outcome::new(position, what) }
         });
         let events = self.changes.iter().map(|change| {

@@ -106,8 +106,8 @@ fn record(stored: &Stored, from: usize, state: usize, to: usize) -> NamedTempFil
         let first = &stored.states[state];
         write_state(&mut file, first.first_state_header(), &mut first.first_state_items()).unwrap();
     }
-    for at in from..to {
-        let line = RecordedBatch::new(next(at), &stored.log[at]);
+    for (at, batch) in (from..to).zip(&stored.log[from..to]) {
+        let line = RecordedBatch::new(next(at), batch);
         writeln!(file, "{}", serde_json::to_string(&line).unwrap()).unwrap();
     }
     let last = &stored.states[to];

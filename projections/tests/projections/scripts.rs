@@ -140,7 +140,7 @@ impl Runner {
             Action::Digest => format!("{}\n", state.digest()),
             Action::Range(range) => lines(state.tree().keys_in(&range.parse()?).map(|found| {
                 let KeyRevisions { created, modified, version } = found.revisions;
-                let lease = found.lease.map(|id| format!(" lease {:x}", id.0)).unwrap_or_default();
+                let lease = found.lease.map_or_default(|id| format!(" lease {:x}", id.0));
                 let revisions = format!("{} {} {version}", created.0, modified.0);
                 format!("{}={} {revisions}{lease}", found.key, found.value)
             })),
@@ -461,15 +461,11 @@ fn event_shown(event: &TreeEvent) -> String {
     let change = match change {
         TreeChange::Set { value, prev, deadline } => {
             let prev = prev.as_ref().map_or("new".to_owned(), |prev| format!("was {prev}"));
-            let until = deadline
-                .map(|deadline| format!(" until {}", seconds(deadline)))
-                .unwrap_or_default();
+            let until = deadline.map_or_default(|deadline| format!(" until {}", seconds(deadline)));
             format!("set {key}={value}{until}, {prev}")
         }
         TreeChange::Delete { prev, deadline } => {
-            let until = deadline
-                .map(|deadline| format!(" until {}", seconds(deadline)))
-                .unwrap_or_default();
+            let until = deadline.map_or_default(|deadline| format!(" until {}", seconds(deadline)));
             format!("delete {key}, was {prev}{until}")
         }
         TreeChange::DeleteDir => format!("delete directory {key}"),
@@ -479,7 +475,7 @@ fn event_shown(event: &TreeEvent) -> String {
         TreeChange::Refresh { deadline } => format!("refresh {key} until {}", seconds(*deadline)),
         change => unknown_variant(change),
     };
-    let by = by.as_ref().map(|user| format!(" by {user}")).unwrap_or_default();
+    let by = by.as_ref().map_or_default(|user| format!(" by {user}"));
     format!("{number} {index} {change}{by}")
 }
 

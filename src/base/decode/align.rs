@@ -18,7 +18,7 @@ const MAX_LINES: usize = 200_000;
 pub(super) fn align<T: PartialEq>(old: &[T], new: &[T], deadline: Instant) -> Vec<DiffOp> {
     let mut steps = Replace::new(Capture::new());
     let Ok(()) =
-        myers::diff_deadline(&mut steps, old, 0..old.len(), new, 0..new.len(), Some(deadline));
+        myers::diff_deadline_raw(&mut steps, old, 0..old.len(), new, 0..new.len(), Some(deadline));
     steps.into_inner().into_ops()
 }
 

@@ -86,7 +86,7 @@ fn print_between(
     }
     out.push(sign, indent, &[label, open].concat())?;
     for (at, (name, child)) in children.iter().enumerate() {
-        let label = name.map(|name| string(name) + ": ").unwrap_or_default();
+        let label = name.map_or_default(|name| string(name) + ": ");
         let comma = if at + 1 < children.len() { "," } else { "" };
         print_between(out, sign, indent + 2, (&label, comma), child)?;
     }

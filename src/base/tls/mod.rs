@@ -72,10 +72,11 @@ const ALGORITHMS: &str = if HAS_AWS_LC {
 };
 
 /// Returns the cryptography provider for rustls.
-fn provider() -> Arc<CryptoProvider> {
+pub fn provider() -> Arc<CryptoProvider> {
     #[cfg(feature = "aws-lc-rs")]
     let provider = rustls::crypto::aws_lc_rs::default_provider();
     #[cfg(not(feature = "aws-lc-rs"))]
+    #[expect(deprecated, reason = "ring has no post-quantum key exchange, so releases use AWS-LC")]
     let provider = rustls::crypto::ring::default_provider();
     Arc::new(provider)
 }

@@ -19,6 +19,7 @@ use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, Validation};
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
+use super::jwt_crypto;
 use super::jwt_keys::{key_pair, public_key};
 use super::password::hexadecimal;
 use super::principal::{Principal, Proof};
@@ -101,6 +102,7 @@ impl JwtKeys {
         for name in options.keys() {
             tracing::warn!("ignoring unknown option {name} of --auth-token");
         }
+        jwt_crypto::install();
         let (signing, verifying) = keys(algorithm, private.as_deref(), public.as_deref())?;
         let keys = Self { algorithm, verifying, signing, life };
         keys.are_a_pair().then_some(Some(keys)).ok_or(InvalidJwtOptions::NoPair)
@@ -171,7 +173,9 @@ fn keys(
     let [private, public] = [private, public].map(|file| file.filter(|it| !it.is_empty()));
     if matches!(algorithm, Algorithm::HS256 | Algorithm::HS384 | Algorithm::HS512) {
         let secret = private.ok_or(Expected("a priv-key"))?;
-        return Ok((Some(EncodingKey::from_secret(secret)), DecodingKey::from_secret(secret)));
+        let signing = EncodingKey::from_secret(secret).map_err(|_| Key("priv-key"))?;
+        let verifying = DecodingKey::from_secret(secret).map_err(|_| Key("priv-key"))?;
+        return Ok((Some(signing), verifying));
     }
     let pair = private.map(|pem| key_pair(algorithm, pem).ok_or(Key("priv-key"))).transpose()?;
     let given = public.map(|pem| public_key(algorithm, pem).ok_or(Key("pub-key"))).transpose()?;
@@ -252,14 +256,14 @@ mod tests {
         assert!(is_valid(Algorithm::ES256, key, root.clone()));
         assert!(!is_valid(Algorithm::ES256, key, json!({"username": "root"})));
         assert!(!is_valid(Algorithm::ES256, key, json!({"username": "alice", "exp": 9})));
-        // CVE-2026-25537: the library skips a time that has the wrong type.
+        // A time of the wrong type must not count as absent.
         for claims in [
             json!({"username": "root", "exp": "9"}),
             json!({"username": "root", "exp": 9, "nbf": "5"}),
         ] {
             assert!(!is_valid(Algorithm::ES256, key, claims));
         }
-        let public = EncodingKey::from_secret(pair.public_key_pem().as_bytes());
+        let public = EncodingKey::from_secret(pair.public_key_pem().as_bytes()).unwrap();
         assert!(!is_valid(Algorithm::HS256, &public, root));
     }
 }

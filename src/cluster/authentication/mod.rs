@@ -14,6 +14,7 @@
 mod credentials;
 mod join_token;
 mod jwt;
+mod jwt_crypto;
 mod jwt_keys;
 mod login_throttle;
 mod logins;

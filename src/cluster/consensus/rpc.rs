@@ -399,7 +399,7 @@ impl Consensus {
             PeerRefusal::Impossible(ErrorChain(&error).to_string())
         })?;
         self.truncate_outdated(vote, applied).await?;
-        let meta = data.checkpoint.as_deref().map(meta_of).unwrap_or_default();
+        let meta = data.checkpoint.as_deref().map_or_default(meta_of);
         let snapshot = Snapshot { meta, snapshot: data };
         let installed = self.raft.install_full_snapshot(from_vote(vote), snapshot).await;
         let known = to_vote(installed.map_err(stopped)?.vote);

@@ -222,7 +222,7 @@ impl Members {
         Status {
             leads: self.consensus.leads(),
             applied: now.state.position().index,
-            entry: now.applied.map(|id| id.index).unwrap_or_default(),
+            entry: now.applied.map_or_default(|id| id.index),
         }
     }
 

@@ -42,7 +42,7 @@ pub(super) fn decode_response(body: &[u8]) -> Result<Response, String> {
 
 /// Encodes the vote that follows [`Request::Barrier`].
 pub(crate) fn encode_vote(vote: Option<Vote>) -> Vec<u8> {
-    vote.map(|vote| encode(&vote, &[])).unwrap_or_default()
+    vote.map_or_default(|vote| encode(&vote, &[]))
 }
 
 pub fn decode_vote(payload: &[u8]) -> Option<Vote> {

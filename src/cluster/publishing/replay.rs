@@ -78,7 +78,7 @@ impl SecondState {
             Held::Partial(partial) => partial,
             // Its log was checked when it was copied, and has other numbers of entries than the state knows.
             Held::Whole(state) => {
-                return Ok(entry.batch().map(|batch| state.commit(batch)).unwrap_or_default());
+                return Ok(entry.batch().map_or_default(|batch| state.commit(batch)));
             }
         };
         let commits = partial.replay_entry(entry)??;

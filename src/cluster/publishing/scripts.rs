@@ -268,7 +268,7 @@ impl Runner {
                 let (label, index, entry) = (name.clone(), Index(*index), RaftIndex(*entry));
                 let waiting = self.runtime.spawn(async move {
                     let has_reached = |now: &Published| {
-                        let applied = now.applied.map(|id| id.index).unwrap_or_default();
+                        let applied = now.applied.map_or_default(|id| id.index);
                         now.state.position().index >= index && applied >= entry
                     };
                     let come = reader.wait_for(has_reached).await;

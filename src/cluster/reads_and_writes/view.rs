@@ -71,7 +71,7 @@ impl View {
 
     /// Returns the memory of the reader.
     pub fn hold(&self) -> Hold {
-        self.permit.as_ref().map(|permit| permit.hold.clone()).unwrap_or_default()
+        self.permit.as_ref().map_or_default(|permit| permit.hold.clone())
     }
 
     /// Drops the keys, except for values of this size, and keeps the permit.

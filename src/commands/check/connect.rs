@@ -76,7 +76,7 @@ pub(super) async fn open(
 
 fn urls_to_try(connection: &Connection, options: Option<&Options>) -> Vec<String> {
     if connection.urls.is_empty() {
-        return options.map(urls_of).unwrap_or_default();
+        return options.map_or_default(urls_of);
     }
     connection.complete_urls()
 }

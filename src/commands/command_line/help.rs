@@ -162,7 +162,7 @@ fn list_folded(command: &Command) -> String {
                 && flag.get_help_heading() == heading
         });
         for (at, flag) in flags.enumerate() {
-            let short = flag.get_short().map(|short| format!("-{short}/")).unwrap_or_default();
+            let short = flag.get_short().map_or_default(|short| format!("-{short}/"));
             let name = format!(" {short}--{}", flag.get_long().unwrap_or_default());
             match lines.last_mut().filter(|_| at > 0) {
                 None => lines.push(format!("{}:{name}", heading.unwrap_or("More options"))),

@@ -161,7 +161,7 @@ fn every_verb_of_the_log_has_an_example() {
     assert!(log.has_subcommands());
     for verb in log.get_subcommands() {
         let (name, help) = (verb.get_name(), verb.get_after_help());
-        let help = help.map(ToString::to_string).unwrap_or_default();
+        let help = help.map_or_default(ToString::to_string);
         assert!(help.contains(&format!("etcd log {name}")), "{name}: {help}");
     }
 }
@@ -172,7 +172,7 @@ fn every_command_for_keys_has_an_example() {
     assert!(cli.get_subcommands().count() >= 9);
     for verb in cli.get_subcommands() {
         let (name, help) = (verb.get_name(), verb.get_after_help());
-        let help = help.map(ToString::to_string).unwrap_or_default();
+        let help = help.map_or_default(ToString::to_string);
         assert!(help.contains(&format!("  etcd {name} ")), "{name}: {help}");
     }
 }

@@ -109,7 +109,7 @@ pub(crate) fn history(
     while let Some(step) = walk.next()? {
         walk.check_user(query.by.as_ref())?;
         let Payload::Batch(batch) = &step.payload else { continue };
-        let node = step.id.map(|id| id.node).unwrap_or_default();
+        let node = step.id.map_or_default(|id| id.node);
         let records = Record::of_batch(&step.commits, batch, node, walk.state());
         for record in records.iter().filter(|record| span.has_begun(record.position)) {
             let event = record.change().map(KeyChange::event);

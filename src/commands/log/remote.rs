@@ -236,7 +236,7 @@ fn write_gap(line: &[u8], query: &HistoryQuery, out: &mut dyn Write) -> Result<(
         return write_lines(out, line);
     }
     let gap: GapStatus = serde_json::from_slice(line).map_err(|_| broken(line))?;
-    let since = gap.since.map(|since| since.to_string()).unwrap_or_default();
+    let since = gap.since.map_or_default(|since| since.to_string());
     Ok(writeln!(out, "{:>8}  {since:<30}  {}", gap.from.index.next().0, gap.text())?)
 }
 

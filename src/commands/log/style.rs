@@ -64,7 +64,7 @@ impl OutputStyle {
         time: LogTime,
         text: &impl fmt::Display,
     ) -> io::Result<()> {
-        let index = index.map(|index| index.0.to_string()).unwrap_or_default();
+        let index = index.map_or_default(|index| index.0.to_string());
         if !self.colour {
             return writeln!(out, "{index:>8}  {time}  {text}");
         }

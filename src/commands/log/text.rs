@@ -140,7 +140,7 @@ fn write_event_line(
 ) -> Result<(), ToolError> {
     let is_expiry = matches!(event.change, TreeChange::Expire { .. });
     let index = (!is_expiry).then_some(event.index);
-    let by = event.by.as_ref().map(|user| format!(", by {user}")).unwrap_or_default();
+    let by = event.by.as_ref().map_or_default(|user| format!(", by {user}"));
     let origin = OriginText(origin);
     let text = format_args!("{what}{by}{origin}{previous}");
     Ok(style.line(out, index, event.time, &text)?)

@@ -24,7 +24,7 @@ impl<'a> ValueChange<'a> {
 
     /// Returns the text of the new value, to append to the key.
     pub(super) fn new_text(&self) -> String {
-        self.to.as_ref().map(|to| format!(" = {to}")).unwrap_or_default()
+        self.to.as_ref().map_or_default(|to| format!(" = {to}"))
     }
 
     /// Returns the text of the old value, to append to the line, unless it only repeats a summary.
@@ -32,7 +32,7 @@ impl<'a> ValueChange<'a> {
         let summary = self.to.as_ref().filter(|to| to.has_details()).map(Decoded::to_string);
         let from = self.from.as_ref().map(Decoded::to_string);
         let from = from.filter(|from| Some(from) != summary.as_ref());
-        from.map(|from| format!(", was {from}")).unwrap_or_default()
+        from.map_or_default(|from| format!(", was {from}"))
     }
 
     /// Writes the fields or lines that differ. A whole Kubernetes object is written only if the command

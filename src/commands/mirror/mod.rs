@@ -70,14 +70,14 @@ pub(super) fn write_summary(
     indent: &str,
     out: &mut dyn Write,
 ) -> io::Result<()> {
-    let cluster = status.cluster.map(|id| format!(", cluster {id}")).unwrap_or_default();
+    let cluster = status.cluster.map_or_default(|id| format!(", cluster {id}"));
     let state = match status.state {
         MirrorState::Following => "following",
         MirrorState::Listing => "listing",
         MirrorState::Interrupted => "interrupted",
         MirrorState::Diverged => "diverged",
     };
-    let of_source = status.source_revision.map(|it| format!(" of {}", it.0)).unwrap_or_default();
+    let of_source = status.source_revision.map_or_default(|it| format!(" of {}", it.0));
     let count = |cause: GapCause| status.gaps.iter().filter(|gap| gap.cause == cause).count();
     let (first, late) = (count(GapCause::First), count(GapCause::Late));
     let listed = status.gaps.len() - first - late;

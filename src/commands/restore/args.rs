@@ -128,7 +128,7 @@ impl RestoreArgs {
                 }
                 let name = name.unwrap_or_else(|| DEFAULT_NAME.to_owned());
                 let into = into.unwrap_or_else(|| format!("{name}.etcd").into());
-                let members = snapshot.initial_cluster.map(|it| it.0).unwrap_or_default();
+                let members = snapshot.initial_cluster.map_or_default(|it| it.0);
                 let what =
                     SnapshotRestore { file, without_hash, revision_bump, into, name, members };
                 wait(async |out| what.run(out))

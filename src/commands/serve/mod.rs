@@ -47,16 +47,20 @@ pub struct ServeArgs {
     ///
     /// 0 picks a free port.
     #[arg(short = 's', long, value_name = "PORT", verbatim_doc_comment, default_value_t = 7001)]
-    #[arg(default_value_if("mirror", ArgPredicate::IsPresent, "7001"))]
-    #[arg(default_value_if(HAS_NETWORK, ArgPredicate::IsPresent, "2380"))]
+    #[arg(default_value_ifs([
+        ("mirror", ArgPredicate::IsPresent, "7001"),
+        (HAS_NETWORK, ArgPredicate::IsPresent, "2380"),
+    ]))]
     pub(super) peer_port: u16,
 
     /// Port for clients
     ///
     /// 0 picks a free port.
     #[arg(short = 'c', long, value_name = "PORT", verbatim_doc_comment, default_value_t = CLIENT_PORT)]
-    #[arg(default_value_if("mirror", ArgPredicate::IsPresent, "4001"))]
-    #[arg(default_value_if(HAS_NETWORK, ArgPredicate::IsPresent, "2379"))]
+    #[arg(default_value_ifs([
+        ("mirror", ArgPredicate::IsPresent, "4001"),
+        (HAS_NETWORK, ArgPredicate::IsPresent, "2379"),
+    ]))]
     pub(super) client_port: u16,
 
     /// Second port for clients, which those of

@@ -13,6 +13,7 @@
 //!   warns if that lacks authentication. A running mirror with `--mirror-user` refuses such a snapshot.
 //! * A point after the last command in the stopped directory or the backup of a mirror is refused, like one in a gap.
 //!   Without `--at`, a mirror that is stopped or does not follow gives its last state, with a warning.
+#![expect(clippy::result_large_err, reason = "a command fails at most once")]
 
 pub(crate) mod args;
 

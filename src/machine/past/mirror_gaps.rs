@@ -16,7 +16,7 @@ pub struct KnownGaps(Vec<Gap>);
 
 impl KnownGaps {
     pub fn of(tree: &KeyTree) -> Self {
-        Self(tree.mirror().map(|mirror| mirror.gaps.clone()).unwrap_or_default())
+        Self(tree.mirror().map_or_default(|mirror| mirror.gaps.clone()))
     }
 
     /// Refuses the state at a point in time, if a gap hides it. It has this position. A relative one refers to `now`.

@@ -54,7 +54,7 @@ impl Bucket {
     /// Opens a bucket: `s3://NAME/PREFIX`.
     pub(super) fn open(url: &str) -> Result<Self, BackupError> {
         // Fails if a provider is installed already, which is fine.
-        let _chosen = rustls::crypto::ring::default_provider().install_default();
+        let _chosen = Arc::unwrap_or_clone(etcd_base::tls::provider()).install_default();
         let location = url.trim_start_matches("s3://");
         let (name, path) = location.split_once('/').unwrap_or((location, ""));
         if !is_name(name) {

@@ -159,7 +159,7 @@ impl StoredSeries {
     /// Returns the erasures that are known to be done.
     pub(super) fn done_erasures(&self) -> Result<Vec<Erasure>, BackupError> {
         let erased = self.erased()?;
-        let mut done = self.done()?.map(|done| done.all).unwrap_or_default();
+        let mut done = self.done()?.map_or_default(|done| done.all);
         done.retain(|erasure| erasure.command.index <= erased);
         Ok(done)
     }

@@ -313,7 +313,7 @@ impl CheckpointStore {
         pace: Pace,
     ) -> Result<CheckpointFile, CheckpointError> {
         self.make()?;
-        let raft_index = checkpoint.applied.map(|id| id.index).unwrap_or_default();
+        let raft_index = checkpoint.applied.map_or_default(|id| id.index);
         let Position { index, event, .. } = checkpoint.state.position();
         let file = CheckpointFile::at(&self.dir, raft_index, index, event);
         let erased = self.take_turn();

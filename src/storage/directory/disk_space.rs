@@ -280,7 +280,7 @@ impl DiskSpace {
     pub fn note_used(&self, bytes: u64) {
         let lower = |free: u64| (free < u64::MAX).then(|| free.saturating_sub(bytes));
         // An unknown free space stays unknown.
-        let _before = self.monitor.free.fetch_update(Ordering::Relaxed, Ordering::Relaxed, lower);
+        let _before = self.monitor.free.try_update(Ordering::Relaxed, Ordering::Relaxed, lower);
     }
 
     /// Counts the growth of a temporary file without a name, which a quota includes.

@@ -1,5 +1,4 @@
 //! The start of a mirror, its credentials for etcd, and who may read it.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs::{self, File};
 use std::path::Path;

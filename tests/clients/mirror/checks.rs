@@ -1,5 +1,4 @@
 //! Reads what a mirror has recorded: its gaps, and its events beside those of etcd.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use chrono::{DateTime, Utc};
 use serde_json::{Value, json};

@@ -1,5 +1,4 @@
 //! A mirror never shows a false history: what it has missed is a gap, and another history stops it.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::mem::replace;
 use std::thread;

@@ -1,5 +1,4 @@
 //! An etcd of one member and its mirror, either of which can be killed and started again.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};

@@ -1,5 +1,4 @@
 //! What a mirror records and refuses, and how it continues when a process is lost on either side.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::path::Path;
 use std::process::Stdio;

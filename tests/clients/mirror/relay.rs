@@ -1,5 +1,4 @@
 //! A relay in front of etcd, with which a test decides what happens first.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};

@@ -1,5 +1,4 @@
 //! What a mirror shows of itself: its status, its metrics, and its gaps in histories and watches.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::path::Path;

@@ -2,7 +2,6 @@
 //! are equal, or differ by a gap that the mirror reports.
 //!
 //! `MIRROR_FIRST` and `MIRROR_SEEDS` choose other seeds, and `MIRROR_ETCD` names further folders with an `etcd`.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 #![expect(clippy::print_stderr, reason = "a failing test shows its seed and its faults")]
 
 use std::collections::BTreeMap;

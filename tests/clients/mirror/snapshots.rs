@@ -1,5 +1,4 @@
 //! `etcd snapshot` writes the keys of a point in time for etcd, and no tool returns a state from a gap.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;

@@ -1,5 +1,4 @@
 //! `etcd undo` through a mirror, also after each kind of restore of its etcd.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use serde_json::json;
 

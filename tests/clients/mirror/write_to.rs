@@ -1,5 +1,4 @@
 //! `etcd revert --write-to`: a mirror plans, and the command writes to a real etcd.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::process::{Command, Output};
 

@@ -1,5 +1,4 @@
 //! Projections that begin anywhere, on every source: a cluster, a directory, a backup and a recording.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod old_store;
 mod python;
@@ -157,7 +156,7 @@ fn lines_of_route(server: &Server, query: &str) -> Vec<Value> {
 
 /// Returns the keys that the store itself lists.
 fn listed(server: &Server, prefix: &str, at: Option<Index>) -> Keys {
-    let at = at.map(|index| format!("&at={}", index.0)).unwrap_or_default();
+    let at = at.map_or_default(|index| format!("&at={}", index.0));
     let listing = server.get(&format!("/v1/keys/?exact=&recursive=true{at}"));
     assert_eq!(listing.status, 200, "{}", listing.body);
     let mut keys = Keys::new();

@@ -1,5 +1,4 @@
 //! Backups in S3, with a real server. `.ci/run s3` installs it, and builds with the feature `s3`.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};

@@ -1,5 +1,4 @@
 //! Copying the log: continuously and on demand, beside readers, and with crashes.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt as _, chown};

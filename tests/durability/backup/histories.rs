@@ -1,5 +1,4 @@
 //! A series is one history: after a rollback, the machine begins another one, and a restore asks which.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::path::Path;

@@ -1,5 +1,4 @@
 //! A machine with its backup, as its operator sees them.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;

@@ -1,5 +1,4 @@
 //! A backup is read while an erasure replaces its files. A named pipe in the place of one stops the reader there.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs::{self, File};
 use std::io::Write as _;

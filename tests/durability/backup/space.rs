@@ -1,5 +1,4 @@
 //! Backups that are larger than a volume, and destinations that fill up or are unmounted.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::os::unix::fs::symlink;

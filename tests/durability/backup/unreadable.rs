@@ -1,5 +1,4 @@
 //! A file that the destination refuses to read, as S3 does an archived one, costs only the history that needs it.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};

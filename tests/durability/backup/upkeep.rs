@@ -1,5 +1,4 @@
 //! What leaves a backup: history older than `--backup-retain`, and the copies that an erasure could miss.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs::{self, File};
 use std::path::PathBuf;

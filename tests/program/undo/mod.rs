@@ -1,5 +1,4 @@
 //! `etcd undo` does what it has shown, leaves hazards alone, and says what came of it.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod kubernetes;
 

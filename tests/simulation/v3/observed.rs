@@ -82,7 +82,7 @@ impl Observed {
     /// The keys of the model at a revision.
     pub(super) fn keys_at(&self, revision: u64) -> Keys {
         let last = self.history.range(..=revision).next_back();
-        last.map(|(_, (_, keys))| keys.clone()).unwrap_or_default()
+        last.map_or_default(|(_, (_, keys))| keys.clone())
     }
 
     /// Checks the next changes that the watch of a machine has received.

@@ -25,7 +25,7 @@ impl World {
     /// Whether a machine reports that an erasure has failed. It then lets no watch wait for the events that follow.
     fn reports_failed_erasure(&self, name: &str) -> bool {
         let node = self.lock().up.get(name).map(|(node, _)| node.clone());
-        let conditions = node.map(|node| node.conditions()).unwrap_or_default();
+        let conditions = node.map_or_default(|node| node.conditions());
         conditions.iter().any(|it| it.facts.contains("cannot remove erased values:"))
     }
 

@@ -32,7 +32,9 @@ for crate in log projections follow; do
 done
 echo 'released = { path = "../released" }' >>"$old/projections/Cargo.toml"
 cp Cargo.lock "$old"
-sed -E '/^\[\[(bench|bin)\]\]/,/^$/d' Cargo.toml >"$old/Cargo.toml"
+# The SQLite example keeps the version of rusqlite that it was written for.
+rusqlite=$(grep '^rusqlite = ' "$old/Cargo.toml")
+sed -E -e '/^\[\[(bench|bin)\]\]/,/^$/d' -e "/^rusqlite = /c $rusqlite" Cargo.toml >"$old/Cargo.toml"
 share_dependencies "$old/Cargo.toml" "$place"
 # These programs use deprecated items on purpose. The warnings would hide everything else.
 sed -i '/^\[workspace.lints.rust\]/a deprecated = "allow"' "$old/Cargo.toml"

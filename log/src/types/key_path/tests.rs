@@ -140,8 +140,8 @@ proptest! {
         keys.sort();
         let parents: Vec<_> = keys.iter().map(KeyPath::parent).collect();
         let changes = parents.windows(2).filter(|pair| pair[0] != pair[1]).count();
-        let distinct: std::collections::HashSet<_> = parents.iter().collect();
-        prop_assert_eq!(changes, distinct.len().saturating_sub(1));
+        let distinct = parents.iter().collect::<std::collections::HashSet<_>>().len();
+        prop_assert_eq!(changes, distinct.saturating_sub(1));
         for key in &keys {
             let above = key.parent().unwrap_or_else(KeyPath::top);
             prop_assert!(key.is_root() || above.before_children() <= *key);

@@ -105,7 +105,7 @@ pub(super) fn may(state: &State, words: &[String]) -> Parsed<String> {
         [user, "everything"] => (user, Permission::Everything),
         _ => return Err(format!("no question: {words:?}").into()),
     };
-    let user = Some(user.parse()?).filter(|_| *user != "anonymous");
+    let user = (*user != "anonymous").then_some(user.parse()?);
     let permitted = state.access().permit(user.as_ref(), &required);
     Ok(permitted.map_or_else(|denied| format!("{denied}\n"), |()| "yes\n".to_owned()))
 }

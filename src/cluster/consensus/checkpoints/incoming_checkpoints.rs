@@ -304,7 +304,7 @@ impl IncomingCheckpoints {
         blocking(move || file.sync_all()).await.map_err(failed("sync"))?;
         // The directory entry must be durable as well: the log is about to continue after the
         // checkpoint.
-        let dir = path.parent().map(Path::to_owned).unwrap_or_default();
+        let dir = path.parent().map_or_default(Path::to_owned);
         blocking(move || sync_dir(&dir)).await.map_err(CheckpointError::from)?;
         Ok(())
     }

@@ -46,7 +46,7 @@ impl Terms {
     pub(in crate::consensus) fn open(dir: &Path, cluster: ClusterId) -> Self {
         let path = dir.join(FILE_NAME);
         let contents = read(&path).filter(|contents| contents.cluster == cluster);
-        let table = contents.map(|contents| contents.table).unwrap_or_default();
+        let table = contents.map_or_default(|contents| contents.table);
         let file = TermsFile { path, cluster, turn: tokio::sync::Mutex::default() };
         Self { table: Arc::new(Mutex::new(table)), file: Some(Arc::new(file)) }
     }

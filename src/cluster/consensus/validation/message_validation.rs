@@ -102,8 +102,8 @@ fn check_term(known: Term, ahead: u64, found: Term) -> Result<(), ImplausibleTer
 /// Checks the stored vote at startup. An implausible term can only come from a version that did not
 /// validate votes, or from a long series of false ones.
 pub(in crate::consensus) fn check_stored_vote(log: &LogState) -> Result<(), ImplausibleStoredTerm> {
-    let known = log.last.map(|id| id.term).unwrap_or_default();
-    let found = log.vote.map(|vote| vote.term).unwrap_or_default();
+    let known = log.last.map_or_default(|id| id.term);
+    let found = log.vote.map_or_default(|vote| vote.term);
     Ok(check_term(known, u64::MAX, found)?)
 }
 
@@ -157,7 +157,7 @@ impl LocalState {
         }
         let is_new = self.vote == Vote::default() && self.log.last.is_none();
         let ahead = if is_new { FIRST_TERMS } else { TERMS_AHEAD };
-        let known = self.vote.term.max(self.log.last.map(|id| id.term).unwrap_or_default());
+        let known = self.vote.term.max(self.log.last.map_or_default(|id| id.term));
         check_term(known, ahead, term).map_err(|error| PeerRefusal::Implausible(error.to_string()))
     }
 

@@ -158,7 +158,7 @@ fn is_directory_named_like_a_key(word: &OsStr) -> bool {
 /// Returns whether a command has something to read if its line names nothing.
 fn has_default_log(command: &Command, variables: &[Variable]) -> bool {
     let flag = command.get_arguments().find(|flag| flag.get_long() == Some(DATA_DIR));
-    let defaults = flag.map(Arg::get_default_values).unwrap_or_default();
+    let defaults = flag.map_or_default(Arg::get_default_values);
     defaults.iter().any(|path| Path::new(path).exists())
         || variables.iter().any(|variable| variable.flag_of_tools() == Some("url"))
 }

@@ -136,7 +136,7 @@ impl EtcdTlsArgs {
             let (ca, crl) = (self.peer_trusted_ca_file, self.peer_crl_file);
             tls.peers =
                 Some(TlsFiles { cert, key, ca, crl, ca_of_others: None, are_of_etcd: true });
-            let names = |list: Option<List<String>>| list.map(|it| it.0).unwrap_or_default();
+            let names = |list: Option<List<String>>| list.map_or_default(|it| it.0);
             let common_names = names(self.peer_cert_allowed_cn);
             let hosts = names(self.peer_cert_allowed_hostname);
             tls.peer_check = PeerCheck::Servers(AllowedNames { common_names, hosts });
@@ -145,7 +145,7 @@ impl EtcdTlsArgs {
             (tls.own, tls.peer_check) = (false, PeerCheck::Unverified);
         }
         let protocols = &mut tls.protocols;
-        protocols.min = protocols.min.max(self.tls_min_version.map(Into::into).unwrap_or_default());
+        protocols.min = protocols.min.max(self.tls_min_version.map_or_default(Into::into));
         (protocols.max, protocols.suites) =
             (self.tls_max_version.map(Into::into), self.cipher_suites);
 

@@ -31,7 +31,7 @@ pub(super) fn state(cluster: &Cluster) -> Vec<String> {
         let last = text_form::id(consensus.last_entry());
         let applied = node.now().state.position().index;
         let group = consensus.leads().then(|| text_form::group(&consensus.membership()));
-        let group = group.map(|group| format!(", {group}")).unwrap_or_default();
+        let group = group.map_or_default(|group| format!(", {group}"));
         format!("n{} {role}: {term}, last {last}, applied {applied}{group}", consensus.me().0)
     };
     cluster.names().into_iter().map(|me| cluster.node(me).map_or_else(|down| down, line)).collect()

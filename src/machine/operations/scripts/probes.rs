@@ -25,7 +25,7 @@ async fn cluster_after(seconds: u64) -> Cluster {
 /// Returns the running machines that report a finding of their probes.
 fn reporting(cluster: &Cluster) -> Vec<NodeId> {
     let reports = |me: &NodeId| {
-        let conditions = cluster.node(*me).map(|node| node.conditions()).unwrap_or_default();
+        let conditions = cluster.node(*me).map_or_default(|node| node.conditions());
         conditions.iter().any(|it| it.is_any(&[Code::LinkBroken, Code::ClusterSplit]))
     };
     cluster.names().into_iter().filter(reports).collect()

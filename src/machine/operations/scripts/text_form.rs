@@ -78,7 +78,7 @@ pub(super) fn response(response: &Result<Response, PeerRefusal>) -> String {
         Ok(Response::PreVote { granted, following }) => {
             let granted = if *granted { "granted" } else { "not granted" };
             let leader = |hint: &LeaderHint| format!(", n{} leads", hint.node.0);
-            format!("{granted}{}", following.as_ref().map(leader).unwrap_or_default())
+            format!("{granted}{}", following.as_ref().map_or_default(leader))
         }
         Ok(Response::Voted { granted: true, .. }) => "voted".to_owned(),
         Ok(Response::Voted { vote, last, .. }) => {

@@ -219,7 +219,7 @@ fn revision_before_a_deletion_of_large_values_is_readable() {
     });
     assert!(blocks <= 2 * 3 + 2 + 32, "{blocks} blocks");
     // More than is read ahead at once.
-    assert!(page(&test, &range, before.revision(), 20) == expected(&before, &range, 20));
+    assert_eq!(page(&test, &range, before.revision(), 20), expected(&before, &range, 20));
 }
 
 #[test]
@@ -241,7 +241,7 @@ fn revision_before_a_deletion_of_many_keys_is_readable() {
     });
     assert!(blocks <= 4 && nodes <= 60, "{blocks} blocks, {nodes} nodes");
     let found = page(&test, &all, before.revision(), usize::MAX);
-    assert!(found == expected(&before, &all, usize::MAX));
+    assert_eq!(found, expected(&before, &all, usize::MAX));
 }
 
 #[test]

@@ -276,7 +276,7 @@ impl Past {
             self.plan(query.clone(), None, now, deadline).await?;
         query.basis().check(preview.id)?;
         let Preview { changes, position: base, permit, permanent, conflicts, review, .. } = preview;
-        let hold = permit.map(ReadPermit::into_hold).unwrap_or_default();
+        let hold = permit.map_or_default(ReadPermit::into_hold);
         let (at, changed, key) = (command.at, changes.len(), query.keys.scope());
         let result = Reverted {
             at,

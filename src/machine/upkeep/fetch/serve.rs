@@ -44,7 +44,7 @@ impl Upkeep {
         }
         // A machine that needs older history asks another one, or does without.
         let (entry, before) = source.intact_since();
-        let applied = self.published.applied().map(|id| id.index).unwrap_or_default();
+        let applied = self.published.applied().map_or_default(|id| id.index);
         let range = from.max(entry)..upto.min(applied).next();
         self.send_entries(incoming, Oldest { entry, before }, range).await
     }

@@ -237,7 +237,7 @@ impl goldenscript::Runner for Runner {
         action: &Action,
         _context: &goldenscript::Context,
     ) -> Result<String, Box<dyn Error>> {
-        Ok(self.apply(action)?.map(|event| self.send(event)).unwrap_or_default())
+        Ok(self.apply(action)?.map_or_default(|event| self.send(event)))
     }
 }
 

@@ -145,8 +145,7 @@ impl Machine {
         let days = has.base().age(has.now).as_secs() / DAY.as_secs();
         let free = has.volume.unwrap_or_default().free / MIB;
         let refusal = if has.is_disk_full { "; writes are refused" } else { "" };
-        let shortfall =
-            status.shortfall.map(|text| format!("warning: {text}\n")).unwrap_or_default();
+        let shortfall = status.shortfall.map_or_default(|text| format!("warning: {text}\n"));
         format!(
             "keeps {log} of log, {days} days, since {} (limit: {:?}); {free} free{refusal}\n{shortfall}",
             status.oldest_index, status.limit

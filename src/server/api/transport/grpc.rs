@@ -182,7 +182,7 @@ pub(in crate::api) async fn respond<M: Message + 'static>(
         return failed(unsent);
     };
     let parts = std::iter::once(Bytes::copy_from_slice(&frame_start(length))).chain(parts(message));
-    let hold = permit.as_ref().map(|permit| permit.hold.clone()).unwrap_or_default();
+    let hold = permit.as_ref().map_or_default(|permit| permit.hold.clone());
     stream_response(MessageStream::spawn(Arc::clone(connection), |output| async move {
         let _held = (memory, permit);
         let sent = output.send(FRAME_BYTES + length, parts, Pace::PieceByPiece, PIECE_TIMEOUT);

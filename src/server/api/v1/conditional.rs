@@ -84,7 +84,7 @@ async fn replace(
     timeout: Duration,
 ) -> Result<Written, Problem> {
     let deadline = Instant::now() + timeout;
-    let seconds = ttl.map(|ttl| ttl.to_string()).unwrap_or_default();
+    let seconds = ttl.map_or_default(|ttl| ttl.to_string());
     let hash = id.is_some().then(|| RequestHash::of(["replace", key.as_str(), &value, &seconds]));
     let (mut prev_value, since) = {
         let now = client.read_current(key, Freshness::Linearizable, timeout).await?;

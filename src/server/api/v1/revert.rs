@@ -273,7 +273,7 @@ pub(super) fn preview(
     let Preview {
         changes, position, applied, permit, permanent, conflicts, source, review, ..
     } = preview;
-    let mut writes = source.map(|source| source.writes).unwrap_or_default().into_iter();
+    let mut writes = source.map_or_default(|source| source.writes).into_iter();
     let conflicts = conflicts.into_iter().map(|conflict| to_vec(&ConflictLine::of(&conflict)));
     let changes = changes.into_iter().map(move |change| match writes.next() {
         Some(write) => write_line(&change, write),
@@ -281,7 +281,7 @@ pub(super) fn preview(
     });
     let lines = head.into_iter().chain(changes).chain(conflicts);
     let permanent = (permanent > 0).then(|| HeaderValue::from(permanent));
-    let hold = permit.as_ref().map(|permit| permit.hold.clone()).unwrap_or_default();
+    let hold = permit.as_ref().map_or_default(|permit| permit.hold.clone());
     let pieces = spawn_writer(connection, Some(RESPONSE_TIMEOUT), hold, |output| async move {
         let _permit = permit;
         send_lines(lines, &output).await

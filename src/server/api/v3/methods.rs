@@ -174,6 +174,6 @@ impl CallCounters {
 
     /// Counts a call as started. An unknown method is not counted, since a client may name any number.
     pub(in crate::api) fn begin(&self, method: &str, metadata: &Metadata<'_>) -> CountedCall {
-        position(method).map(|at| self.0[at].begin(metadata.client_version())).unwrap_or_default()
+        position(method).map_or_default(|at| self.0[at].begin(metadata.client_version()))
     }
 }

@@ -170,7 +170,7 @@ impl<'r> Responder<'r> {
             (None, None) => RangeResponse::default(),
             (None, Some(range)) => {
                 // Calls that each hold a permit and wait for another would block each other.
-                let earlier = self.permit.take().map(ReadPermit::into_hold).unwrap_or_default();
+                let earlier = self.permit.take().map_or_default(ReadPermit::into_hold);
                 let pinned = self.pinned();
                 let bytes = ResponseLimits::LARGE.bytes.saturating_sub(self.bytes);
                 let respond = |view| {

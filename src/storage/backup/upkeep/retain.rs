@@ -50,7 +50,7 @@ impl Upkeep {
         {
             shorten(&current.series, &current.listing, base)?;
             let time = self.checker.time_of(&current.series, base)?;
-            let time = time.map(|time| format!(", at {time}")).unwrap_or_default();
+            let time = time.map_or_default(|time| format!(", at {time}"));
             tracing::info!(
                 "backup to {} now begins at command {}{time}",
                 self.settings.url,

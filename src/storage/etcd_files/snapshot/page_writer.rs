@@ -95,7 +95,7 @@ impl<'w> PageWriter<'w> {
             data.extend_from_slice(key);
             data.extend_from_slice(value);
         }
-        let first = pairs.first().map(|(key, _)| key.clone()).unwrap_or_default();
+        let first = pairs.first().map_or_default(|(key, _)| key.clone());
         Ok((first, self.page(LEAF, pairs.len(), &[elements, data].concat())?))
     }
 

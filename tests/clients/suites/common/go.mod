@@ -1,7 +1,7 @@
 // The module of etcd's own tests, etcdctl and etcdutl, for support/etcd_tests.py; go mod tidy would drop the tests.
 module common
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/VividCortex/ewma v1.2.0 // indirect

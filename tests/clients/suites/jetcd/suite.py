@@ -24,7 +24,7 @@ def run(report: Report) -> None:
     libraries = install.once("jetcd", download, (HERE / "pom.xml").read_text())
     class_path = "--class-path", f".:{libraries}/*"
     sources = HERE.glob("checks/*.java")
-    compiler = "javac", "-Xlint:all", "-Werror", "-d", "."
+    compiler = "javac", "--release", "25", "-Xlint:all", "-Werror", "-d", "."
     install.build(*compiler, *class_path, *sources, env={}, cwd=".")
 
     cluster = Cluster(flags=TLS_FLAGS, tls=create_certificates())

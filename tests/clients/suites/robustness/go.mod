@@ -1,7 +1,7 @@
 // Runs the robustness checks of etcd against this program. suite.py builds it.
 module robustness
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/stretchr/testify v1.11.1

@@ -67,7 +67,7 @@ fn definition_of(resource: &str) -> Option<String> {
 }
 
 fn owners_of(value: &Value) -> Vec<Owner> {
-    Metadata::of(value).map(|metadata| metadata.owner_references).unwrap_or_default()
+    Metadata::of(value).map_or_default(|metadata| metadata.owner_references)
 }
 
 impl<'a> Registry<'a> {
