@@ -93,7 +93,7 @@ impl Timer {
 /// Returns what a program prints; an empty text if it cannot be run.
 fn output_of(program: &str, arguments: &[&str]) -> String {
     let output = Command::new(program).args(arguments).stderr(Stdio::null()).output();
-    output.map(|it| String::from_utf8_lossy(&it.stdout).trim().to_owned()).unwrap_or_default()
+    output.map_or_default(|it| String::from_utf8_lossy(&it.stdout).trim().to_owned())
 }
 
 /// Returns the kind of the file system with a directory.
