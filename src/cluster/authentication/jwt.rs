@@ -172,9 +172,10 @@ fn keys(
     use InvalidJwtOptions::{Expected, Key};
     let [private, public] = [private, public].map(|file| file.filter(|it| !it.is_empty()));
     if matches!(algorithm, Algorithm::HS256 | Algorithm::HS384 | Algorithm::HS512) {
-        let secret = private.ok_or(Expected("a priv-key"))?;
-        let signing = EncodingKey::from_secret(secret).map_err(|_| Key("priv-key"))?;
-        let verifying = DecodingKey::from_secret(secret).map_err(|_| Key("priv-key"))?;
+        // Only an empty secret is refused.
+        let secret = private.unwrap_or_default();
+        let signing = EncodingKey::from_secret(secret).map_err(|_| Expected("a priv-key"))?;
+        let verifying = DecodingKey::from_secret(secret).map_err(|_| Expected("a priv-key"))?;
         return Ok((Some(signing), verifying));
     }
     let pair = private.map(|pem| key_pair(algorithm, pem).ok_or(Key("priv-key"))).transpose()?;
