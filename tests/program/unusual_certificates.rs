@@ -13,7 +13,7 @@ use rcgen::{
     BasicConstraints, Certificate, CertificateParams, CertificateRevocationList,
     CertificateRevocationListParams, CustomExtension, DnType, ExtendedKeyUsagePurpose,
     GeneralSubtree, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, NameConstraints,
-    RevokedCertParams, SigningKey as _, date_time_ymd,
+    PKCS_ECDSA_P256_SHA256, RevokedCertParams, SigningKey as _, date_time_ymd,
 };
 #[cfg(feature = "aws-lc-rs")]
 use rustls::crypto::aws_lc_rs::sign::any_supported_type;
@@ -66,7 +66,8 @@ pub(super) struct Party {
 impl Party {
     /// Returns a self-signed CA. All have the same name.
     pub(super) fn authority(change: Change) -> Self {
-        let (mut params, key) = (params("authority"), KeyPair::generate().unwrap());
+        let (mut params, key) =
+            (params("authority"), KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).unwrap());
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         change(&mut params);
         Self { certificate: params.self_signed(&key).unwrap(), params, key }
@@ -77,13 +78,15 @@ impl Party {
     }
 
     pub(super) fn issue(&self, change: Change) -> Self {
-        let (mut params, key) = (params("alice"), KeyPair::generate().unwrap());
+        let (mut params, key) =
+            (params("alice"), KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).unwrap());
         change(&mut params);
         Self { certificate: params.signed_by(&key, &self.issuer()).unwrap(), params, key }
     }
 
     fn intermediate(&self, change: Change) -> Self {
-        let (mut params, key) = (params("intermediate"), KeyPair::generate().unwrap());
+        let (mut params, key) =
+            (params("intermediate"), KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).unwrap());
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         change(&mut params);
         Self { certificate: params.signed_by(&key, &self.issuer()).unwrap(), params, key }
@@ -167,7 +170,10 @@ pub(super) struct Shown {
 
 impl Shown {
     fn with_other_key(self) -> Self {
-        Self { key: KeyPair::generate().unwrap().serialize_der(), ..self }
+        Self {
+            key: KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).unwrap().serialize_der(),
+            ..self
+        }
     }
 
     fn through(mut self, intermediates: &[&Party]) -> Self {

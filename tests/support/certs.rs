@@ -11,7 +11,7 @@ use rcgen::string::Ia5String;
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, DnType,
     ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose,
-    RevokedCertParams, SanType, SerialNumber,
+    PKCS_ECDSA_P256_SHA256, RevokedCertParams, SanType, SerialNumber,
 };
 use tempfile::TempDir;
 use ureq::tls::{Certificate, ClientCert, PrivateKey, RootCerts, TlsConfig};
@@ -80,7 +80,7 @@ impl Ca {
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         params.distinguished_name.push(DnType::CommonName, name);
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).unwrap();
         let pem = params.self_signed(&key).unwrap().pem();
         let (dir, issuer) = (TempDir::new().unwrap(), Issuer::new(params, key));
         std::fs::write(dir.path().join("ca.crt"), &pem).unwrap();
@@ -117,7 +117,7 @@ impl Ca {
         if let Some(seconds) = spec.valid_seconds {
             params.not_after = (SystemTime::now() + Duration::from_secs(seconds)).into();
         }
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).unwrap();
         let signed = Signed {
             cert: self.dir.path().join(format!("{file}.crt")),
             key: self.dir.path().join(format!("{file}.key")),

@@ -90,7 +90,7 @@ impl CertificateAuthority {
     pub(super) fn generate_after(
         other: Option<&IssuedCertificate>,
     ) -> Result<IssuedCertificate, IssueError> {
-        let key = KeyPair::generate()?;
+        let key = generate_key()?;
         let identifier = CertificateParams::default().key_identifier(&key);
         let number = identifier.iter().take(4).fold(0, |sum, byte| sum << 8 | u32::from(*byte));
         Self::generate_with(&key, &format!("etcd authority {number:08x}"), other)
@@ -99,7 +99,7 @@ impl CertificateAuthority {
     /// Creates a certificate authority with a given name.
     #[cfg(test)]
     pub(super) fn generate_as(name: &str) -> Result<IssuedCertificate, IssueError> {
-        Self::generate_with(&KeyPair::generate()?, name, None)
+        Self::generate_with(&generate_key()?, name, None)
     }
 
     fn generate_with(
@@ -209,10 +209,14 @@ impl CertificateAuthority {
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.use_authority_key_identifier_extension = true;
         set_validity(&mut params, life);
-        let key = KeyPair::generate()?;
+        let key = generate_key()?;
         let certificate = params.signed_by(&key, &self.issuer)?;
         Ok(IssuedCertificate { certificate: certificate.pem(), key: key.serialize_pem() })
     }
+}
+
+fn generate_key() -> Result<KeyPair, rcgen::Error> {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
 }
 
 fn server(name: &str, hosts: &[String]) -> Result<CertificateParams, IssueError> {
@@ -240,4 +244,21 @@ fn set_validity(params: &mut CertificateParams, life: Duration) {
     let now = SystemTime::now();
     params.not_before = (now - SKEW).into();
     params.not_after = (now + life).into();
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_have_the_curve_p_256() {
+        let authority = CertificateAuthority::generate().unwrap();
+        let hosts = ["localhost".to_owned()];
+        let machine =
+            CertificateAuthority::read(&authority).unwrap().machine("node1", &hosts, SKEW).unwrap();
+        for issued in [authority, machine] {
+            let key = KeyPair::from_pem(&issued.key).unwrap();
+            assert_eq!(key.algorithm(), &rcgen::PKCS_ECDSA_P256_SHA256);
+        }
+    }
 }

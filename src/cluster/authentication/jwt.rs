@@ -204,7 +204,7 @@ impl fmt::Debug for JwtKeys {
 mod tests {
     use etcd_log::{Batch, Command, UserChange};
     use etcd_projections::State;
-    use rcgen::KeyPair;
+    use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256};
     use serde_json::json;
     use tempfile::TempDir;
 
@@ -230,7 +230,8 @@ mod tests {
 
     #[test]
     fn own_token_ends_with_its_time_and_with_the_password() {
-        let [pair, other] = [(); 2].map(|()| KeyPair::generate().unwrap());
+        let [pair, other] =
+            [(); 2].map(|()| KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).unwrap());
         let (keys, access) = (open(&pair, &pair).unwrap(), root_with("hash"));
         let (root, hash) = (UserName::root(), "hash".to_owned().into());
         let token = keys.issue((&root, &hash), &access, LogTime(0)).unwrap();
@@ -247,7 +248,7 @@ mod tests {
 
     #[test]
     fn token_of_another_issuer_needs_the_method_an_end_and_a_user() {
-        let pair = KeyPair::generate().unwrap();
+        let pair = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).unwrap();
         let (keys, access) = (open(&pair, &pair).unwrap(), root_with("hash"));
         let is_valid = |algorithm, key, claims| {
             let token = jsonwebtoken::encode(&Header::new(algorithm), &claims, key).unwrap();
