@@ -81,7 +81,8 @@ impl Consensus {
         };
         let landmarks = Landmarks::new(log.clone(), state_machine.terms.clone());
         landmarks.start_from(options.published.applied());
-        let network = Arc::new(Network::new(peers.clone(), clock, timing).with(landmarks));
+        let network = Network::new(peers.clone(), clock, timing, checkpoints.store.clone());
+        let network = Arc::new(network.with(landmarks));
         let (config, connections) = (config(&timing), Connections(Arc::clone(&network)));
         let distance = state_machine.writer.distance();
         let applied = apply_committed(&store, &mut state_machine).boxed().await;

@@ -38,8 +38,10 @@ pub struct CheckpointStore {
     required_format: RequiredFormat,
     /// The open files that are listed and read instead of the directory.
     pinned: Option<Arc<BTreeMap<PathBuf, File>>>,
-    /// The command before which no state is written any more. The lock is held during a write.
-    erased: Arc<Mutex<Index>>,
+    /// The command before which no state is written or sent any more.
+    erased: Arc<AtomicU64>,
+    /// Held during a write, and while `erased` changes.
+    turn: Arc<Mutex<()>>,
     /// How many threads wait for that lock.
     waiting: Arc<AtomicU64>,
     added: Arc<Notify>,
@@ -58,6 +60,7 @@ impl CheckpointStore {
             required_format: RequiredFormat::default(),
             pinned: None,
             erased: Arc::default(),
+            turn: Arc::default(),
             waiting: Arc::default(),
             added: Arc::default(),
             max_distance: Arc::new(u64::MAX.into()),
@@ -316,21 +319,38 @@ impl CheckpointStore {
         let raft_index = checkpoint.applied.map_or_default(|id| id.index);
         let Position { index, event, .. } = checkpoint.state.position();
         let file = CheckpointFile::at(&self.dir, raft_index, index, event);
-        let erased = self.take_turn();
-        if index < *erased {
-            return Err(CheckpointError::Outdated);
-        }
+        let _turn = self.take_turn();
+        self.check_not_outdated(index)?;
         write_durably(&file.path, |out| file::write(out, checkpoint, &self.disk, pace))?;
         self.added.notify_one();
         Ok(file)
     }
 
+    /// Opens a checkpoint from which another machine is to continue.
+    ///
+    /// # Errors
+    ///
+    /// [`CheckpointError::Outdated`] if an erasure may have redacted it.
+    pub fn open_unredacted(&self, file: &CheckpointFile) -> Result<File, CheckpointError> {
+        let opened = File::open(&file.path);
+        // In this order: a later erasure replaces the name, and leaves the open file as it is.
+        self.check_not_outdated(file.index)?;
+        Ok(opened.map_err(IoError::at("open", &file.path))?)
+    }
+
+    fn check_not_outdated(&self, index: Index) -> Result<(), CheckpointError> {
+        if index.0 < self.erased.load(Ordering::SeqCst) {
+            return Err(CheckpointError::Outdated);
+        }
+        Ok(())
+    }
+
     /// Waits for the checkpoint that is being written.
-    fn take_turn(&self) -> MutexGuard<'_, Index> {
+    fn take_turn(&self) -> MutexGuard<'_, ()> {
         self.waiting.fetch_add(1, Ordering::Relaxed);
-        let erased = lock(&self.erased);
+        let turn = lock(&self.turn);
         self.waiting.fetch_sub(1, Ordering::Relaxed);
-        erased
+        turn
     }
 
     /// Returns whether an erasure or another checkpoint waits for the one that is being written.
@@ -338,10 +358,12 @@ impl CheckpointStore {
         self.waiting.load(Ordering::Relaxed) > 0
     }
 
-    /// Ensures that no further checkpoint from before an erasure appears: waits for the one that is being
+    /// Ensures that no further checkpoint from before an erasure appears or is sent: waits for the one that is being
     /// written, and removes those that were received in vain.
     pub fn refuse_before(&self, erasure: Index) -> Result<(), CheckpointError> {
-        *self.take_turn() = erasure;
+        let turn = self.take_turn();
+        self.erased.store(erasure.0, Ordering::SeqCst);
+        drop(turn);
         for path in
             paths_in(&self.dir)?.iter().filter(|it| it.extension().is_some_and(|it| it == RECEIVED))
         {

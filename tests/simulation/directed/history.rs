@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_log::{Command, Erase, KeyPath, KeyRange, LogReader, RaftIndex};
+use etcd_log::{Command, Digest, Erase, KeyPath, KeyRange, LogReader, RaftIndex};
 use etcd_storage::erasure_pass::{LogFiles, Progress};
 
 use super::{LONG, TIMEOUT};
@@ -54,8 +54,8 @@ impl Simulation {
     }
 
     /// Erases a key through a machine, and waits until that has removed the values.
-    fn erase(&mut self, name: &str) {
-        let range = KeyRange::of(&KeyPath::clean("/secret/a").unwrap());
+    fn erase(&mut self, name: &str, key: &str) {
+        let range = KeyRange::of(&KeyPath::clean(key).unwrap());
         let erase = Command::Erase(Box::new(Erase::new(range, None)));
         let receipt = self.call(name, async move |it| it.propose(erase, TIMEOUT).await).unwrap();
         let index = receipt.commit.position.index;
@@ -159,12 +159,12 @@ fn history_that_arrives_after_a_failed_erasure_counts_as_mixed() {
         simulation.run_for(TIMEOUT);
         let stored = simulation.world.stored(&name);
         stored.disk().space.simulate_full(true);
-        simulation.erase(&leader);
+        simulation.erase(&leader, "/secret/a");
         // After four failures, the next pass is eight seconds away.
         simulation.run_for(Duration::from_millis(7500));
         stored.disk().space.simulate_full(false);
         simulation.begin(Fault::Isolate(name.clone()), simulation.sim.elapsed());
-        simulation.erase(&leader);
+        simulation.erase(&leader, "/secret/a");
         simulation.heal();
         simulation.run_until("it has a checkpoint", |this| !this.has_whole_history(&name));
         // The pass follows at once, so the mark is only seen until the history is there.
@@ -177,5 +177,35 @@ fn history_that_arrives_after_a_failed_erasure_counts_as_mixed() {
         }
         assert_eq!(files_before_arrival, LogFiles::Mixed);
         simulation.run_until("all have erased", |this| crate::erasures::are_done(&this.world));
+    });
+}
+
+/// The leader chooses a checkpoint, and then waits for the follower. Meanwhile an erasure redacts that file. A follower
+/// that installed it would serve placeholders, and keep a wrong digest if another leader continued with entries.
+#[test]
+fn checkpoint_that_an_erasure_has_redacted_is_not_sent() {
+    in_own_process(|| {
+        let mut simulation = Simulation::at_rest();
+        simulation.world.quiet();
+        let (leader, name) = simulation.leader_and_follower();
+        let key = KeyPath::clean("/secret/a").unwrap();
+        let set = Command::Set { key, value: "x".into(), ttl: None };
+        simulation.begin(Fault::Crash(vec![name.clone()]), simulation.sim.elapsed());
+        let receipt = simulation.call(&leader, async move |it| it.propose(set, TIMEOUT).await);
+        let written = receipt.unwrap().commit.position.index.0;
+        // From here on, the follower needs a checkpoint. This one still has the value.
+        simulation.erase(&leader, "/secret/b");
+
+        simulation.heal();
+        simulation.run_until("it is up", |this| this.world.machines_up().len() == 3);
+        simulation.begin(Fault::Pause(name.clone()), simulation.sim.elapsed());
+        // Long enough for the next attempt of the leader, and shorter than its timeout.
+        simulation.run_for(Duration::from_millis(300));
+        simulation.erase(&leader, "/secret/a");
+        simulation.heal();
+
+        simulation.run_until("it has caught up", |this| this.commands_applied_by(&name) >= written);
+        assert_ne!(simulation.world.machine(&name).0.now().state.digest(), Digest::ERASED);
+        simulation.run_until("the states are equal", |this| this.world.has_converged());
     });
 }

@@ -11,6 +11,7 @@ use etcd_base::util::error_chain::ErrorChain;
 use etcd_base::util::lock::lock;
 use etcd_base::util::rate_limit::RateLimit;
 use etcd_log::{LogId, NodeId, Vote};
+use etcd_storage::checkpoint::CheckpointStore;
 use openraft::BasicNode;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{
@@ -53,6 +54,7 @@ pub(in crate::consensus) struct Network {
     pub(in crate::consensus) peers: Peers,
     pub(in crate::consensus) clock: Clock,
     pub(in crate::consensus) timing: Timing,
+    pub(in crate::consensus) checkpoints: CheckpointStore,
     pub(in crate::consensus) liveness: Liveness,
     /// What `leadership` has decided. Only its task writes here.
     pub(in crate::consensus) office_status: Mutex<OfficeStatus>,
@@ -84,11 +86,17 @@ pub(in crate::consensus) struct Connection {
 }
 
 impl Network {
-    pub(in crate::consensus) fn new(peers: Peers, clock: Clock, timing: Timing) -> Self {
+    pub(in crate::consensus) fn new(
+        peers: Peers,
+        clock: Clock,
+        timing: Timing,
+        checkpoints: CheckpointStore,
+    ) -> Self {
         Self {
             peers,
             clock,
             timing,
+            checkpoints,
             liveness: Liveness::default(),
             office_status: Mutex::default(),
             round_trip: Mutex::default(),
@@ -237,7 +245,7 @@ impl NetSnapshot<TypeConfig> for Connection {
             if let SendError::Call(CallError::Refused { refusal, .. }) = &error {
                 self.note_refusal(own, refusal);
             }
-            if matches!(error, SendError::Read(_) | SendError::NotInstalled(_)) {
+            if error.may_be_of_the_file() {
                 network.suspect_checkpoint.notify_one();
             }
             if network.log_limit.is_due() {
@@ -266,6 +274,8 @@ impl Connection {
     pub(in crate::consensus) fn to(machine: impl crate::peers::testing::Respond) -> Self {
         let (peers, target) = (crate::peers::testing::peers_with(machine), NodeId(2));
         peers.learn(target, "machine2:1");
-        Self { network: Arc::new(Network::new(peers, Clock::default(), Timing::default())), target }
+        let checkpoints = CheckpointStore::new(std::path::PathBuf::new(), 1);
+        let network = Network::new(peers, Clock::default(), Timing::default(), checkpoints);
+        Self { network: Arc::new(network), target }
     }
 }

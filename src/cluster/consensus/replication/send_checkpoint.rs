@@ -2,11 +2,11 @@
 
 use std::fs::File;
 use std::io::{self, Read as _};
-use std::path::Path;
 use std::time::Duration;
 
 use etcd_base::util::blocking::blocking;
 use etcd_log::{IoError, Vote};
+use etcd_storage::checkpoint::{CheckpointError, CheckpointFile, CheckpointStore};
 
 use super::connection::Connection;
 use crate::consensus::types::SnapshotData;
@@ -32,7 +32,7 @@ const INSTALL_TIMEOUT: Duration = Duration::from_mins(2);
 #[derive(Debug, thiserror::Error)]
 pub(in crate::consensus) enum SendError {
     #[error(transparent)]
-    Read(#[from] IoError),
+    Read(#[from] CheckpointError),
     #[error(transparent)]
     Call(#[from] CallError),
     /// The whole file was sent.
@@ -42,6 +42,16 @@ pub(in crate::consensus) enum SendError {
     Response(#[from] Implausible),
 }
 
+impl SendError {
+    /// Returns whether the file may be damaged.
+    pub(super) fn may_be_of_the_file(&self) -> bool {
+        match self {
+            Self::Read(CheckpointError::Outdated) | Self::Call(_) | Self::Response(_) => false,
+            Self::Read(_) | Self::NotInstalled(_) => true,
+        }
+    }
+}
+
 impl Connection {
     /// Sends a checkpoint in pieces, unless the other machine has no use for it.
     pub(in crate::consensus) async fn send(
@@ -49,9 +59,8 @@ impl Connection {
         vote: Vote,
         data: &SnapshotData,
     ) -> Result<Vote, SendError> {
-        let path = data.file.path.clone();
-        let opened = blocking(move || open(&path)).await;
-        let (mut file, bytes) = opened.map_err(IoError::at("open", &data.file.path))?;
+        let (store, chosen) = (self.network.checkpoints.clone(), data.file.clone());
+        let (mut file, bytes) = blocking(move || open(&store, &chosen)).await?;
         let request = Request::Checkpoint {
             vote,
             applied: data.applied,
@@ -71,7 +80,9 @@ impl Connection {
         }
         loop {
             let read = blocking(move || read_piece(file)).await;
-            let (rest, piece) = read.map_err(IoError::at("read", &data.file.path))?;
+            let (rest, piece) = read
+                .map_err(IoError::at("read", &data.file.path))
+                .map_err(CheckpointError::from)?;
             if piece.is_empty() {
                 break;
             }
@@ -118,10 +129,11 @@ fn installed(
     }
 }
 
-/// Opens a file, and returns its length.
-fn open(path: &Path) -> io::Result<(File, u64)> {
-    let file = File::open(path)?;
-    let bytes = file.metadata()?.len();
+/// Opens a checkpoint, and returns its length. An erasure may have begun since openraft chose it. The next attempt
+/// then gets a later one.
+fn open(store: &CheckpointStore, chosen: &CheckpointFile) -> Result<(File, u64), CheckpointError> {
+    let file = store.open_unredacted(chosen)?;
+    let bytes = file.metadata().map_err(IoError::at("open", &chosen.path))?.len();
     Ok((file, bytes))
 }
 
@@ -137,7 +149,6 @@ mod tests {
 
     use etcd_base::util::timeout;
     use etcd_log::{EventNumber, Index, LogId, RaftIndex};
-    use etcd_storage::checkpoint::CheckpointFile;
     use tempfile::NamedTempFile;
     use tokio::time::Instant;
 
