@@ -67,6 +67,7 @@ mod verdict;
 mod world;
 mod year;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use config::Config;
@@ -105,6 +106,8 @@ struct Simulation {
     /// When an operator acts next, and the machine that was added for that time.
     next_action: Duration,
     announced: Option<String>,
+    /// The machines whose wall clock has ever jumped ahead.
+    were_ahead: BTreeSet<String>,
     /// The machines that were up at the last liveness check, and the members that each knew.
     known: Vec<MachineView>,
     liveness_checked: Duration,
@@ -133,6 +136,7 @@ impl Simulation {
             next_action: Duration::from_millis(1500),
             announced: None,
             known: Vec::new(),
+            were_ahead: BTreeSet::new(),
             liveness_checked: Duration::ZERO,
             verdict_checked: Duration::ZERO,
         };
@@ -253,9 +257,6 @@ impl Simulation {
             probes.disturbed();
             self.known = known;
         }
-        if !probes.is_long() {
-            return Ok(());
-        }
         let faults = || self.faults.iter().map(|(_, fault)| fault);
         let works = |name: &str| {
             !faults().any(|fault| fault.stops(name))
@@ -266,9 +267,29 @@ impl Simulation {
             self.can_talk(one, other) && !self.world.contradict(one, other)
         };
         let well: Vec<_> = self.known.iter().filter(|known| works(&known.name)).collect();
+        if self.waits_for_an_entry_from_the_future(&well, can_talk) {
+            probes.disturbed();
+        }
+        if !probes.is_long() {
+            return Ok(());
+        }
         let with_faults = |what| format!("{what}, under {:?}", faults().collect::<Vec<_>>());
         let majorities = health::majorities(&well, can_talk);
         majorities.iter().try_for_each(|majority| probes.check(majority)).map_err(with_faults)
+    }
+
+    /// Whether an entry of a machine whose clock was ahead is refused, and the others have no majority without it.
+    /// That fault lasts until the entry is accepted, which takes 5 s (`leader_validation`).
+    fn waits_for_an_entry_from_the_future(
+        &self,
+        well: &[&MachineView],
+        can_talk: impl Fn(&str, &str) -> bool,
+    ) -> bool {
+        let distrusted = self.world.distrusted();
+        let (refused, others): (Vec<&MachineView>, Vec<_>) = well
+            .iter()
+            .partition(|it| distrusted.contains(&it.node) && self.were_ahead.contains(&it.name));
+        !refused.is_empty() && health::majorities(&others, can_talk).is_empty()
     }
 
     /// Whether no fault keeps messages between two hosts back.

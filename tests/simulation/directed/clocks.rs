@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use etcd_base::health::Code;
 
-use super::LONG;
+use super::{LONG, TIMEOUT};
 use crate::config::Config;
 use crate::faults::{Fault, YEAR};
 use crate::{Simulation, in_own_process, trace_text};
@@ -239,4 +239,31 @@ fn leader_with_a_clock_ahead_is_logged_by_name() {
         .collect();
     assert_eq!(ahead.len(), 4, "{log}");
     assert!(ahead.iter().all(|ahead| (1800..=2000).contains(ahead)), "{log}");
+}
+
+/// The follower refuses the entry again after its restart. No other leader is possible, so it accepts it in the end.
+#[test]
+fn writes_resume_after_one_of_two_voters_has_logged_a_time_a_year_ahead() {
+    in_own_process(|| {
+        let mut simulation = Simulation::at_rest_with(Config { machines: 2, ..Config::plain() });
+        let (leader, follower) = simulation.leader_and_follower();
+        let forever = simulation.sim.elapsed() + 10 * LONG;
+        // The leader gets the longer log, so that it leads again.
+        simulation.begin(Fault::Cut(leader.clone(), follower.clone()), forever);
+        simulation.write(&leader, Duration::from_millis(100)).unwrap_err();
+        simulation.begin(Fault::Crash(simulation.names.clone()), forever);
+        simulation.begin(Fault::ClockJumps(leader.clone(), YEAR), forever);
+        // All faults end, except the wrong clock.
+        while simulation.faults.len() > 1 {
+            let (_, fault) = simulation.faults.remove(0);
+            simulation.end(&fault);
+        }
+        simulation.run_until("its entry is refused", |this| !this.world.distrusted().is_empty());
+        simulation.begin(Fault::Crash(simulation.names.clone()), forever);
+        simulation.heal();
+
+        simulation.run_for(LONG / 2);
+        simulation.write(&follower, TIMEOUT).unwrap();
+        simulation.finish_and_check();
+    });
 }
