@@ -226,6 +226,38 @@ fn leader_that_has_lost_its_checkpoints_sends_no_redacted_entry() {
     assert_clean(&cluster.dir(1));
 }
 
+/// The machine starts from a checkpoint that the erasure has redacted, and Raft takes that for the current one.
+#[test]
+#[ignore = "slow_cluster"]
+fn leader_that_has_lost_its_newest_checkpoint_sends_no_redacted_one() {
+    let mut cluster = Cluster::start(1, &[]);
+    let checkpoints = cluster.dir(0).join("checkpoints");
+    let files = || fs::read_dir(&checkpoints).unwrap().map(|file| file.unwrap().path());
+    leak(cluster.server(0));
+    // A new checkpoint of this much data is not ready when the follower first needs one.
+    for at in 0..100 {
+        set(cluster.server(0), &format!("/large/{at}"), &"x".repeat(900_000));
+    }
+    // This erasure writes a checkpoint, which still has the password.
+    run(&["erase", "/other", "-d", text(&cluster.dir(0))]);
+    until_status(cluster.server(0), ": done", 1);
+    let older: Vec<_> = files().collect();
+    let after_older = set(cluster.server(0), "/later", "x");
+    run(&["erase", "/db/password", "-d", text(&cluster.dir(0))]);
+    until_status(cluster.server(0), ": done", 1);
+    cluster.terminate(0);
+    files().filter(|path| !older.contains(path)).for_each(|path| fs::remove_file(path).unwrap());
+
+    cluster.launch(0, &[]);
+    cluster.wait(0);
+    cluster.add();
+    let line = cluster.wait_for_log(1, "received a checkpoint at index #");
+    let index = line.split_once('#').unwrap().1.split_once(' ').unwrap().0;
+    assert!(index.parse::<u64>().unwrap() > after_older, "{line}");
+    until_status(cluster.server(0), ": done", 2);
+    assert_clean(&cluster.dir(1));
+}
+
 /// Starts a machine that has deleted the history of [`leak`], which its backup has.
 fn with_longer_backup(dir: &TempDir, place: &TempDir) -> Server {
     let server = start(dir.path(), &SMALL);

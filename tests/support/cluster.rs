@@ -198,11 +198,10 @@ impl Cluster {
     }
 
     /// Waits until a machine has logged a text since its start.
-    pub fn wait_for_log(&mut self, at: usize, text: &str) {
+    pub fn wait_for_log(&mut self, at: usize, text: &str) -> String {
         let server = self.servers[at].as_mut().unwrap();
-        if !server.startup_log.iter().any(|line| line.contains(text)) {
-            server.wait_for_log(text);
-        }
+        let at_start = server.startup_log.iter().find(|line| line.contains(text)).cloned();
+        at_start.unwrap_or_else(|| server.wait_for_log(text))
     }
 
     /// Stops a machine with SIGTERM. Returns its last log lines.

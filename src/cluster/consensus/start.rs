@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use etcd_base::util::task;
 use etcd_log::{Index, LogId, LogStorage, RaftIndex};
-use etcd_storage::checkpoint::{CheckpointDistance, CheckpointFile};
+use etcd_storage::checkpoint::{
+    CheckpointDistance, CheckpointError, CheckpointFile, CheckpointStore,
+};
 use etcd_storage::directory::machine_storage::MachineStorage;
 use etcd_storage::erasure_pass::Progress;
 use futures_util::FutureExt as _;
@@ -60,25 +62,16 @@ impl Consensus {
         let ConsensusOptions { identity, stored, peers, mut state_machine, .. } = options;
         let Environment { hints, timing, clock, .. } = options.environment;
         let (me, address) = (identity.machine.node, identity.machine.peer_address());
-        let (log, unreadable) = (stored.log.clone(), Unreadable::default());
+        let log = stored.log.clone();
         let unsynced = state_machine.unsynced.clone();
         let permanent_failure = state_machine.permanent_failure.clone();
         check_stored_vote(&log.state())
             .map_err(|error| failed("continue from its stored vote", error, &permanent_failure))?;
         let disk = stored.disk.clone();
         let checkpoints = state_machine.checkpoints.clone();
-        let incoming_checkpoints =
-            IncomingCheckpoints::new(checkpoints.store.clone(), disk.clone());
-        let store = LogStore {
-            log: log.clone(),
-            starts_after: Some(LogStart(options.starts_after)),
-            redacted_upto: redacted_upto(&stored),
-            incoming_checkpoints: incoming_checkpoints.clone(),
-            unsynced: unsynced.clone(),
-            unreadable: unreadable.clone(),
-            permanent_failure: permanent_failure.clone(),
-            required_format: stored.checkpoints.required_format().clone(),
-        };
+        let store = log_store_of(&stored, &state_machine, LogStart(options.starts_after));
+        let incoming_checkpoints = store.incoming_checkpoints.clone();
+        let unreadable = store.unreadable.clone();
         let landmarks = Landmarks::new(log.clone(), state_machine.terms.clone());
         landmarks.start_from(options.published.applied());
         let network = Network::new(peers.clone(), clock, timing, checkpoints.store.clone());
@@ -87,6 +80,8 @@ impl Consensus {
         let distance = state_machine.writer.distance();
         let applied = apply_committed(&store, &mut state_machine).boxed().await;
         applied.map_err(|error| failed("start", error, &permanent_failure))?;
+        refuse_redacted(&checkpoints.store, options.published.now().state.position().index)
+            .map_err(|error| failed("start", error, &permanent_failure))?;
         let raft = Raft::new(me.0, config, connections, store, state_machine).boxed().await;
         let raft = raft.map_err(|error| failed("start", error, &permanent_failure))?;
         let watched = log.clone();
@@ -177,6 +172,24 @@ impl Consensus {
     }
 }
 
+fn log_store_of<L: LogStorage>(
+    stored: &MachineStorage<L>,
+    state_machine: &StateMachine,
+    start: LogStart,
+) -> LogStore<L> {
+    let checkpoints = state_machine.checkpoints.store.clone();
+    LogStore {
+        log: stored.log.clone(),
+        starts_after: Some(start),
+        redacted_upto: redacted_upto(stored),
+        incoming_checkpoints: IncomingCheckpoints::new(checkpoints, stored.disk.clone()),
+        unsynced: state_machine.unsynced.clone(),
+        unreadable: Unreadable::default(),
+        permanent_failure: state_machine.permanent_failure.clone(),
+        required_format: stored.checkpoints.required_format().clone(),
+    }
+}
+
 fn validator_of(log: impl LogStorage) -> MessageValidator {
     // Entries that cannot be read are not compared. Their readers report the error.
     MessageValidator::new(move |range, max| log.entries(range, max).unwrap_or_default())
@@ -205,6 +218,14 @@ fn config(timing: &Timing) -> Arc<Config> {
         ..Config::default()
     };
     Arc::new(config.validate().expect("the times were checked when they were given"))
+}
+
+/// Keeps the checkpoints from before a completed erasure from other machines. After damage to the later ones, this
+/// machine may have started from one of them.
+fn refuse_redacted(checkpoints: &CheckpointStore, applied: Index) -> Result<(), CheckpointError> {
+    // A recovery may have cut the erasure off the log, and a checkpoint of the state must remain possible.
+    let erased = Progress::read(checkpoints).done.min(applied);
+    if erased > Index(0) { checkpoints.refuse_before(erased) } else { Ok(()) }
 }
 
 /// Returns the last entry that a completed erasure may have redacted.

@@ -1,4 +1,4 @@
-//! Replacing a checkpoint whose file is damaged or missing.
+//! Replacing a checkpoint whose file is damaged, missing, or redacted by an erasure.
 //!
 //! The next regular one is only due after further writes. Those may need a follower that waits for this one, and
 //! without it, a machine that has deleted old history cannot start. The content is checked only after a failed
@@ -39,9 +39,14 @@ impl Consensus {
             let failed_transfer = self.network.suspect_checkpoint.notified();
             let is_suspect = tokio::time::timeout(INTERVAL, failed_transfer).await.is_ok();
             let Some(current) = checkpoints.current() else { continue };
-            let path = current.snapshot.file.path.clone();
-            let check =
-                move || if !is_suspect && path.exists() { Ok(()) } else { check_hash(&path) };
+            let (store, file) = (checkpoints.store.clone(), current.snapshot.file);
+            let check = move || {
+                if !is_suspect && file.path.exists() {
+                    return Ok(());
+                }
+                store.open_unredacted(&file)?;
+                check_hash(&file.path)
+            };
             match blocking(check).await {
                 Ok(()) if !is_suspect => continue,
                 Ok(()) => pause = shortest,

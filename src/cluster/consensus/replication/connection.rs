@@ -245,7 +245,7 @@ impl NetSnapshot<TypeConfig> for Connection {
             if let SendError::Call(CallError::Refused { refusal, .. }) = &error {
                 self.note_refusal(own, refusal);
             }
-            if error.may_be_of_the_file() {
+            if matches!(error, SendError::Read(_) | SendError::NotInstalled(_)) {
                 network.suspect_checkpoint.notify_one();
             }
             if network.log_limit.is_due() {

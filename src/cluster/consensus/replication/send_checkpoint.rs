@@ -42,16 +42,6 @@ pub(in crate::consensus) enum SendError {
     Response(#[from] Implausible),
 }
 
-impl SendError {
-    /// Returns whether the file may be damaged.
-    pub(super) fn may_be_of_the_file(&self) -> bool {
-        match self {
-            Self::Read(CheckpointError::Outdated) | Self::Call(_) | Self::Response(_) => false,
-            Self::Read(_) | Self::NotInstalled(_) => true,
-        }
-    }
-}
-
 impl Connection {
     /// Sends a checkpoint in pieces, unless the other machine has no use for it.
     pub(in crate::consensus) async fn send(
