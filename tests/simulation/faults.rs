@@ -114,7 +114,7 @@ impl Simulation {
         self.world.probes().disturbed();
         self.world.set_long(time > WAIT_TIMEOUT);
         match &fault {
-            Fault::ClockJumps(name, 1..) => self.were_ahead.extend([name.clone()]),
+            Fault::ClockJumps(name, 60..) => self.were_ahead.extend([name.clone()]),
             Fault::Crash(names) => names.iter().for_each(|name| self.crash(name)),
             Fault::Move(name) | Fault::ForgedLeader(name, _) => self.crash(name),
             Fault::DamagesEvents(name) => {

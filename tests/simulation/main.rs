@@ -89,6 +89,9 @@ const LASTING_FROM: (u64, u64) = (4_000, 8_000);
 /// The interval at which the liveness of healthy majorities is checked.
 const LIVENESS_INTERVAL: Duration = Duration::from_millis(50);
 
+/// How long a machine refuses an entry with a time in the future. That counts as a part of the fault of the clock.
+const REFUSAL: Duration = Duration::from_secs(5);
+
 struct Simulation {
     world: World,
     sim: Processes,
@@ -106,8 +109,10 @@ struct Simulation {
     /// When an operator acts next, and the machine that was added for that time.
     next_action: Duration,
     announced: Option<String>,
-    /// The machines whose wall clock has ever jumped ahead.
+    /// The machines whose wall clock has ever jumped ahead by a minute or more.
     were_ahead: BTreeSet<String>,
+    /// Since when all majorities wait for an entry of such a machine.
+    refused_since: Option<Duration>,
     /// The machines that were up at the last liveness check, and the members that each knew.
     known: Vec<MachineView>,
     liveness_checked: Duration,
@@ -137,6 +142,7 @@ impl Simulation {
             announced: None,
             known: Vec::new(),
             were_ahead: BTreeSet::new(),
+            refused_since: None,
             liveness_checked: Duration::ZERO,
             verdict_checked: Duration::ZERO,
         };
@@ -267,28 +273,33 @@ impl Simulation {
             self.can_talk(one, other) && !self.world.contradict(one, other)
         };
         let well: Vec<_> = self.known.iter().filter(|known| works(&known.name)).collect();
-        if self.waits_for_an_entry_from_the_future(&well, can_talk) {
+        let majorities = health::majorities(&well, can_talk);
+
+        let now = self.sim.elapsed();
+        let is_refused = self.waits_for_an_entry_from_the_future(&well, can_talk);
+        self.refused_since = is_refused.then(|| self.refused_since.unwrap_or(now));
+        if self.refused_since.is_some_and(|since| now < since + REFUSAL) {
             probes.disturbed();
         }
         if !probes.is_long() {
             return Ok(());
         }
         let with_faults = |what| format!("{what}, under {:?}", faults().collect::<Vec<_>>());
-        let majorities = health::majorities(&well, can_talk);
         majorities.iter().try_for_each(|majority| probes.check(majority)).map_err(with_faults)
     }
 
     /// Whether an entry of a machine whose clock was ahead is refused, and the others have no majority without it.
-    /// That fault lasts until the entry is accepted, which takes 5 s (`leader_validation`).
     fn waits_for_an_entry_from_the_future(
         &self,
         well: &[&MachineView],
         can_talk: impl Fn(&str, &str) -> bool,
     ) -> bool {
-        let distrusted = self.world.distrusted();
-        let (refused, others): (Vec<&MachineView>, Vec<_>) = well
-            .iter()
-            .partition(|it| distrusted.contains(&it.node) && self.were_ahead.contains(&it.name));
+        let is_refused = |sender: &str| {
+            let refuses = |name: &str| can_talk(name, sender) && self.world.refuses(name, sender);
+            self.were_ahead.contains(sender) && well.iter().any(|other| refuses(&other.name))
+        };
+        let (refused, others): (Vec<&MachineView>, Vec<_>) =
+            well.iter().partition(|it| is_refused(&it.name));
         !refused.is_empty() && health::majorities(&others, can_talk).is_empty()
     }
 

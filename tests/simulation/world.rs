@@ -404,14 +404,6 @@ impl World {
         .collect()
     }
 
-    /// The machines that have sent an entry which another one still refuses as suspicious.
-    pub(crate) fn distrusted(&self) -> BTreeSet<NodeId> {
-        let up = self.machines_up();
-        let is_distrusted =
-            |node: &NodeId| up.iter().any(|(.., other)| other.leader_validation.suspects(*node));
-        up.iter().map(|(.., consensus)| consensus.me()).filter(is_distrusted).collect()
-    }
-
     /// Whether all machines are up and know each other's addresses.
     pub(crate) fn all_addresses_are_known(&self, names: &[String]) -> bool {
         let up = self.machines_up();

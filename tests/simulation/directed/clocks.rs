@@ -258,7 +258,7 @@ fn writes_resume_after_one_of_two_voters_has_logged_a_time_a_year_ahead() {
             let (_, fault) = simulation.faults.remove(0);
             simulation.end(&fault);
         }
-        simulation.run_until("its entry is refused", |this| !this.world.distrusted().is_empty());
+        simulation.run_until("its entry is refused", |this| this.world.refuses(&follower, &leader));
         simulation.begin(Fault::Crash(simulation.names.clone()), forever);
         simulation.heal();
 

@@ -20,6 +20,18 @@ impl World {
         .collect()
     }
 
+    /// Whether a machine still refuses an entry of another one as suspicious, by its own clock.
+    pub(crate) fn refuses(&self, name: &str, sender: &str) -> bool {
+        let up = self.machines_up();
+        let consensus_of = |name: &str| up.iter().find(|it| it.0 == name).map(|it| &it.2);
+        let Some((own, sender)) = consensus_of(name).zip(consensus_of(sender)) else {
+            return false;
+        };
+        let runtime = self.lock().runtimes[name].clone();
+        let _its_clock = runtime.enter();
+        own.leader_validation.suspects(sender.me())
+    }
+
     /// The state of all machines that are up, in one line.
     pub(crate) fn describe_machines(&self) -> String {
         let (up, roles) = (self.machines_up(), self.roles());
