@@ -220,8 +220,8 @@ fn config(timing: &Timing) -> Arc<Config> {
     Arc::new(config.validate().expect("the times were checked when they were given"))
 }
 
-/// Keeps the checkpoints from before a completed erasure from other machines. After damage to the later ones, this
-/// machine may have started from one of them.
+/// Ensures that no checkpoint is sent that a completed erasure has redacted. This machine may have started from such
+/// a checkpoint, if the later ones are damaged.
 fn refuse_redacted(checkpoints: &CheckpointStore, applied: Index) -> Result<(), CheckpointError> {
     // A recovery may have cut the erasure off the log, and a checkpoint of the state must remain possible.
     let erased = Progress::read(checkpoints).done.min(applied);

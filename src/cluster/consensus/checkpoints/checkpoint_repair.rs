@@ -39,7 +39,8 @@ impl Consensus {
             let failed_transfer = self.network.suspect_checkpoint.notified();
             let is_suspect = tokio::time::timeout(INTERVAL, failed_transfer).await.is_ok();
             let Some(current) = checkpoints.current() else { continue };
-            let (store, file) = (checkpoints.store.clone(), current.snapshot.file);
+            let store = checkpoints.store.clone();
+            let file = current.snapshot.file;
             let check = move || {
                 if !is_suspect && file.path.exists() {
                     return Ok(());

@@ -49,7 +49,8 @@ impl Connection {
         vote: Vote,
         data: &SnapshotData,
     ) -> Result<Vote, SendError> {
-        let (store, chosen) = (self.network.checkpoints.clone(), data.file.clone());
+        let store = self.network.checkpoints.clone();
+        let chosen = data.file.clone();
         let (mut file, bytes) = blocking(move || open(&store, &chosen)).await?;
         let request = Request::Checkpoint {
             vote,
