@@ -15,7 +15,7 @@ use super::decoded::DecodedBlock;
 use super::file::{EventFile, FileFault};
 use super::large_events::MIN_LARGE_BYTES;
 use super::record::{Interest, Record};
-use super::store::{EventStore, repair};
+use super::store::EventStore;
 use super::value_ref::ValueRef;
 
 /// A decoded block, and where it is from.
@@ -166,7 +166,7 @@ impl EventStore {
             ErrorChain(why)
         );
         self.remove_dropped_runs();
-        repair(cut);
+        self.repair([cut]);
         true
     }
 }

@@ -8,7 +8,6 @@ use etcd_projections::Position;
 
 use super::files::Repair;
 use super::fixtures::{CLUSTER, fixed_history, open, push, read_all, record, recorder, stored};
-use super::store::repair;
 use super::{EventStore, Interest, Record};
 use crate::directory::disk_space::DiskSpace;
 
@@ -219,7 +218,7 @@ fn late_removal_keeps_a_new_file_of_the_same_position() {
     let late = store.files().take_repairs();
     assert!(matches!(late[..], [Repair::Remove(_)]), "{late:?}");
     recorder(&store).finish();
-    late.into_iter().for_each(repair);
+    store.repair(late);
     let store = open(dir.path(), &history[11..]);
     let (found, _) = read_all(store.after(Position::default(), Interest::All), 300);
     assert_eq!(found, stored(&history[..11]));

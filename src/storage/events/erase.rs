@@ -3,12 +3,16 @@
 //! The files are taken from the newest to the oldest, since a value goes if a later change replaces it. So
 //! the record that refers to a value is also rewritten before the one that holds it. Before a gap, it is not
 //! known what was replaced: those files are discarded, and restored from the redacted log.
+//!
+//! A file whose replacement does not fit on the disk is discarded too. Waiting for space would not help, since an
+//! idle cluster frees none.
 
 use std::collections::BTreeSet;
-use std::io;
+use std::mem;
 
+use etcd_base::util::lock::lock;
 use etcd_log::{EventNumber, Index, IoError, KeyPath, sync_dir};
-use etcd_projections::Erasures;
+use etcd_projections::{Erasures, Position};
 
 use super::block::{BlockBuilder, BlockPlace};
 use super::block_cache::Caching;
@@ -26,6 +30,7 @@ const MAX_FILTERS: usize = 16;
 struct FileEraser<'e, E> {
     store: &'e EventStore,
     erasures: &'e Erasures,
+    disk: &'e DiskSpace,
     /// The directories that contain all erased keys; `None` if no block can be skipped.
     directories: Option<BTreeSet<KeyPath>>,
     floor: Index,
@@ -63,41 +68,66 @@ impl EventStore {
         let mut eraser = FileEraser {
             store: self,
             erasures,
+            disk,
             directories,
             floor,
             replaced: BTreeSet::new(),
             pause,
         };
-        let has_expired = !eraser.run()? && self.files().expired.bytes() > 0;
-        if has_expired && !self.replace_expired(disk, &|| false)? {
-            return Err(
-                IoError::at("write to", &self.dir)(io::ErrorKind::StorageFull.into()).into()
-            );
-        }
+        let ended_at = eraser.run()?;
+        self.erase_expired(ended_at, disk)?;
         self.repair_files();
+        self.delete_again()?;
         Ok(sync_dir(&self.dir)?)
+    }
+
+    /// Removes the erased values from the expired files, after a pass that has ended at a position, or has
+    /// reached the oldest file.
+    fn erase_expired(&self, ended_at: Option<Position>, disk: &DiskSpace) -> Result<(), IoError> {
+        // A compaction that has begun before the references were removed still copies their values.
+        drop(lock(&self.compacting));
+        let is_clean = {
+            let files = self.files();
+            files.expired.bytes() == 0 || ended_at.is_some_and(|at| files.is_after_expired(at))
+        };
+        if !is_clean && !self.replace_expired(disk, &|| false)? {
+            self.discard_expired();
+        }
+        Ok(())
+    }
+
+    /// Deletes the files that could not be deleted before. They may have erased values.
+    fn delete_again(&self) -> Result<(), IoError> {
+        let undeleted = mem::take(&mut self.files().undeleted);
+        // Each file is tried, so that those that fail are noted again.
+        let results: Vec<_> = undeleted.into_iter().map(|file| self.delete(file)).collect();
+        results.into_iter().collect()
     }
 }
 
 impl<E: From<IoError>> FileEraser<'_, E> {
-    /// Returns whether it has ended before the expired files, because those need no change.
-    fn run(&mut self) -> Result<bool, E> {
+    /// Returns the position before which no file needs a change; `None` if it has found none.
+    fn run(&mut self) -> Result<Option<Position>, E> {
         let (mut reached, mut has_gap) = (last_covered(self.erasures), false);
         loop {
-            let Some(run) = self.store.files().freeze_before(reached) else { return Ok(false) };
+            let Some(run) = self.store.files().freeze_before(reached) else { return Ok(None) };
             let start = run.blocks[0].before;
             has_gap = has_gap || run.after().event < reached || !self.erase_in(&run)?;
             if has_gap {
-                let removed = self.store.files().remove(start);
-                removed.map_or(Ok(()), |_| run.file.remove())?;
+                self.discard(&run);
             } else if start.index < self.floor && self.replaced.is_empty() {
-                return Ok(self.store.files().is_after_expired(start));
+                return Ok(Some(start));
             }
             reached = start.event;
         }
     }
 
-    /// Replaces a file, if it has erased values. Returns `false` if it is damaged, or has changed.
+    fn discard(&self, run: &Run) {
+        let removal = self.store.files().remove(run.blocks[0].before);
+        self.store.repair(removal);
+    }
+
+    /// Replaces or discards a file, if it has erased values. Returns `false` if it is damaged, or has changed.
     fn erase_in(&mut self, run: &Run) -> Result<bool, E> {
         let mut needed = Needed::default();
         for place in run.blocks.iter().rev() {
@@ -109,6 +139,10 @@ impl<E: From<IoError>> FileEraser<'_, E> {
         if needed.values.is_empty() && !needed.has_previous_values {
             return Ok(true);
         }
+        if !self.disk.has_space_for_checkpoint(run.bytes()) {
+            self.discard(run);
+            return Ok(true);
+        }
         let EventStore { dir, open_files, cluster, .. } = self.store;
         let file = EventFile::create(dir, open_files, *cluster, run.blocks[0].before)?;
         let is_replaced = self.copy(run, &file, &needed).map(|blocks| {
@@ -116,7 +150,8 @@ impl<E: From<IoError>> FileEraser<'_, E> {
                 self.store.files().replace(run, Run { file: file.clone(), blocks })
             })
         });
-        if matches!(is_replaced, Ok(true)) { run.file.remove() } else { file.remove() }?;
+        let unused = if matches!(is_replaced, Ok(true)) { run.file.clone() } else { file };
+        self.store.delete(unused)?;
         is_replaced
     }
 

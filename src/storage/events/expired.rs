@@ -27,7 +27,7 @@ use super::files::{Repair, Run};
 use super::open_files::OpenFiles;
 use super::origin::Origin;
 use super::record::{Record, RecordKind};
-use super::store::{EventStore, repair};
+use super::store::EventStore;
 use super::value_ref::ValueRef;
 use crate::directory::disk_space::DiskSpace;
 
@@ -97,8 +97,15 @@ impl EventStore {
     pub fn shed(&self) {
         let _compacting = lock(&self.compacting);
         let repairs = self.files().shed();
-        repairs.into_iter().for_each(repair);
+        self.repair(repairs);
         self.remove_dropped_runs();
+    }
+
+    /// Deletes the expired files. A record that refers to one is restored from the log when it is read.
+    pub(super) fn discard_expired(&self) {
+        let _compacting = lock(&self.compacting);
+        let repairs = self.files().expired.release(None);
+        self.repair(repairs);
     }
 
     /// Replaces the expired files by a new base file, if that is due and there is space. Returns whether
@@ -169,7 +176,7 @@ impl EventStore {
             expired.files.retain(|run| !replaced.iter().any(|file| file.is(&run.file)));
             expired.base = base;
         }
-        replaced.into_iter().map(Repair::Remove).for_each(repair);
+        self.repair(replaced.into_iter().map(Repair::Remove));
         Ok(true)
     }
 

@@ -26,6 +26,8 @@ pub(super) struct Files {
     /// Pending repairs of files from which events were discarded. They need disk access, and are
     /// left to a thread that may block.
     repairs: Vec<Repair>,
+    /// The files that are no longer used, but could not be deleted.
+    pub(super) undeleted: Vec<EventFile>,
     /// The index of the keys in these files.
     pub(super) index: Runs,
     pub(super) expired: Expired,

@@ -82,6 +82,8 @@ mod writes;
 
 #[cfg(test)]
 mod damage;
+#[cfg(test)]
+mod erasing;
 #[cfg(any(test, feature = "test-kits"))]
 pub mod fixtures;
 #[cfg(test)]

@@ -26,7 +26,7 @@ use super::file::{EventFile, HEADER};
 use super::files::Repair;
 use super::pending::{Batch, NextBlock};
 use super::record::Record;
-use super::store::{EventStore, repair};
+use super::store::EventStore;
 use super::value_ref::ValueRef;
 use crate::directory::disk_space::DiskSpace;
 
@@ -52,10 +52,10 @@ struct OpenFile {
 }
 
 impl OpenFile {
-    /// Undoes a partly written block: truncates the file, or deletes it if it has no other blocks.
-    fn undo_block(self) {
+    /// Returns what undoes a partly written block: the file is truncated, or deleted if it has no other blocks.
+    fn undo_block(self) -> Repair {
         let Self { file, end, .. } = self;
-        repair(if end == HEADER as u64 { Repair::Remove(file) } else { Repair::Cut(file, end) });
+        if end == HEADER as u64 { Repair::Remove(file) } else { Repair::Cut(file, end) }
     }
 }
 
@@ -164,7 +164,7 @@ impl Recorder {
                 // history.
                 let removed = self.store.files().remove(limit);
                 self.store.remove_dropped_runs();
-                removed.into_iter().for_each(repair);
+                self.store.repair(removed);
                 return;
             }
             let previous = ValueRef::to_previous(record)
@@ -210,7 +210,7 @@ impl Recorder {
         if !is_added {
             let is_dropped = open.end > HEADER as u64
                 && self.store.files().blocks(open.start, &open.file).is_none();
-            open.undo_block();
+            self.store.repair([open.undo_block()]);
             return if is_dropped { Ok(false) } else { written.map(|_| false) };
         }
         let length = u64::from(written?.length);

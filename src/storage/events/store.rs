@@ -4,11 +4,11 @@
 //! records in memory before those are dropped, so the files never override what this machine has
 //! applied.
 
-use std::fs;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::{fs, io};
 
 use etcd_base::memory::Memory;
 use etcd_base::util::error_chain::ErrorChain;
@@ -332,7 +332,7 @@ impl EventStore {
     /// refer to.
     pub fn remove_before(&self, index: Index) {
         let repairs = self.files().remove_before(index);
-        repairs.into_iter().for_each(repair);
+        self.repair(repairs);
         self.remove_dropped_runs();
         self.note_upkeep();
     }
@@ -387,7 +387,31 @@ impl EventStore {
     pub(super) fn repair_files(&self) {
         let repairs = self.files().take_repairs();
         self.remove_dropped_runs();
-        repairs.into_iter().for_each(repair);
+        self.repair(repairs);
+    }
+
+    /// Applies repairs to the files. If one fails, the next start finds the same fault and repairs it.
+    pub(super) fn repair(&self, repairs: impl IntoIterator<Item = Repair>) {
+        for repair in repairs {
+            let repaired = match repair {
+                Repair::Cut(file, length) => file.cut(length),
+                Repair::Remove(file) => self.delete(file),
+            };
+            if let Err(error) = repaired {
+                tracing::debug!("cannot repair an event file: {}", ErrorChain(&error));
+            }
+        }
+    }
+
+    /// Deletes a file that is no longer used. If that fails, it is noted, so that no erasure overlooks it.
+    pub(super) fn delete(&self, file: EventFile) -> Result<(), IoError> {
+        match file.remove() {
+            Err(error) if error.source.kind() != io::ErrorKind::NotFound => {
+                self.files().undeleted.push(file);
+                Err(error)
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Returns the number of times that events were discarded because they may be wrong.
@@ -452,18 +476,6 @@ impl EventStore {
         if let Some(listing) = tree.mirror().and_then(Mirror::last_listing) {
             self.files().stop_referring_to(listing.end.map_or(tree.revision(), |it| it.revision));
         }
-    }
-}
-
-/// Applies a repair to a file.
-pub(super) fn repair(repair: Repair) {
-    let repaired = match repair {
-        Repair::Cut(file, length) => file.cut(length),
-        Repair::Remove(file) => file.remove(),
-    };
-    if let Err(error) = repaired {
-        // The next start finds the same fault and repairs it.
-        tracing::debug!("cannot repair an event file: {}", ErrorChain(&error));
     }
 }
 
