@@ -2,6 +2,7 @@
 
 use std::thread;
 
+use etcd_log::NodeId;
 use tempfile::TempDir;
 
 use crate::clients::grpc::{Grpc, field, number_field};
@@ -17,6 +18,11 @@ const VALUES: u8 = 56;
 
 /// No value stays in the watch ring.
 const FLAGS: [&str; 8] = ["-c", "0", "-s", "0", "-m", "1", "--max-request-bytes", "10000000"];
+
+/// Starts a machine that writes no checkpoint, so that the next start replays its whole log.
+fn start_large(dir: &TempDir) -> Server {
+    Server::start_command(etcd(&FLAGS).args(["--checkpoint-bytes", "1GiB", "-d"]).arg(dir.path()))
+}
 
 fn start_small(dir: &TempDir) -> Server {
     Server::start_command(etcd_with_memory(MEMORY_MIB, &FLAGS).arg("-d").arg(dir.path()))
@@ -49,6 +55,20 @@ fn watch_v1(server: &Server, index: u64) {
     assert_eq!(std::io::copy(&mut start, &mut std::io::sink()).unwrap(), VALUE_BYTES as u64);
 }
 
+/// Reads each of the values of a key with a watch of its own, all at once, and then writes.
+fn watch_at_each(server: &Server, values: u8) {
+    let first = server.get("/v1/keys/b").number("x-etcd-index") - u64::from(values);
+    thread::scope(|scope| {
+        for at in 0..u64::from(values) {
+            scope.spawn(move || match at % 4 {
+                0 => watch_v1(server, first + at),
+                _ => watch(server, 2 + at, 1),
+            });
+        }
+    });
+    assert_eq!(server.put("/v1/keys/b", &[("value", "1")]).status, 200);
+}
+
 /// Together, their copies of the values would exceed the memory.
 #[test]
 #[ignore = "slow_clients"]
@@ -64,21 +84,29 @@ fn many_watches_get_the_same_old_values() {
 #[ignore = "slow_clients"]
 fn small_machine_replays_many_values_and_serves_a_watch_at_each() {
     let dir = TempDir::new().unwrap();
-    let mut large = etcd(&FLAGS);
-    let server =
-        Server::start_command(large.args(["--checkpoint-bytes", "1GiB", "-d"]).arg(dir.path()));
+    let server = start_large(&dir);
     overwrite(&server, VALUES);
-    let first = server.get("/v1/keys/b").number("x-etcd-index") - u64::from(VALUES);
     drop(server);
 
-    let server = &start_small(&dir);
-    thread::scope(|scope| {
-        for at in 0..u64::from(VALUES) {
-            scope.spawn(move || match at % 4 {
-                0 => watch_v1(server, first + at),
-                _ => watch(server, 2 + at, 1),
-            });
-        }
-    });
-    assert_eq!(server.put("/v1/keys/b", &[("value", "1")]).status, 200);
+    watch_at_each(&start_small(&dir), VALUES);
+}
+
+/// Decoding such a value takes long, so the searches for the starts of the watches overlap.
+#[test]
+#[ignore = "slow_clients"]
+fn small_machine_serves_a_watch_at_each_value_that_hardly_compresses() {
+    let dir = TempDir::new().unwrap();
+    let server = start_large(&dir);
+    let mut grpc = Grpc::of(&server);
+    // The compression does not look back this far.
+    let noise: String = (0..1 << 15).map(|_| NodeId::random().to_string()).collect();
+    let value = noise.repeat((9 << 20) / noise.len());
+    for _ in 0..VALUES / 2 {
+        assert!(grpc.put(["/a".to_owned()].into_iter(), &value));
+    }
+    assert!(grpc.put(["/b".to_owned()].into_iter(), ""));
+    drop(grpc);
+    drop(server);
+
+    watch_at_each(&start_small(&dir), VALUES / 2);
 }

@@ -26,6 +26,9 @@ use crate::model::refusal::Refusal;
 use crate::model::request::Requested;
 use crate::model::revisions::{EventRevisions, KeyRevisions};
 
+/// The largest buffer that is kept for the next item. Only raised limits of requests need a larger one.
+const MAX_KEPT_BYTES: usize = 4 << 20;
+
 /// What the digest covers at one position.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Item<'a> {
@@ -84,6 +87,9 @@ impl Digester {
         layout.item(position, item, request);
         self.digest =
             if layout.is_erased { Digest::ERASED } else { Digest(xxh3_128(&self.buffer)) };
+        if self.buffer.capacity() > MAX_KEPT_BYTES {
+            self.buffer = Vec::new();
+        }
     }
 
     /// Continues after an erasure.

@@ -187,7 +187,9 @@ impl MemoryPlan {
             Pool::Requests => memory / 4,
             Pool::WaitingRequests | Pool::Watches => memory / 8,
             Pool::Responses => (memory / 16).clamp(64 * MIB, 1024 * MIB),
-            Pool::WatchEvents | Pool::LargeEvents | Pool::Commits => 256 * MIB,
+            // Reading a large event takes several times its size, which no pool counts.
+            Pool::LargeEvents => (memory / 8).min(256 * MIB),
+            Pool::WatchEvents | Pool::Commits => 256 * MIB,
             _ => self.share(pool),
         }
     }

@@ -26,13 +26,15 @@ pub(super) struct OpenBlock {
 }
 
 impl EventStore {
-    /// Decodes a block; `None` if it is damaged.
+    /// Decodes a block; `None` if it is damaged. Large blocks are decoded one at a time.
     pub(super) fn open_block(
         &self,
         file: &EventFile,
         place: &BlockPlace,
         caching: Caching,
     ) -> Option<OpenBlock> {
+        let _turn =
+            self.is_large_and_uncached(file, place, caching).then(|| lock(&self.large.decoding));
         let decode = || self.or_discard(file, place, file.decode(place));
         let decoded = match caching {
             Caching::Whole | Caching::Outline => {
@@ -46,6 +48,17 @@ impl EventStore {
         Some(OpenBlock { file: file.clone(), place: *place, decoded: decoded? })
     }
 
+    fn is_large_and_uncached(
+        &self,
+        file: &EventFile,
+        place: &BlockPlace,
+        caching: Caching,
+    ) -> bool {
+        let is_cached =
+            caching != Caching::Bypass && self.cache.contains((file.id(), place.offset), caching);
+        !is_cached && file.raw_length(place).is_ok_and(|length| length >= MIN_LARGE_BYTES)
+    }
+
     /// Decodes a block through the cache. If it is large, its reader first waits for a turn.
     fn open_in_turn<'t>(
         &self,
@@ -53,9 +66,7 @@ impl EventStore {
         place: &BlockPlace,
         turn: &'t Mutex<()>,
     ) -> Option<(Option<MutexGuard<'t, ()>>, OpenBlock)> {
-        let is_large = !self.cache.contains((file.id(), place.offset), Caching::Whole)
-            && file.raw_length(place).is_ok_and(|length| length >= MIN_LARGE_BYTES);
-        let early = is_large.then(|| lock(turn));
+        let early = self.is_large_and_uncached(file, place, Caching::Whole).then(|| lock(turn));
         let block = self.open_block(file, place, Caching::Whole)?;
         let late = || (block.decoded.size() >= MIN_LARGE_BYTES).then(|| lock(turn));
         Some((early.or_else(late), block))

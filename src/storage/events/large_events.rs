@@ -20,6 +20,8 @@ pub(super) struct LargeEvents {
     pub(super) reading: Mutex<()>,
     /// Held while a previous value is taken from one. That may be during the other turn.
     pub(super) referring: Mutex<()>,
+    /// Held while one is decoded, also for a search. No other turn is taken during this one.
+    pub(super) decoding: Mutex<()>,
     held: Mutex<Vec<Weak<TreeEvent>>>,
 }
 
