@@ -77,7 +77,7 @@ impl EventStore {
         let ended_at = eraser.run()?;
         self.erase_expired(ended_at, disk)?;
         self.repair_files();
-        self.delete_again()?;
+        self.delete_strays()?;
         Ok(sync_dir(&self.dir)?)
     }
 
@@ -96,11 +96,11 @@ impl EventStore {
         Ok(())
     }
 
-    /// Deletes the files that could not be deleted before. They may have erased values.
-    fn delete_again(&self) -> Result<(), IoError> {
-        let undeleted = mem::take(&mut self.files().undeleted);
+    /// Deletes the files that the store does not use. They may have erased values.
+    fn delete_strays(&self) -> Result<(), IoError> {
+        let strays = mem::take(&mut self.files().strays);
         // Each file is tried, so that those that fail are noted again.
-        let results: Vec<_> = undeleted.into_iter().map(|file| self.delete(file)).collect();
+        let results: Vec<_> = strays.iter().map(|path| self.delete(path)).collect();
         results.into_iter().collect()
     }
 }
@@ -150,8 +150,8 @@ impl<E: From<IoError>> FileEraser<'_, E> {
                 self.store.files().replace(run, Run { file: file.clone(), blocks })
             })
         });
-        let unused = if matches!(is_replaced, Ok(true)) { run.file.clone() } else { file };
-        self.store.delete(unused)?;
+        let unused = if matches!(is_replaced, Ok(true)) { &run.file } else { &file };
+        self.store.delete(unused.path())?;
         is_replaced
     }
 

@@ -1,7 +1,7 @@
 //! Tests of erasing under faults: it ends on a nearly full disk, and no file keeps the value.
 
 use std::io::Read as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 use std::time::Duration;
 use std::{fs, thread};
@@ -66,6 +66,19 @@ fn has_secret(test: &TestStore) -> bool {
         }
     }
     String::from_utf8_lossy(&plain).contains(&secret())
+}
+
+/// Makes a file impossible to open or delete, and returns its contents. Permissions would not stop root.
+fn replace_by_directory(path: &Path) -> Vec<u8> {
+    let bytes = fs::read(path).unwrap();
+    fs::remove_file(path).unwrap();
+    fs::create_dir(path).unwrap();
+    bytes
+}
+
+fn put_back(path: &Path, bytes: &[u8]) {
+    fs::remove_dir(path).unwrap();
+    fs::write(path, bytes).unwrap();
 }
 
 /// Checks the kept records before the rotation of the secret. Returns how often a gap had to be filled for that.
@@ -134,16 +147,12 @@ fn pass_fails_while_a_file_cannot_be_deleted() {
     let mut test = store_with_secret(100);
     test.flush(MIDDLE);
     let path = &test.files("events")[0];
-    let bytes = fs::read(path).unwrap();
-    // Permissions would not stop root.
-    fs::remove_file(path).unwrap();
-    fs::create_dir(path).unwrap();
+    let bytes = replace_by_directory(path);
     for _ in 0..2 {
         assert_eq!(&erase(&test, 100 * FILE_BYTES).unwrap_err().path, path);
     }
 
-    fs::remove_dir(path).unwrap();
-    fs::write(path, bytes).unwrap();
+    put_back(path, &bytes);
     erase(&test, 100 * FILE_BYTES).unwrap();
     assert!(!has_secret(&test));
 }
@@ -178,4 +187,22 @@ fn running_compaction_does_not_bring_the_value_back() {
         drop(pass);
     });
     assert!(!has_secret(&test));
+}
+
+#[test]
+fn file_that_the_start_could_not_open_is_deleted() {
+    for extension in ["events", "values"] {
+        let mut test = store_with_secret(100);
+        if extension == "values" {
+            test.flush(MIDDLE);
+            test.keep_up(32);
+        }
+        let path = &test.files(extension)[0];
+        let bytes = replace_by_directory(path);
+        test.restart(0);
+        put_back(path, &bytes);
+
+        erase(&test, 100 * FILE_BYTES).unwrap();
+        assert!(!has_secret(&test), "{extension}");
+    }
 }

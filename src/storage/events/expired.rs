@@ -44,18 +44,18 @@ pub(super) struct Expired {
 }
 
 impl Expired {
-    /// Opens the newest base file among some files, and removes the others.
+    /// Opens the newest base file among some files.
     pub(super) fn open(paths: &[PathBuf], open_files: &OpenFiles, cluster: ClusterId) -> Self {
-        let has = |path: &Path, extension: &str| path.extension().is_some_and(|it| it == extension);
         let bases = paths.iter().filter(|path| has(path, BASE));
         let bases = bases.filter_map(|path| open_base(path, open_files, cluster));
-        let base = bases.max_by_key(Run::revision);
-        let is_used = |path: &Path| base.as_ref().is_some_and(|base| base.file.path() == path);
-        for path in paths.iter().filter(|it| (has(it, BASE) || has(it, DRAFT)) && !is_used(it)) {
-            // The next start tries again.
-            let _removed = fs::remove_file(path);
-        }
-        Self { base, files: Vec::new() }
+        Self { base: bases.max_by_key(Run::revision), files: Vec::new() }
+    }
+
+    /// Returns the drafts and the other base files among some files.
+    pub(super) fn outdated_among<'p>(&self, paths: &'p [PathBuf]) -> Vec<&'p Path> {
+        let is_used = |path: &Path| self.base.as_ref().is_some_and(|base| base.file.path() == path);
+        let is_outdated = |path: &&Path| (has(path, BASE) || has(path, DRAFT)) && !is_used(path);
+        paths.iter().map(PathBuf::as_path).filter(is_outdated).collect()
     }
 
     /// Returns the approximate size of all files.
@@ -76,6 +76,10 @@ impl Expired {
         let base = self.base.as_ref().map_or(0, Run::bytes);
         self.bytes() - base > (kept / 8).max(base / 2)
     }
+}
+
+fn has(path: &Path, extension: &str) -> bool {
+    path.extension().is_some_and(|it| it == extension)
 }
 
 fn open_base(path: &Path, open_files: &OpenFiles, cluster: ClusterId) -> Option<Run> {
@@ -163,13 +167,12 @@ impl EventStore {
             is_complete.then(rename).transpose()
         });
         if !matches!(written, Ok(Some(()))) {
-            // The next start tries again.
-            let _removed = fs::remove_file(&draft);
+            self.try_to_delete(&draft);
             return written.map(|_| false);
         }
         let base = open_base(&path, &self.open_files, self.cluster);
         if base.is_none() {
-            let _removed = fs::remove_file(&path);
+            self.try_to_delete(&path);
         }
         {
             let expired = &mut self.files().expired;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::path::PathBuf;
 
 use etcd_log::{EventNumber, Index, LogTime, Revision};
 use etcd_projections::Position;
@@ -26,8 +27,8 @@ pub(super) struct Files {
     /// Pending repairs of files from which events were discarded. They need disk access, and are
     /// left to a thread that may block.
     repairs: Vec<Repair>,
-    /// The files that are no longer used, but could not be deleted.
-    pub(super) undeleted: Vec<EventFile>,
+    /// The files that are not used, because they could not be opened or deleted. The next erasure deletes them.
+    pub(super) strays: Vec<PathBuf>,
     /// The index of the keys in these files.
     pub(super) index: Runs,
     pub(super) expired: Expired,

@@ -90,6 +90,7 @@ impl EventStore {
         fs::create_dir_all(dir).map_err(IoError::at("create", dir))?;
         let verified = Arc::new(VerifiedIndex::open(dir, cluster, newest.index)?);
         let (mut found, open_files) = (Vec::new(), OpenFiles::default());
+        let (mut files, mut unusable) = (Files::default(), Vec::new());
         let is_ours = |path: &&PathBuf| path.extension().is_some_and(|it| it == "events");
         let paths = paths_in(dir)?;
         for path in paths.iter().filter(is_ours) {
@@ -101,21 +102,35 @@ impl EventStore {
                         "ignoring a file of events, they will be restored from the log: {}",
                         ErrorChain(&error)
                     );
+                    files.strays.push(path.clone());
                 }
-                Err(error) => remove_unusable(path, &ErrorChain(&error).to_string()),
+                Err(error) => unusable.push((path.clone(), ErrorChain(&error).to_string())),
             }
         }
         found.sort_by_key(|found| found.before);
-        let mut files = Files::default();
         for found in found {
             let run = Run { file: found.file, blocks: found.blocks };
             if let Err(file) = files.add(found.before, run) {
-                remove_unusable(file.path(), "other files hold all of its events");
+                let why = "other files hold all of its events";
+                unusable.push((file.path().to_owned(), why.to_owned()));
             }
         }
         files.index = Runs::open(&paths, cluster, &files.spans());
         files.expired = Expired::open(&paths, &open_files, cluster);
-        Ok(Self::with(dir, cluster, open_files, files, verified, newest))
+        let outdated = files.expired.outdated_among(&paths);
+
+        let store = Self::with(dir, cluster, open_files, files, verified, newest);
+        for (path, why) in unusable {
+            tracing::warn!(
+                "removing event file {}, its events will be restored from the log: {why}",
+                path.display()
+            );
+            store.try_to_delete(&path);
+        }
+        for path in outdated {
+            store.try_to_delete(path);
+        }
+        Ok(store)
     }
 
     /// Returns an empty store for the events after a position, whose files have no names.
@@ -395,7 +410,7 @@ impl EventStore {
         for repair in repairs {
             let repaired = match repair {
                 Repair::Cut(file, length) => file.cut(length),
-                Repair::Remove(file) => self.delete(file),
+                Repair::Remove(file) => self.delete(file.path()),
             };
             if let Err(error) = repaired {
                 tracing::debug!("cannot repair an event file: {}", ErrorChain(&error));
@@ -404,13 +419,20 @@ impl EventStore {
     }
 
     /// Deletes a file that is no longer used. If that fails, it is noted, so that no erasure overlooks it.
-    pub(super) fn delete(&self, file: EventFile) -> Result<(), IoError> {
-        match file.remove() {
-            Err(error) if error.source.kind() != io::ErrorKind::NotFound => {
-                self.files().undeleted.push(file);
-                Err(error)
+    pub(super) fn delete(&self, path: &Path) -> Result<(), IoError> {
+        match self.open_files.naming.remove(path) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                self.files().strays.push(path.to_owned());
+                Err(IoError::at("remove", path)(error))
             }
             _ => Ok(()),
+        }
+    }
+
+    /// As [`Self::delete`], for a caller that goes on in any case. The next start tries again.
+    pub(super) fn try_to_delete(&self, path: &Path) {
+        if let Err(error) = self.delete(path) {
+            tracing::debug!("cannot remove an event file: {}", ErrorChain(&error));
         }
     }
 
@@ -476,15 +498,5 @@ impl EventStore {
         if let Some(listing) = tree.mirror().and_then(Mirror::last_listing) {
             self.files().stop_referring_to(listing.end.map_or(tree.revision(), |it| it.revision));
         }
-    }
-}
-
-fn remove_unusable(path: &Path, why: &str) {
-    tracing::warn!(
-        "removing event file {}, its events will be restored from the log: {why}",
-        path.display()
-    );
-    if let Err(error) = fs::remove_file(path) {
-        tracing::debug!("cannot remove event file {}: {error}", path.display());
     }
 }
