@@ -163,7 +163,8 @@ fn pass_fails_while_a_file_cannot_be_deleted() {
 fn running_compaction_does_not_bring_the_value_back() {
     let mut test = store_with_secret(WRITES);
     test.flush(MIDDLE);
-    let (store, disk) = (&test.store, &DiskSpace::default());
+    let store = &test.store;
+    let disk = &DiskSpace::default();
     let (report_draft, draft_reported) = mpsc::channel();
     let (pass, pass_ended) = mpsc::channel::<()>();
     let is_draft = |path: &PathBuf| path.extension().is_some_and(|it| it == "draft");

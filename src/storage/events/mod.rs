@@ -72,6 +72,7 @@ mod pending;
 mod reader;
 mod record;
 mod recorder;
+mod repairs;
 mod store;
 mod stored_revisions;
 mod upkeep;

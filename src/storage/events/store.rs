@@ -4,11 +4,11 @@
 //! records in memory before those are dropped, so the files never override what this machine has
 //! applied.
 
+use std::fs;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::{fs, io};
 
 use etcd_base::memory::Memory;
 use etcd_base::util::error_chain::ErrorChain;
@@ -24,7 +24,7 @@ use super::block::BlockPlace;
 use super::block_cache::{BlockCache, Caching};
 use super::expired::Expired;
 use super::file::{EventFile, FileFault};
-use super::files::{Files, Repair, Run};
+use super::files::{Files, Run};
 use super::index::Runs;
 use super::large_events::LargeEvents;
 use super::mask::Masks;
@@ -90,7 +90,8 @@ impl EventStore {
         fs::create_dir_all(dir).map_err(IoError::at("create", dir))?;
         let verified = Arc::new(VerifiedIndex::open(dir, cluster, newest.index)?);
         let (mut found, open_files) = (Vec::new(), OpenFiles::default());
-        let (mut files, mut unusable) = (Files::default(), Vec::new());
+        let mut files = Files::default();
+        let mut unusable = Vec::new();
         let is_ours = |path: &&PathBuf| path.extension().is_some_and(|it| it == "events");
         let paths = paths_in(dir)?;
         for path in paths.iter().filter(is_ours) {
@@ -396,44 +397,6 @@ impl EventStore {
         let epoch = self.files().epoch();
         let pending = self.pending();
         pending.next_block(position.max(pending.first()), epoch)
-    }
-
-    /// Applies the pending repairs to the files.
-    pub(super) fn repair_files(&self) {
-        let repairs = self.files().take_repairs();
-        self.remove_dropped_runs();
-        self.repair(repairs);
-    }
-
-    /// Applies repairs to the files. If one fails, the next start finds the same fault and repairs it.
-    pub(super) fn repair(&self, repairs: impl IntoIterator<Item = Repair>) {
-        for repair in repairs {
-            let repaired = match repair {
-                Repair::Cut(file, length) => file.cut(length),
-                Repair::Remove(file) => self.delete(file.path()),
-            };
-            if let Err(error) = repaired {
-                tracing::debug!("cannot repair an event file: {}", ErrorChain(&error));
-            }
-        }
-    }
-
-    /// Deletes a file that is no longer used. If that fails, it is noted, so that no erasure overlooks it.
-    pub(super) fn delete(&self, path: &Path) -> Result<(), IoError> {
-        match self.open_files.naming.remove(path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                self.files().strays.push(path.to_owned());
-                Err(IoError::at("remove", path)(error))
-            }
-            _ => Ok(()),
-        }
-    }
-
-    /// As [`Self::delete`], for a caller that goes on in any case. The next start tries again.
-    pub(super) fn try_to_delete(&self, path: &Path) {
-        if let Err(error) = self.delete(path) {
-            tracing::debug!("cannot remove an event file: {}", ErrorChain(&error));
-        }
     }
 
     /// Returns the number of times that events were discarded because they may be wrong.
