@@ -195,7 +195,7 @@ mod tests {
     }
 
     /// Invented user names evict each other, and not entries with many failed attempts.
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn number_of_entries_is_limited() {
         timeout::begin();
         let login_throttle = LoginThrottle::default();
