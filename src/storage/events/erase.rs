@@ -8,7 +8,6 @@
 //! idle cluster frees none.
 
 use std::collections::BTreeSet;
-use std::mem;
 
 use etcd_base::util::lock::lock;
 use etcd_log::{EventNumber, Index, IoError, KeyPath, sync_dir};
@@ -77,7 +76,7 @@ impl EventStore {
         let ended_at = eraser.run()?;
         self.erase_expired(ended_at, disk)?;
         self.repair_files();
-        self.delete_strays()?;
+        self.repeat_failed_repairs()?;
         Ok(sync_dir(&self.dir)?)
     }
 
@@ -94,14 +93,6 @@ impl EventStore {
             self.discard_expired();
         }
         Ok(())
-    }
-
-    /// Deletes the files that the store does not use. They may have erased values.
-    fn delete_strays(&self) -> Result<(), IoError> {
-        let strays = mem::take(&mut self.files().strays);
-        // Each file is tried, so that those that fail are noted again.
-        let results: Vec<_> = strays.iter().map(|path| self.delete(path)).collect();
-        results.into_iter().collect()
     }
 }
 

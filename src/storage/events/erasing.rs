@@ -8,8 +8,10 @@ use std::{fs, thread};
 
 use etcd_base::util::files::paths_in;
 use etcd_log::{Command, Erase, Index, IoError, KeyPath, KeyRange};
+use etcd_projections::Position;
 
 use super::fixtures::{read_all, stored};
+use super::open_files::MAX_FILES;
 use super::test_store::{TestStore, noise, put};
 use super::{Interest, Record};
 use crate::directory::disk_space::DiskSpace;
@@ -18,6 +20,9 @@ const RESERVE: u64 = 1 << 20;
 const VALUE_BYTES: usize = 8000;
 const FILE_BYTES: u64 = 256 << 10;
 const WRITES: usize = 400;
+
+/// The command that sets the secret.
+const SECRET_SET: Index = Index(22);
 
 /// A command in the middle of the history.
 const MIDDLE: Index = Index(200);
@@ -81,6 +86,23 @@ fn put_back(path: &Path, bytes: &[u8]) {
     fs::write(path, bytes).unwrap();
 }
 
+/// Makes the store close its files, by opening as many others.
+fn close_files(test: &TestStore) {
+    let dir = tempfile::tempdir().unwrap();
+    for number in 0..MAX_FILES {
+        test.store.open_files.named(&dir.path().join(number.to_string())).create().unwrap();
+    }
+}
+
+/// Fills the gaps after a position, as a replay of these batches does.
+fn refill(test: &TestStore, after: Position, batches: &[(Position, Vec<Record>)]) {
+    let mut filler = test.store.fill(after, DiskSpace::default()).unwrap();
+    for (before, records) in batches {
+        filler.push(*before, records.clone());
+    }
+    filler.finish();
+}
+
 /// Checks the kept records before the rotation of the secret. Returns how often a gap had to be filled for that.
 fn read_with_refills(test: &TestStore) -> usize {
     let oldest = test.oldest();
@@ -93,12 +115,7 @@ fn read_with_refills(test: &TestStore) -> usize {
             return refills;
         }
         assert!(gap.is_some() && expected.starts_with(&found), "a wrong record");
-
-        let mut filler = test.store.fill(oldest, DiskSpace::default()).unwrap();
-        for (before, records) in kept {
-            filler.push(*before, records.clone());
-        }
-        filler.finish();
+        refill(test, oldest, kept);
     }
     panic!("the gaps return");
 }
@@ -206,4 +223,20 @@ fn file_that_the_start_could_not_open_is_deleted() {
         erase(&test, 100 * FILE_BYTES).unwrap();
         assert!(!has_secret(&test), "{extension}");
     }
+}
+
+/// The secret is in the discarded end of a file. The rest of that file needs no change.
+#[test]
+fn file_that_could_not_be_truncated_is_truncated_by_the_pass() {
+    let test = store_with_secret(100);
+    let (file, block) = test.store.files().at_index(SECRET_SET).unwrap();
+    close_files(&test);
+    let bytes = replace_by_directory(file.path());
+    let damage = file.damaged(block.offset, "a test".to_owned());
+    assert!(test.store.discard_damaged(&file, &block, &damage));
+    put_back(file.path(), &bytes);
+    refill(&test, Position::default(), &test.history);
+
+    erase(&test, 100 * FILE_BYTES).unwrap();
+    assert!(!has_secret(&test));
 }

@@ -29,6 +29,8 @@ pub(super) struct Files {
     repairs: Vec<Repair>,
     /// The files that are not used, because they could not be opened or deleted. The next erasure deletes them.
     pub(super) strays: Vec<PathBuf>,
+    /// The files that could not be truncated, each with the length that it should have. The next erasure does that.
+    pub(super) uncut: Vec<(EventFile, u64)>,
     /// The index of the keys in these files.
     pub(super) index: Runs,
     pub(super) expired: Expired,

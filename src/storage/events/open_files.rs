@@ -13,7 +13,7 @@ use etcd_base::util::files::unnamed_file;
 use etcd_base::util::lock::lock;
 
 /// The maximum number of open files, not counting those being read or written.
-const MAX_FILES: usize = 32;
+pub(super) const MAX_FILES: usize = 32;
 
 /// The open files, in the order in which they were opened. Clones share their state.
 #[derive(Clone, Debug, Default)]

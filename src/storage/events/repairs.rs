@@ -1,11 +1,13 @@
-//! Truncating and deleting event files. A file that cannot be deleted is noted, for the next erasure.
+//! Truncating and deleting event files. What fails is noted, since the next erasure must not overlook it.
 
 use std::io;
+use std::mem;
 use std::path::Path;
 
 use etcd_base::util::error_chain::ErrorChain;
 use etcd_log::IoError;
 
+use super::file::EventFile;
 use super::files::Repair;
 use super::store::EventStore;
 
@@ -21,7 +23,7 @@ impl EventStore {
     pub(super) fn repair(&self, repairs: impl IntoIterator<Item = Repair>) {
         for repair in repairs {
             let repaired = match repair {
-                Repair::Cut(file, length) => file.cut(length),
+                Repair::Cut(file, length) => self.cut(file, length),
                 Repair::Remove(file) => self.delete(file.path()),
             };
             if let Err(error) = repaired {
@@ -30,7 +32,34 @@ impl EventStore {
         }
     }
 
-    /// Deletes a file that is no longer used. If that fails, it is noted, so that no erasure overlooks it.
+    /// Repeats the truncations and deletions that have failed. What they should remove may have erased values.
+    pub(super) fn repeat_failed_repairs(&self) -> Result<(), IoError> {
+        let uncut = mem::take(&mut self.files().uncut);
+        let strays = mem::take(&mut self.files().strays);
+
+        // Each file is tried, so that those that fail are noted again.
+        let mut results = Vec::new();
+        for (file, length) in uncut {
+            results.push(self.cut(file, length));
+        }
+        for path in strays {
+            results.push(self.delete(&path));
+        }
+        results.into_iter().collect()
+    }
+
+    /// Truncates a file, unless it is deleted. If that fails, it is noted.
+    fn cut(&self, file: EventFile, length: u64) -> Result<(), IoError> {
+        match file.cut(length) {
+            Err(error) if error.source.kind() != io::ErrorKind::NotFound => {
+                self.files().uncut.push((file, length));
+                Err(error)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Deletes a file that is no longer used. If that fails, it is noted.
     pub(super) fn delete(&self, path: &Path) -> Result<(), IoError> {
         match self.open_files.naming.remove(path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
