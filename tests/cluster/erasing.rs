@@ -3,6 +3,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use etcd_log::RaftIndex;
+use etcd_storage::erasure_pass::Progress;
 use memchr::memmem;
 use tempfile::TempDir;
 
@@ -181,7 +183,11 @@ fn erasure_continues_after_a_kill_and_damage_is_still_found() {
     let server = start(dir.path(), &SMALL);
     let first = leak(&server);
     run(&["erase", "/db/password", "-d", text(dir.path())]);
-    eventually("the rewriting has begun", || dir.path().join("checkpoints/erased.json").exists());
+    let progress_file = dir.path().join("checkpoints/erased.json");
+    eventually("the rewriting has begun", || progress_file.exists());
+    // A start needs this to know which entries it must not send.
+    let progress: Progress = serde_json::from_slice(&fs::read(progress_file).unwrap()).unwrap();
+    assert!(progress.last > RaftIndex(0), "{progress:?}");
     server.kill();
     let server = start(dir.path(), &SMALL);
     until_status(&server, ": done", 1);

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use etcd_base::util::task;
 use etcd_log::{Index, LogId, LogStorage, RaftIndex};
+use etcd_projections::State;
 use etcd_storage::checkpoint::{
     CheckpointDistance, CheckpointError, CheckpointFile, CheckpointStore,
 };
@@ -80,7 +81,7 @@ impl Consensus {
         let distance = state_machine.writer.distance();
         let applied = apply_committed(&store, &mut state_machine).boxed().await;
         applied.map_err(|error| failed("start", error, &permanent_failure))?;
-        refuse_redacted(&checkpoints.store, options.published.now().state.position().index)
+        refuse_redacted(&checkpoints.store, &options.published.now().state)
             .map_err(|error| failed("start", error, &permanent_failure))?;
         let raft = Raft::new(me.0, config, connections, store, state_machine).boxed().await;
         let raft = raft.map_err(|error| failed("start", error, &permanent_failure))?;
@@ -220,18 +221,19 @@ fn config(timing: &Timing) -> Arc<Config> {
     Arc::new(config.validate().expect("the times were checked when they were given"))
 }
 
-/// Ensures that no checkpoint is sent that a completed erasure has redacted. This machine may have started from such
+/// Ensures that no checkpoint is sent that an erasure may have redacted. This machine may have started from such
 /// a checkpoint, if the later ones are damaged.
-fn refuse_redacted(checkpoints: &CheckpointStore, applied: Index) -> Result<(), CheckpointError> {
+fn refuse_redacted(checkpoints: &CheckpointStore, state: &State) -> Result<(), CheckpointError> {
+    let begun = Progress::read(checkpoints).newest_begun(state.tree().erasures().last());
     // A recovery may have cut the erasure off the log, and a checkpoint of the state must remain possible.
-    let erased = Progress::read(checkpoints).done.min(applied);
+    let erased = begun.min(state.position().index);
     if erased > Index(0) { checkpoints.refuse_before(erased) } else { Ok(()) }
 }
 
-/// Returns the last entry that a completed erasure may have redacted.
+/// Returns the last entry that an erasure may have redacted.
 /// It is at most the commit point, since no checkpoint can be written beyond that.
 fn redacted_upto<L: LogStorage>(stored: &MachineStorage<L>) -> Option<RaftIndex> {
     let progress = Progress::read(&stored.checkpoints);
     let committed = stored.log.state().committed?;
-    (progress.done > Index(0)).then_some(progress.last.min(committed.index))
+    (progress.last > RaftIndex(0)).then_some(progress.last.min(committed.index))
 }

@@ -20,7 +20,7 @@ const MAX_PASSES: usize = 256;
 pub struct Progress {
     /// The command of the newest erasure whose values are in no file. So are those of all earlier ones.
     pub done: Index,
-    /// The last entry that may be redacted.
+    /// The last entry that may be redacted, also by a pass that has only begun.
     pub last: RaftIndex,
     /// For each recent pass, oldest first: what was done before it, and the first entry that it may have redacted.
     /// Releases before 0.8.0 clean their backups by it.
@@ -89,6 +89,14 @@ impl Progress {
         serde_json::from_slice(&text).unwrap_or_default()
     }
 
+    /// Returns the newest erasure that may have redacted a file, given the newest one that is applied.
+    pub fn newest_begun(&self, applied: Index) -> Index {
+        match self.files {
+            LogFiles::Uniform => self.done,
+            LogFiles::Rewriting | LogFiles::Mixed => self.done.max(applied),
+        }
+    }
+
     /// Returns the progress after a pass over these entries, which has carried out all erasures.
     pub fn after_pass(mut self, all: &Erasures, (first, last): (RaftIndex, RaftIndex)) -> Self {
         self.passes.push((self.done, first));
@@ -114,6 +122,15 @@ fn path(checkpoints: &CheckpointStore) -> PathBuf {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn interrupted_pass_may_have_begun_every_applied_erasure() {
+        let completed = Progress { done: Index(7), ..Progress::default() };
+        assert_eq!(completed.newest_begun(Index(9)), Index(7));
+
+        let interrupted = Progress { files: LogFiles::Rewriting, ..completed };
+        assert_eq!(interrupted.newest_begun(Index(9)), Index(9));
+    }
 
     #[test]
     fn file_keeps_the_flags_of_earlier_releases() {

@@ -104,7 +104,8 @@ impl<L: LogStorage> Eraser<L> {
         let pending = Arc::new(all.after(self.progress.done));
 
         self.purge(last).await?;
-        self.record_files(self.progress.files.with_pass()).await?;
+        let files = self.progress.files.with_pass();
+        self.record(Progress { last, files, ..self.progress.clone() }).await?;
         self.work = Some(Work { all, pending, last, first: RaftIndex(0), floor: Index(0) });
         Ok(())
     }
