@@ -300,7 +300,8 @@ mod tests {
                 command: Vec::new(),
             };
             assert_eq!(lock.lifetime().as_secs(), lifetime);
-            assert!(Instant::now() + lock.lifetime() > Instant::now());
+            let now = Instant::now();
+            assert!(now + lock.lifetime() > now);
         }
     }
 }

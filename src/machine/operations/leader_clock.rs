@@ -67,7 +67,7 @@ mod tests {
         }
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn leader_of_an_earlier_version_has_no_time() {
         timeout::begin();
         let unknown = PeerRefusal::NotUnderstood("unknown variant `logTime`".to_owned());

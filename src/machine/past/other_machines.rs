@@ -347,7 +347,7 @@ mod tests {
         Ok((events.iter().map(|event| event.number.0).collect(), reached))
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn requested_events_are_accepted() {
         timeout::begin();
         for events in [vec![event(3, "/a"), event(9, "/a/b")], vec![event(5, "/a")], Vec::new()] {

@@ -8,12 +8,13 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::num::{NonZeroU32, NonZeroUsize};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use etcd_base::util::lock::lock;
 use etcd_base::util::network::network;
 use etcd_base::util::rate_limit::RateLimit;
 use etcd_log::UserName;
+use tokio::time::Instant;
 
 use super::full_flag::FullFlag;
 
@@ -162,6 +163,8 @@ impl RequestRates {
 mod tests {
     use std::net::Ipv4Addr;
 
+    use etcd_base::util::timeout;
+
     use super::*;
 
     const HERE: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
@@ -184,13 +187,13 @@ mod tests {
         );
     }
 
-    #[test]
-    fn exceeded_rate_returns_time_to_wait() {
+    #[tokio::test(start_paused = true)]
+    async fn exceeded_rate_returns_time_to_wait() {
+        timeout::begin();
         let rates = RequestRates::new(NonZeroU32::new(2).unwrap());
         let alice = RateKey::User("alice".parse().unwrap());
         assert_eq!([rates.count(&alice), rates.count(&alice)], [Ok(()); 2]);
-        let wait = rates.count(&alice).unwrap_err();
-        assert!(wait > Duration::ZERO && wait <= Duration::from_millis(500), "{wait:?}");
+        assert_eq!(rates.count(&alice), Err(Duration::from_millis(500)));
         assert_eq!(rates.count(&RateKey::Address(HERE)), Ok(()));
     }
 }
