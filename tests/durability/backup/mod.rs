@@ -4,6 +4,7 @@
 mod bucket;
 mod checks;
 mod copying;
+mod cut_part;
 mod erasing;
 mod histories;
 mod home;

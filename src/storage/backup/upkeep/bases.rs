@@ -39,9 +39,12 @@ impl Upkeep {
         // Earlier releases need a command after each base.
         own.retain(|file| (run.before.max(current.expected_reach)..run.last).contains(&file.index));
 
-        let extends_reach = |file: &&CheckpointFile| run.reach().is_none_or(|it| file.index < it);
-        for file in own.iter().filter(extends_reach) {
-            if self.add_base(current, file)? {
+        let extends_reach =
+            |file: &mut CheckpointFile| run.reach().is_none_or(|it| file.index < it);
+        for file in own.extract_if(.., extends_reach) {
+            let next = file.raft_index.next();
+            let lacks_log = self.checker.is_cut_off(&current.series, &run, file.index, next)?;
+            if !lacks_log && self.add_base(current, &file)? {
                 return Ok(());
             }
         }
@@ -133,7 +136,7 @@ impl Upkeep {
             let log_bytes = LOG_PER_OLD_BASE * base.file.bytes;
             if base.index > reach
                 && !is_far(run, previous, next, log_bytes, self.settings.retain)
-                && self.checker.confirm(&current.series, run.chain(kept, base.index))?
+                && self.checker.leads_to(&current.series, run, kept, base)?
             {
                 surplus.push(base);
             } else {

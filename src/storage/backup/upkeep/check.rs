@@ -12,7 +12,7 @@ use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher as _, RandomState};
 use std::time::Duration;
 
-use etcd_log::LogTime;
+use etcd_log::{Index, LogTime, RaftIndex};
 use tokio::time::Instant;
 
 use crate::backup::BackupError;
@@ -40,6 +40,8 @@ pub(super) struct Checker {
     readings: HashMap<StoredFile, Reading>,
     /// The logged times at which files begin.
     times: HashMap<StoredFile, Option<LogTime>>,
+    /// The entries with which parts begin.
+    first_entries: HashMap<StoredFile, RaftIndex>,
     /// The time until which older files have had their share of reading.
     history_read: Instant,
     order: RandomState,
@@ -59,6 +61,7 @@ impl Checker {
             interval,
             readings: HashMap::new(),
             times: HashMap::new(),
+            first_entries: HashMap::new(),
             history_read: Instant::now(),
             order: RandomState::new(),
             is_behind: false,
@@ -90,6 +93,7 @@ impl Checker {
     /// Forgets what was known of a file that is replaced. Its size and its rounded time may stay the same.
     pub(super) fn forget(&mut self, name: &str) {
         self.readings.retain(|file, _| file.name != name);
+        self.first_entries.retain(|file, _| file.name != name);
     }
 
     /// Returns the run that ends with the last command and has no file that is known to be unusable.
@@ -110,7 +114,7 @@ impl Checker {
     }
 
     /// Returns whether all of some files are intact. It reads those that were never read.
-    pub(super) fn confirm<'f>(
+    fn confirm<'f>(
         &mut self,
         series: &StoredSeries,
         files: impl Iterator<Item = &'f StoredFile>,
@@ -123,6 +127,45 @@ impl Checker {
         Ok(true)
     }
 
+    /// Returns whether an intact log leads from a start to a base, so that a restore can do without that base.
+    pub(super) fn leads_to(
+        &mut self,
+        series: &StoredSeries,
+        run: &Run,
+        start: Option<&Base>,
+        base: &Base,
+    ) -> Result<bool, BackupError> {
+        let (index, next) = start.map_or_default(|start| (start.index, start.next));
+        // A part that was cut at the base begins directly after this entry.
+        let last_entry = RaftIndex(base.next.0.saturating_sub(1));
+        Ok(self.confirm(series, run.chain(start, base.index))?
+            && !self.is_cut_off(series, run, index, next)?
+            && !self.is_cut_off(series, run, base.index, last_entry)?)
+    }
+
+    /// Returns whether `entry`, which has or follows `command`, is known to be missing at the beginning of its part.
+    /// The name of the part does not tell: an erasure keeps it when it cuts off the log before the oldest base.
+    pub(super) fn is_cut_off(
+        &mut self,
+        series: &StoredSeries,
+        run: &Run,
+        command: Index,
+        entry: RaftIndex,
+    ) -> Result<bool, BackupError> {
+        let Some(part) = run.parts.iter().find(|part| part.last >= command) else {
+            return Ok(false);
+        };
+        let can_be_read =
+            series.recipient.is_some() || series.disk.has_space_besides_reserve(part.file.bytes);
+        if !self.first_entries.contains_key(&part.file)
+            && can_be_read
+            && let Some(extent) = series.extent(part)?
+        {
+            self.first_entries.insert(part.file.clone(), extent.entries.start);
+        }
+        Ok(self.first_entries.get(&part.file).is_some_and(|first| *first > entry))
+    }
+
     /// Reads the files whose turn it is.
     pub(super) fn read_due(
         &mut self,
@@ -132,6 +175,7 @@ impl Checker {
         let listed: HashSet<_> = listing.files().collect();
         self.readings.retain(|file, _| listed.contains(file));
         self.times.retain(|file, _| listed.contains(file));
+        self.first_entries.retain(|file, _| listed.contains(file));
         self.is_behind = false;
         self.retry_unreadable(series, listing)?;
         self.read_newest_chain(series, listing)?;

@@ -85,8 +85,8 @@ impl Upkeep {
         let Some(run) = self.checker.newest_run(listing) else { return Ok(false) };
         let starts: Vec<_> = run.starts().collect();
         let [.., previous, Some(spare), _newest] = starts[..] else { return Ok(false) };
-        let is_surplus = spare.index > listing.start
-            && self.checker.confirm(series, run.chain(previous, spare.index))?;
+        let is_surplus =
+            spare.index > listing.start && self.checker.leads_to(series, &run, previous, spare)?;
         if is_surplus {
             series.remove(&spare.file.name)?;
         }
