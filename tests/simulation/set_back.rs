@@ -41,6 +41,7 @@ impl Simulation {
             other != name && consensus.leads_in().is_some() && acknowledged > last
         });
         let can_be_replaced = self.world.is_ready(name)
+            && !self.world.is_gone(name)
             && self.world.can_lose_a_machine()
             && self.may_lose_history_of(name);
         if !is_detectable || !can_be_replaced {
