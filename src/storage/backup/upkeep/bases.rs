@@ -42,8 +42,8 @@ impl Upkeep {
         let extends_reach =
             |file: &mut CheckpointFile| run.reach().is_none_or(|it| file.index < it);
         for file in own.extract_if(.., extends_reach) {
-            let next = file.raft_index.next();
-            let lacks_log = self.checker.is_cut_off(&current.series, &run, file.index, next)?;
+            let first_entry = self.checker.first_entry(&current.series, &run, file.index)?;
+            let lacks_log = first_entry.is_some_and(|first| first > file.raft_index.next());
             if !lacks_log && self.add_base(current, &file)? {
                 return Ok(());
             }

@@ -135,25 +135,26 @@ impl Checker {
         start: Option<&Base>,
         base: &Base,
     ) -> Result<bool, BackupError> {
+        if !self.confirm(series, run.chain(start, base.index))? {
+            return Ok(false);
+        }
         let (index, next) = start.map_or_default(|start| (start.index, start.next));
-        // A part that was cut at the base begins directly after this entry.
-        let last_entry = RaftIndex(base.next.0.saturating_sub(1));
-        Ok(self.confirm(series, run.chain(start, base.index))?
-            && !self.is_cut_off(series, run, index, next)?
-            && !self.is_cut_off(series, run, base.index, last_entry)?)
+        let Some(at_start) = self.first_entry(series, run, index)? else { return Ok(false) };
+        let Some(at_base) = self.first_entry(series, run, base.index)? else { return Ok(false) };
+        // A part that was cut at the base begins exactly with `base.next`.
+        Ok(at_start <= next && at_base < base.next)
     }
 
-    /// Returns whether `entry`, which has or follows `command`, is known to be missing at the beginning of its part.
-    /// The name of the part does not tell: an erasure keeps it when it cuts off the log before the oldest base.
-    pub(super) fn is_cut_off(
+    /// Returns the entry with which the part of a command begins; `None` if that cannot be found out now. The name
+    /// of the part does not tell: an erasure keeps it when it cuts off the log before the oldest base.
+    pub(super) fn first_entry(
         &mut self,
         series: &StoredSeries,
         run: &Run,
         command: Index,
-        entry: RaftIndex,
-    ) -> Result<bool, BackupError> {
+    ) -> Result<Option<RaftIndex>, BackupError> {
         let Some(part) = run.parts.iter().find(|part| part.last >= command) else {
-            return Ok(false);
+            return Ok(None);
         };
         let can_be_read =
             series.recipient.is_some() || series.disk.has_space_besides_reserve(part.file.bytes);
@@ -163,7 +164,7 @@ impl Checker {
         {
             self.first_entries.insert(part.file.clone(), extent.entries.start);
         }
-        Ok(self.first_entries.get(&part.file).is_some_and(|first| *first > entry))
+        Ok(self.first_entries.get(&part.file).copied())
     }
 
     /// Reads the files whose turn it is.
