@@ -61,6 +61,10 @@ pub(super) fn write(
     disk: &DiskSpace,
     pace: Pace,
 ) -> io::Result<()> {
+    // A small checkpoint is exempt, since a tiny volume may never have that room.
+    if pace.gives_way() && checkpoint.state.footprint() > SYNC_BYTES as u64 {
+        check_room_for_writes(disk)?;
+    }
     checkpoint.state.shorten_ring(RING_BYTES);
     let (membership_at, membership) = checkpoint.membership;
     let summary = checkpoint.state.snapshot_header();
@@ -96,7 +100,7 @@ fn write_items(
     mut pace: Pace,
     items: impl FnOnce(&mut dyn FnMut(CheckpointItem) -> io::Result<()>) -> io::Result<()>,
 ) -> io::Result<()> {
-    let out = Syncing { file, disk, unsynced: 0 };
+    let out = Syncing { file, disk, gives_way: pace.gives_way(), unsynced: 0 };
     out.check_reserve()?;
     let mut encoder = CheckpointEncoder::new(out, meta)?;
     items(&mut |item| {
@@ -146,20 +150,25 @@ pub fn read_last_entry(path: &Path) -> Result<Option<LogId>, CheckpointError> {
 struct Syncing<'a> {
     file: &'a File,
     disk: &'a DiskSpace,
+    /// Whether it stops earlier, so that a checkpoint that does not fit gets no write refused on its way.
+    gives_way: bool,
     unsynced: usize,
 }
 
 impl Syncing<'_> {
     /// Fails if only the log's reserve is left on the disk.
     fn check_reserve(&self) -> io::Result<()> {
-        if self.disk.has_reserve() {
-            return Ok(());
-        }
-        Err(io::Error::new(
-            io::ErrorKind::StorageFull,
-            "the remaining disk space is reserved for the log",
-        ))
+        if self.disk.has_reserve() { Ok(()) } else { Err(no_space()) }
     }
+}
+
+/// Fails if the bytes up to the next sync could get a write refused.
+fn check_room_for_writes(disk: &DiskSpace) -> io::Result<()> {
+    if disk.would_endanger_writes(SYNC_BYTES as u64) { Err(no_space()) } else { Ok(()) }
+}
+
+fn no_space() -> io::Error {
+    io::Error::new(io::ErrorKind::StorageFull, "the remaining disk space is reserved for the log")
 }
 
 impl Write for Syncing<'_> {
@@ -170,6 +179,9 @@ impl Write for Syncing<'_> {
             self.file.sync_data()?;
             self.unsynced = 0;
             self.check_reserve()?;
+            if self.gives_way {
+                check_room_for_writes(self.disk)?;
+            }
         }
         Ok(written)
     }

@@ -50,6 +50,11 @@ impl Pace {
         }
     }
 
+    /// Returns whether clients come first, since no other work has asked for this checkpoint.
+    pub(super) fn gives_way(&self) -> bool {
+        self.must_hurry.is_some()
+    }
+
     /// Counts a written item, and blocks if a pause is due.
     pub(super) fn after_item(&mut self, bytes: usize) {
         if self.is_pause_due(bytes as u64) {

@@ -244,6 +244,8 @@ fn write(
 
 #[cfg(test)]
 mod tests {
+    use std::io;
+    use std::path::Path;
     use std::time::Duration;
 
     use etcd_base::util::timeout;
@@ -263,6 +265,48 @@ mod tests {
         let error = ErrorChain(&written.unwrap_err()).to_string();
         assert!(error.contains("reserved for the log"), "{error}");
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0, "no temporary file is left");
+    }
+
+    const RESERVE: u64 = 1 << 20;
+    static VOLUME: AtomicU64 = AtomicU64::new(0);
+    static LEAST_FREE: AtomicU64 = AtomicU64::new(u64::MAX);
+
+    /// Measures a volume of the size `VOLUME` that has only this directory.
+    fn measure(dir: &Path) -> io::Result<(u64, u64)> {
+        let mut used = 0;
+        for file in std::fs::read_dir(dir)? {
+            used += file?.metadata()?.len();
+        }
+        let volume = VOLUME.load(Ordering::Relaxed);
+        let free = volume.saturating_sub(used);
+        LEAST_FREE.fetch_min(free, Ordering::Relaxed);
+        Ok((free, volume))
+    }
+
+    #[tokio::test]
+    async fn checkpoint_that_does_not_fit_ends_before_writes_are_refused() {
+        timeout::begin();
+        let mut random = vec![0; 8 << 20];
+        getrandom::fill(&mut random).unwrap();
+        let value: String = random.iter().map(|byte| char::from(byte & 0x7f)).collect();
+        let set = Command::Set { key: KeyPath::root().child("a"), value: value.into(), ttl: None };
+        let mut state = State::new(10);
+        state.commit(&Batch::new(LogTime(1), vec![set]));
+
+        // The space ends before the first sync, or after the second.
+        for space in [1 << 20, 5 << 20] {
+            VOLUME.store(RESERVE + space, Ordering::Relaxed);
+            let dir = TempDir::new().unwrap();
+            let reserve = Reserve { free: RESERVE, ballast: 0 };
+            let disk = DiskSpace::watch_with(dir.path().to_owned(), reserve, measure);
+            let checkpoints = CheckpointStore::new(dir.path().to_owned(), 10).with_disk(disk);
+            let pace = Pace::beside(LoggedBytes::default(), || true);
+
+            let written = checkpoints.write_owned(Checkpoint::empty(state.clone()), pace);
+            let error = ErrorChain(&written.unwrap_err()).to_string();
+            assert!(error.contains("reserved for the log"), "{error}");
+            assert!(LEAST_FREE.load(Ordering::Relaxed) >= RESERVE, "with {space} bytes");
+        }
     }
 
     #[tokio::test]

@@ -256,14 +256,30 @@ impl DiskSpace {
     /// Returns whether the reserve is free, by asking the file system: a fast writer can use it up
     /// between two checks. May block.
     pub fn has_reserve(&self) -> bool {
+        self.measures_at_least(self.monitor.reserve)
+    }
+
+    /// Returns whether writing this many bytes could cause writes to be refused, by asking the file system. It
+    /// allows for a log that grows meanwhile. May block.
+    pub(crate) fn would_endanger_writes(&self, bytes: u64) -> bool {
+        let needed = self.monitor.reserve.saturating_add(self.margin() + bytes);
+        !self.is_low() && !self.measures_at_least(needed)
+    }
+
+    fn measures_at_least(&self, bytes: u64) -> bool {
         let free = self.monitor.gauge.as_deref().map(Gauge::measure);
         // Unknown free space is no reason to refuse.
-        free.is_none_or(|free| !free.is_ok_and(|(free, _)| free < self.monitor.reserve))
+        free.is_none_or(|free| !free.is_ok_and(|(free, _)| free < bytes))
+    }
+
+    /// Returns the space that caches leave beyond the reserve.
+    fn margin(&self) -> u64 {
+        (self.monitor.reserve / 4).max(1)
     }
 
     /// Returns whether a cache may write this many bytes. It leaves some space beyond the reserve.
     pub fn has_space_for_cache(&self, bytes: u64) -> bool {
-        self.has_space_besides_reserve(bytes + (self.monitor.reserve / 4).max(1))
+        self.has_space_besides_reserve(bytes + self.margin())
     }
 
     /// Measures the volume; `None` if its size is unknown. May block.
