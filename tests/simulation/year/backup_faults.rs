@@ -6,7 +6,7 @@ use std::process;
 use std::time::Duration;
 
 use etcd_base::health::Code;
-use etcd_log::{Command, Retain};
+use etcd_log::{Command, Index, Retain};
 
 use super::destination::{CAPACITY, NO_DELETIONS};
 use super::host::{DISTANCE, SEGMENT};
@@ -107,8 +107,15 @@ impl Year {
     fn fill_backup(&mut self, name: &str) {
         let dir = self.backup_dir(name);
         let has_retention = self.cluster.setup.backup_retain() != Retain::Forever;
-        let two_chains = 4 * (self.data_bytes() + DISTANCE);
-        let capacity = bytes_in(&dir).max(if has_retention { two_chains } else { 0 });
+        let chain = self.data_bytes() + DISTANCE;
+        let mut capacity = bytes_in(&dir);
+        if has_retention {
+            // The only chain may not go before the next base is stored.
+            if self.has_one_chain(name) {
+                capacity += chain;
+            }
+            capacity = capacity.max(4 * chain);
+        }
         File::create(dir.with_extension(CAPACITY)).unwrap().set_len(capacity).unwrap();
         self.burst();
         if has_retention {
@@ -117,6 +124,14 @@ impl Year {
         }
         self.cluster.run(Duration::from_secs(5));
         fs::remove_file(dir.with_extension(CAPACITY)).unwrap();
+    }
+
+    /// Returns whether a replay of a backup can start at only one point.
+    fn has_one_chain(&mut self, name: &str) -> bool {
+        let files = files_in(&self.backup_dir(name));
+        let bases = files.iter().filter(|file| file.parent().unwrap().ends_with("checkpoints"));
+        let has_whole_log = self.cluster.serving(name).backup.checked().oldest == Some(Index(1));
+        bases.count() + usize::from(has_whole_log) == 1
     }
 
     fn refuse_deletions(&mut self, name: &str) {
