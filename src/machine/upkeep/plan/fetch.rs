@@ -154,7 +154,7 @@ impl Planner<'_> {
         // A checkpoint may be redacted, so it must not precede the original entries of this machine.
         checkpoints.retain(|point| missing.contains(&point.entry) && self.is_new(point));
         // The newest checkpoint of the source is skipped if it is close to the leader's. It could not be deleted while
-        // the log is mixed, so history would go instead.
+        // the log is mixed, so history might go instead.
         if let Some(newest) = offered.last()
             && newest.entry > first
             && newest.log_after < self.spacing.step / 4

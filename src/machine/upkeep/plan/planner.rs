@@ -166,6 +166,13 @@ impl<'p> Planner<'p> {
         }
     }
 
+    /// Returns the size of the spare checkpoints that are pinned. They go afterwards, so no history goes for them.
+    fn pinned_spare_bytes(&self) -> u64 {
+        let landmarks = self.spacing.landmarks(&self.has.points);
+        let pinned = self.has.points.iter().filter(|point| Some(point.entry) <= self.pinned());
+        pinned.filter(|point| !landmarks.contains(point)).map(|point| point.bytes).sum()
+    }
+
     fn cut_log(&self) -> Option<TrimStep> {
         let first = self.has.sealed.first()?.entries.start;
         let upto = self.has.unerasable.log_upto?;
@@ -236,7 +243,13 @@ impl<'p> Planner<'p> {
     /// Returns where the history has to begin at least, if the directory is too large.
     fn beyond_limit(&self, is_urgent: bool) -> Option<RaftIndex> {
         let has = self.has;
-        let excess = self.excess_over_limit()?;
+        let mut excess = self.excess_over_limit()?;
+        if !is_urgent {
+            excess = excess.saturating_sub(self.pinned_spare_bytes());
+        }
+        if excess == 0 {
+            return None;
+        }
         if let Some(last) = self.before_base(excess) {
             return Some(last.entries.end);
         }

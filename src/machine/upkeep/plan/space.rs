@@ -17,6 +17,7 @@
 //!
 //! The limit is the share or the minimum, whichever is larger, up to the ceiling. A grant raises it, even beyond that.
 //! While writes are accepted, an inheritance raises both the limit and the ceiling.
+//! Spare checkpoints that a gap or an erasure still needs may exceed the limit, but not the ceiling.
 
 use etcd_base::retention_types::Settings;
 use etcd_storage::directory::disk_space::Volume;

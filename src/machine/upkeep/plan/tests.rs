@@ -75,6 +75,26 @@ fn spare_checkpoints_go_before_history() {
 }
 
 #[test]
+fn spare_checkpoints_that_an_erasure_needs_take_no_history_while_writes_continue() {
+    let mut machine = Machine::new(None, 20 * MIB, 4 << 30);
+    machine.write(100, DAY);
+    let TrimPlan { headroom, space, .. } = machine.tidy();
+    let points = machine.has.points.clone();
+    machine.has.is_mixed = true;
+    machine.has.all_segments_bytes += headroom + 1;
+    assert_eq!(machine.tidy().status.oldest_index, Index(1));
+    assert_eq!(machine.has.points, points);
+
+    let mut squeezed = machine.clone();
+    squeezed.others = space.ceiling - space.limit;
+    assert!(squeezed.tidy().status.oldest_index > Index(1));
+
+    machine.has.is_mixed = false;
+    assert_eq!(machine.tidy().status.oldest_index, Index(1));
+    assert_eq!(machine.has.points.len(), points.len() - 1);
+}
+
+#[test]
 fn upgraded_directory_keeps_its_size_unless_writes_would_be_refused() {
     let mut old = Machine::new(Some(Retain::Forever), 20 * MIB, 1 << 40);
     old.write(300, DAY);
