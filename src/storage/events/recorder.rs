@@ -158,7 +158,15 @@ impl Recorder {
     fn write_block(&mut self, next_step: &RecordStep) {
         self.builder.begin(self.at);
         let batches = &next_step.block.batches;
-        for record in batches.iter().flat_map(|batch| batch.records_after(self.at)) {
+        let at = self.at;
+        let mut records = batches.iter().flat_map(|batch| batch.records_after(at)).peekable();
+        if let Some(first) = records.next_if(|first| !can_follow(first.position, at)) {
+            // The earlier events belong to another history. A gap keeps readers from joining the two.
+            self.close();
+            self.at = first.position;
+            return self.drop_stored();
+        }
+        for record in records {
             if let Some(limit) = next_step.limit.filter(|limit| record.position > *limit) {
                 // No record ends at the start of the next file, so that file belongs to another
                 // history.
@@ -260,6 +268,11 @@ impl Recorder {
     }
 }
 
+/// Returns whether one history can lead from a position to a later one.
+fn can_follow(later: Position, earlier: Position) -> bool {
+    later.event >= earlier.event && later.time >= earlier.time
+}
+
 /// Returns whether a stored record says the same as an applied one. A previous value that is left out is
 /// compared by its hash.
 fn agrees(stored: Entry<'_>, applied: &Record) -> bool {
@@ -272,7 +285,7 @@ fn agrees(stored: Entry<'_>, applied: &Record) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use etcd_log::Index;
+    use etcd_log::{Index, LogTime};
 
     use crate::events::fixtures::{fixed_history, open, push, recorder};
     use crate::events::test_store::{TestStore, put};
@@ -290,6 +303,20 @@ mod tests {
         test.apply(vec![put("/a", "1")]);
         test.flush(Index(0));
         assert_eq!(test.oldest(), shed);
+    }
+
+    #[test]
+    fn records_do_not_continue_another_history() {
+        let dir = tempfile::tempdir().unwrap();
+        let history = fixed_history(12);
+        let store = open(dir.path(), &history);
+        push(&store, &history);
+        let mut recorder = recorder(&store);
+        recorder.at.time = LogTime::MAX;
+        recorder.finish();
+
+        let [stored] = &store.ranges()[..] else { panic!("{:?}", store.ranges()) };
+        assert!(stored.start.index > Index(0) && stored.end == store.newest(), "{stored:?}");
     }
 
     /// Repeated attempts must not fill the directory.
