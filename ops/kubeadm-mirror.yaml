@@ -11,7 +11,7 @@ spec:
   enableServiceLinks: false
   containers:
     - name: mirror
-      image: registry.example/etcd:0.9.0
+      image: registry.example/etcd:0.10.0
       command:
         - etcd
         - --mirror=https://127.0.0.1:2379

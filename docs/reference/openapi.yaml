@@ -1466,7 +1466,7 @@ paths:
       operationId: getVersion
       tags: [cluster]
       summary: Show the version of this machine
-      description: The text is like `etcd 0.9.0`. The port for clients of etcd v3 responds with the JSON of etcd.
+      description: The text is like `etcd 0.10.0`. The port for clients of etcd v3 responds with the JSON of etcd.
       security: []
       responses:
         '200': {$ref: '#/components/responses/Text'}

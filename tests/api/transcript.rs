@@ -207,7 +207,7 @@ fn every_response_names_its_index_and_term() {
     assert_eq!(get.number("x-raft-index"), 5);
     let cluster = server.get("/v1/keys/_etcd/cluster");
     let id = cluster.header("x-etcd-cluster-id");
-    assert!(cluster.body.contains(&format!(r#""value":"{id} format=10""#)), "{}", cluster.body);
+    assert!(cluster.body.contains(&format!(r#""value":"{id} format=11""#)), "{}", cluster.body);
 }
 
 #[test]

@@ -144,7 +144,7 @@ fn cluster_of_an_earlier_release_warns_until_the_flag_restricts_it() {
     };
 
     let [upgraded] = hosts.start([0], "");
-    until_key(&upgraded, "cluster", "format=10");
+    until_key(&upgraded, "cluster", "format=11");
     assert!(warns());
     assert!(upgraded.startup_log.iter().any(|line| line.contains("--restrict-joins")));
     let [_replica] = hosts.start([1], &format!("{} --replica", hosts.listing(2)));

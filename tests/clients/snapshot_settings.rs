@@ -102,7 +102,7 @@ fn status_warns_of_older_passwords_until_they_are_set_again() {
     drop(old);
     let server = Server::start_with(dir.path(), &OF_ETCD);
     let root = server.client_as("root", "secret");
-    eventually("the upgrade", || root.get("/v1/keys/_etcd/cluster").body.contains("format=10"));
+    eventually("the upgrade", || root.get("/v1/keys/_etcd/cluster").body.contains("format=11"));
     for (warning, user) in
         [("with authentication disabled", "root"), ("no bcrypt hash (1)", "alice")]
     {

@@ -17,7 +17,7 @@ use crate::support::{
 const OLD: [&str; 2] = ["--plays-format", "1"];
 
 /// The log format of a new cluster.
-pub(crate) const NEWEST: u32 = 10;
+pub(crate) const NEWEST: u32 = 11;
 
 fn create(server: &Server, key: &str) -> Reply {
     server.post(&format!("/v1/keys/{key}"), &[("value", "me"), ("prevExist", "false")])
@@ -281,7 +281,7 @@ fn new_machine_that_cannot_read_the_log_format_is_refused() {
     let args = ["-d", dir, "-c", "0", "-s", "0", "-C", &through, OLD[0], OLD[1]];
     let error = error_line_in(&permanent_refusal(&args));
     assert!(
-        error.ends_with("the cluster uses log format 10, and machine late reads up to 1"),
+        error.ends_with("the cluster uses log format 11, and machine late reads up to 1"),
         "{error}"
     );
     // A cluster that still uses the first format admits it.

@@ -14,7 +14,7 @@ use super::old_history::{SMALL, write_history};
 use super::upgrade::{NEWEST, format, until_all_respond};
 use crate::support::checkpoints::until_checkpoint;
 use crate::support::cluster::Cluster;
-use crate::support::require::{LAST_RELEASE, RELEASE_0_6, RELEASE_0_7, require};
+use crate::support::require::{LAST_RELEASE, RELEASE_0_6, RELEASE_0_7, RELEASE_0_8, require};
 use crate::support::users::{ROOT, enable_auth};
 use crate::support::writers::Writers;
 use crate::support::{Reply, Server, etcd, eventually, program};
@@ -105,7 +105,13 @@ fn promise_that_cannot_be_kept_stops_the_start() {
 #[test]
 #[ignore = "last_release: builds that release"]
 fn cluster_goes_back_to_the_last_release() {
-    check_way_back(require(&LAST_RELEASE).as_path(), "0.8.0");
+    check_way_back(require(&LAST_RELEASE).as_path(), "0.9.0");
+}
+
+#[test]
+#[ignore = "earlier_releases: builds 0.8.0"]
+fn cluster_goes_back_to_release_0_8() {
+    check_way_back(require(&RELEASE_0_8).as_path(), "0.8.0");
 }
 
 #[test]

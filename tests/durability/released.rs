@@ -10,8 +10,8 @@ use tempfile::TempDir;
 use crate::support::{Server, etcd, eventually};
 
 /// The folders, oldest first.
-const RELEASES: [&str; 4] =
-    ["0.5.4-7094f630", "0.6.0-fd130252", "0.7.0-40adec48", "0.8.0-d6ae61dc"];
+const RELEASES: [&str; 5] =
+    ["0.5.4-7094f630", "0.6.0-fd130252", "0.7.0-40adec48", "0.8.0-d6ae61dc", "0.9.0-fbb0e959"];
 
 /// A copy of the files of a release.
 struct Release(TempDir);

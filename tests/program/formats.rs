@@ -16,7 +16,7 @@ use crate::support::{Server, error_line_in, etcd, eventually, permanent_refusal,
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// A log format that no release knows. Builds for tests can put it in force.
-const FUTURE: [&str; 2] = ["--plays-format", "11"];
+const FUTURE: [&str; 2] = ["--plays-format", "12"];
 
 /// The last log format that `node.json` does not record.
 const UNMARKED: [&str; 2] = ["--plays-format", "5"];
@@ -52,7 +52,7 @@ fn version_lists_the_formats() {
         let printed = String::from_utf8(output.stdout).unwrap();
         let lines: Vec<_> = printed.lines().collect();
         assert!(output.status.success() && lines[0] == format!("etcd {VERSION}"), "{printed}");
-        assert!(lines.contains(&"log commands    1-10   10"), "{printed}");
+        assert!(lines.contains(&"log commands    1-11   11"), "{printed}");
         assert_eq!(lines.len(), 10, "{printed}");
     }
 }
@@ -86,23 +86,23 @@ fn unreadable_log_format_is_refused() {
 /// into force that they cannot read, by an upgrade or in a received checkpoint.
 #[test]
 fn later_log_format_raises_the_format_of_the_node_file() {
-    let dirs = upgraded(&[], 10);
+    let dirs = upgraded(&[], 11);
     for dir in dirs.iter().map(TempDir::path) {
-        assert_eq!(error_line_in(&refused(dir, &UNMARKED)), unreadable(dir, 10, 5, "0.7.0"));
+        assert_eq!(error_line_in(&refused(dir, &UNMARKED)), unreadable(dir, 11, 5, "0.10.0"));
     }
 }
 
 /// This program refuses the data of its successors.
 #[test]
 fn future_log_format_is_refused() {
-    for dir in upgraded(&[], 10) {
-        require_log_format(dir.path(), 11);
+    for dir in upgraded(&[], 11) {
+        require_log_format(dir.path(), 12);
         assert_refused_as_future(dir.path());
     }
 
     // Only a build for tests can put the future format in force itself.
     if IS_DEV_BUILD {
-        for dir in upgraded(&FUTURE, 11) {
+        for dir in upgraded(&FUTURE, 12) {
             assert_refused_as_future(dir.path());
         }
     }
@@ -116,9 +116,9 @@ fn require_log_format(dir: &Path, format: u32) {
     fs::write(&path, node.to_string()).unwrap();
 }
 
-/// Checks that a start and `etcd log show` refuse a directory that requires log format 11.
+/// Checks that a start and `etcd log show` refuse a directory that requires log format 12.
 fn assert_refused_as_future(dir: &Path) {
-    let expected = unreadable(dir, 11, 10, VERSION);
+    let expected = unreadable(dir, 12, 11, VERSION);
     assert_eq!(error_line_in(&refused(dir, &[])), expected);
     assert_eq!(error_line_in(&refusal(&["log", "show", "-d", text(dir)])), expected);
 }
@@ -162,7 +162,7 @@ fn unknown_command_is_not_reported_as_damage() {
     server.stop("-TERM");
     segments::replace_word(&dir.path().join("wal"), "set", "put");
     let expected =
-        "unknown word `put`, written by a later version; this program reads log formats up to 10";
+        "unknown word `put`, written by a later version; this program reads log formats up to 11";
     for printed in [refused(dir.path(), &[]), refusal(&["log", "show", "-d", text(dir.path())])] {
         assert!(
             error_line_in(&printed).ends_with(expected) && !printed.contains("damage"),

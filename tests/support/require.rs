@@ -34,6 +34,11 @@ pub static LAST_RELEASE: Tool = Tool::new("the Git history, or ETCD_LAST_RELEASE
     named_by("ETCD_LAST_RELEASE").or_else(|| provide("tests/support/last-release/build.sh"))
 });
 
+/// Release 0.8.0, which keeps no table of terms.
+pub static RELEASE_0_8: Tool = Tool::new("the Git history, or ETCD_RELEASE_0_8", || {
+    named_by("ETCD_RELEASE_0_8").or_else(|| provide("tests/support/last-release/build.sh d6ae61dc"))
+});
+
 /// Release 0.7.0, the first with log format 10.
 pub static RELEASE_0_7: Tool = Tool::new("the Git history, or ETCD_RELEASE_0_7", || {
     named_by("ETCD_RELEASE_0_7").or_else(|| provide("tests/support/last-release/build.sh 40adec48"))
@@ -75,7 +80,8 @@ pub fn require<T>(tool: &'static Tool<T>) -> &'static T {
 
 /// Requires the programs of the releases before the last one, newest first.
 pub fn earlier_releases() -> impl Iterator<Item = &'static Path> {
-    [&RELEASE_0_7, &RELEASE_0_6, &RELEASE_0_5].into_iter().map(require).map(PathBuf::as_path)
+    let releases = [&RELEASE_0_8, &RELEASE_0_7, &RELEASE_0_6, &RELEASE_0_5];
+    releases.into_iter().map(require).map(PathBuf::as_path)
 }
 
 /// Returns the path in an environment variable.

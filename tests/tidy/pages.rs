@@ -209,7 +209,7 @@ fn pages_named_outside_of_the_manual_exist() {
     assert!(named > 30, "{named} pages are named");
 }
 
-/// The program, the alerts and the chart of 0.8.0 stay in use, and so do the links in them.
+/// The program, the alerts and the chart of 0.9.0 stay in use, and so do the links in them.
 #[test]
 fn pages_named_by_the_last_release_exist() {
     let links: Vec<_> = include_str!("released_links.txt").lines().collect();

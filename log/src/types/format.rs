@@ -13,6 +13,7 @@
 //!            erase, retain; tested, refused and placeholders, which erasures leave in earlier commands
 //! format 10  restrictJoins, openMetrics, mirror; a second hash of a password; more than 100,000 leases
 //!            a txn over 12 MiB; names of users and roles with any characters; advertise, a change of a member
+//! format 11  a skip that names its length
 //! ```
 //!
 //! A machine stops at a command that it cannot read. So a machine proposes commands of a format
@@ -39,7 +40,7 @@ impl LogFormat {
     pub const FIRST: Self = Self(1);
 
     /// The newest format that this version of the program reads.
-    pub const NEWEST: Self = Self(10);
+    pub const NEWEST: Self = Self(11);
 
     /// The first format in which keys and values are any bytes.
     pub const BYTES: Self = Self(9);
@@ -50,7 +51,7 @@ impl LogFormat {
         // Several builds are called 0.1.0. The earliest ones read format 1 only.
         const SINCE: [&str; LogFormat::NEWEST.0 as usize] = [
             "0.1.0", "0.2.0", "0.2.0", "0.2.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0",
-            "0.7.0",
+            "0.7.0", "0.10.0",
         ];
         let at = usize::try_from(self.0).ok()?.checked_sub(1)?;
         SINCE.get(at).copied()

@@ -13,7 +13,7 @@ use tempfile::TempDir;
 use crate::support::{entry, open_to_read, options, write};
 
 const EXPECTED: &str =
-    "unknown word `put`, written by a later version; this program reads log formats up to 10";
+    "unknown word `put`, written by a later version; this program reads log formats up to 11";
 
 /// A log of three entries, the first of which has an unknown command.
 fn written() -> TempDir {

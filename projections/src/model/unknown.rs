@@ -15,7 +15,7 @@ use std::any::type_name;
 use etcd_log::LogFormat;
 
 /// The newest log format whose commands this crate supports.
-const FOLDED: u32 = 10;
+const FOLDED: u32 = 11;
 
 const _: () = assert!(
     LogFormat::NEWEST.0 == FOLDED,

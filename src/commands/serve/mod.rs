@@ -171,7 +171,7 @@ pub struct ServeArgs {
     #[arg(help_heading = "Cluster")]
     restrict_joins: Option<bool>,
 
-    /// Write only what RELEASE (such as 0.8.0)
+    /// Write only what RELEASE (such as 0.9.0)
     /// can use, so that an upgrade can be undone;
     /// remove it to finalize the upgrade
     #[arg(long, value_name = "RELEASE", verbatim_doc_comment)]

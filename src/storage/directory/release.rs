@@ -32,7 +32,7 @@ pub struct Release {
 
 /// The releases that can be named, oldest first. The last is this program, so that the setting can be in
 /// place before the next upgrade.
-const RELEASES: [Release; 4] = [
+const RELEASES: [Release; 5] = [
     Release {
         version: "0.6.0",
         log_format: LogFormat(9),
@@ -49,6 +49,13 @@ const RELEASES: [Release; 4] = [
     },
     Release {
         version: "0.8.0",
+        log_format: LogFormat(10),
+        has_backup_retention: true,
+        has_joined_backup_parts: true,
+        has_mirror: true,
+    },
+    Release {
+        version: "0.9.0",
         log_format: LogFormat(10),
         has_backup_retention: true,
         has_joined_backup_parts: true,

@@ -2,7 +2,7 @@
 # What the scripts of this folder share. They run in the root of the repository.
 
 # The last release. The argument of a script can name an earlier one.
-last=d6ae61dc
+last=fbb0e959
 commit=${1:-$last}
 
 source tests/support/cache.sh

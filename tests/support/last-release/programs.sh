@@ -22,7 +22,7 @@ cp projections/tests/projections/random_log.rs "$old/projections/tests/random_lo
 
 # One message names the newest log format, which has risen since.
 find "$old/log/tests" -name later_words.rs \
-  -exec sed -i 's/reads log formats up to [0-9]\+/reads log formats up to 10/' {} +
+  -exec sed -i 's/reads log formats up to [0-9]\+/reads log formats up to 11/' {} +
 
 # The libraries are those of today. The root package stays only for its examples and their tests.
 for crate in log projections follow; do

@@ -13,7 +13,7 @@ from .kubelet import Pod
 from .pods import lose, machines, request, roll, start, wait_until_ready
 
 # The commit of the last release, or of an earlier one.
-RELEASE = os.environ.get("FROM_RELEASE", "d6ae61dc")
+RELEASE = os.environ.get("FROM_RELEASE", "fbb0e959")
 KEY = "/v1/keys/a"
 
 
