@@ -5,6 +5,7 @@
 //! /app/port<TAB>80
 //! /app/name<TAB>"a ""b"""        `a "b"` from a spreadsheet, but all of it from a script
 //! /app/size<TAB>1<TAB>note       a third column, or a value with a tab
+//! /app/text<TAB>a\nb             two lines from `etcd list --values`, or a backslash
 //! ```
 //!
 //! What has two meanings is refused, with the `--format` for each of them.
@@ -24,6 +25,9 @@ const VALUE_NAMES: [&str; 3] = ["value", "values", "val"];
 /// Words that may name the second column, but may be a value too.
 const LIKELY_VALUE_NAMES: [&str; 6] = ["data", "content", "contents", "text", "string", "setting"];
 
+/// How the escapes of `etcd list --values` begin.
+const ESCAPES: [&str; 5] = [r"\n", r"\r", r"\t", r"\0", r"\u{"];
+
 const QUOTED: &str = "the value is in quotes; use --format tsv to remove them, as for a spreadsheet, or --format lines to keep them";
 const UNCLOSED: &str = "a quote is not closed; use --format lines if quotes are part of the values";
 const THIRD_COLUMN: &str =
@@ -35,6 +39,7 @@ const PADDED_KEY: &str =
     "the key begins or ends with white space; remove it, or use --format lines to keep it";
 const NOT_UTF8: &str =
     "the value is not UTF-8; save the file as UTF-8, or use --format lines to store these bytes";
+const ESCAPED: &str = "the value has an escape such as \\n; export it with etcd list --json, or use --format lines to keep the backslash";
 const SWAPPED: &str = "the header row names the value first; put the keys in the first column";
 const LATE_HEADER: &str = "a header row follows other rows; remove it and any title above it, or write a slash before it if it is a key";
 const TITLE: &str =
@@ -104,10 +109,13 @@ impl Table {
         }
         let Some(value) = &row.second else { return Ok(()) };
         let key = String::from_utf8_lossy(&row.first.text);
+        let text = String::from_utf8_lossy(&value.text);
+        let has_escape = ESCAPES.iter().any(|escape| text.contains(escape));
         let faults = [
             (row.has_more_text, THIRD_COLUMN),
             (has(Quotes::Removed) && !self.is_spreadsheet, QUOTED),
             (row.has_more_cells && !self.is_spreadsheet, TRAILING_TAB),
+            (has_escape && !self.is_spreadsheet, ESCAPED),
             (key.trim_matches(is_invisible) != key, PADDED_KEY),
             // A longer value may be cut in a character. It is reported anyway.
             (value.text.len() <= MAX_VALUE_BYTES && str::from_utf8(&value.text).is_err(), NOT_UTF8),
@@ -177,6 +185,8 @@ mod tests {
             (b"/a\t1\tnote\n", 1, THIRD_COLUMN),
             (b"/a\t1\t\n", 1, TRAILING_TAB),
             (b"/a\t1\n/b\t2\r3\n", 2, MIXED_NEWLINES),
+            (b"/a\t1\n/b\tone\\ntwo\n", 2, ESCAPED),
+            (b"/a\t\\u{1b}[2J\n", 1, ESCAPED),
             (b"/a \t1\n", 1, PADDED_KEY),
             (b"/a\t1\n\xef\xbb\xbf/b\t2\n", 2, PADDED_KEY),
             (b"/a\tgr\xfcn\n", 1, NOT_UTF8),
