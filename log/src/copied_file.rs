@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::archive::sealed::{self, Predecessor, Sealed, SealedWriter};
+use crate::archive::sealed::{Predecessor, Sealed, SealedWriter};
 use crate::disk::real::RealDisk;
 use crate::error::LogError;
 use crate::types::{Entry, Index, RaftIndex};
@@ -120,20 +120,15 @@ pub struct CopyWriter {
 }
 
 impl CopyWriter {
-    /// Begins a file whose entries follow the command `before`. A directory has room for one such draft.
+    /// Begins a file at a path, whose entries follow the command `before`. The caller renames or removes it.
     ///
     /// # Errors
     ///
     /// If the file cannot be created.
-    pub fn create(dir: &Path, before: Index) -> Result<Self, LogError> {
+    pub fn at(draft: &Path, before: Index) -> Result<Self, LogError> {
         let from = Predecessor { before, ..Predecessor::default() };
-        let file = SealedWriter::create(&RealDisk, dir, from)?.unchained()?;
-        Ok(Self { file, draft: sealed::draft(dir) })
-    }
-
-    /// Returns the path of the draft, which the caller has to rename or remove.
-    pub fn path(&self) -> &Path {
-        &self.draft
+        let file = SealedWriter::create_through(&RealDisk, Path::new(""), draft.to_owned(), from)?;
+        Ok(Self { file: file.unchained()?, draft: draft.to_owned() })
     }
 
     /// Appends the next entry.

@@ -1,7 +1,9 @@
 //! The table of all keys, and the bookmark of the last applied commit. A single transaction updates
 //! both, so they are always consistent.
 
+use std::fs::File;
 use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
 
 use etcd_projections::{Bookmark, Commit, ModelError, ReadModel};
 use rusqlite::types::ValueRef;
@@ -28,6 +30,8 @@ pub(crate) struct Table {
 impl Table {
     /// Opens a database, and creates the table if it does not exist.
     pub(crate) fn open(path: &str) -> Result<Self, ModelError> {
+        // The table has all values, so only its owner may read it.
+        File::options().append(true).create(true).mode(0o600).open(path)?;
         let database = Connection::open(path)?;
         database.execute_batch(SCHEMA)?;
         let stored =

@@ -7,16 +7,15 @@ use etcd_base::util::error_chain::ErrorChain;
 use etcd_log::Index;
 use etcd_projections::State;
 use etcd_storage::backup::{
-    BackupError, BackupUrl, Cleaning, Identities, Relation, Series, StoredSeries,
+    BackupError, BackupUrl, Cleaning, Drafts, Identities, Relation, Series, StoredSeries,
 };
 use etcd_storage::erasure_pass::Pace;
 
+use super::BackupCommandError;
 use super::found::Found;
 use super::histories::History;
 use super::replay::Replay;
-use super::{BackupCommandError, private_dir};
 use crate::log::ToolError;
-use crate::shared::scratch_dir::{is_interrupted, wait_if_interrupted};
 
 /// The state that knows of all erasures, and its series.
 struct Newest {
@@ -34,9 +33,7 @@ impl Newest {
         let mut failed: Vec<(&Found, ToolError)> = Vec::new();
         let mut newest = None;
         for found in &history.series {
-            let replayed = found.read(Replay::to_end);
-            wait_if_interrupted();
-            match replayed {
+            match found.read(Replay::to_end) {
                 Ok(replay) => {
                     failed.retain(|(other, _)| other.listing.last() > found.listing.last());
                     let state = replay.walk.into_state();
@@ -61,8 +58,7 @@ pub fn erase_all(
     identities: &Identities,
     out: &mut dyn Write,
 ) -> Result<(), BackupCommandError> {
-    let drafts = private_dir()?;
-    let mut all = Found::all(from, identities, drafts.path())?;
+    let mut all = Found::all(from, identities, &Drafts::Unnamed)?;
     for Found { series, .. } in &all {
         if series.destination.folders(&series.folder)?.iter().any(|name| name == "wal") {
             return Err(BackupCommandError::NotBackup(series.location.clone()));
@@ -89,7 +85,6 @@ fn clean_cluster(all: &[Found], out: &mut dyn Write) -> Result<usize, BackupComm
                 (None, Some(newest)) => clean(found, all, age == 0, newest),
                 (None, None) => Err(BackupError::UnknownErasures.into()),
             };
-            wait_if_interrupted();
             let location = &found.series.location;
             match cleaned {
                 Ok(Index(0)) => {
@@ -127,7 +122,7 @@ fn clean(
         latest,
         current_value: &|key| state.tree().value(key).cloned(),
         others: &others.collect::<Vec<_>>(),
-        pace: &mut Pace::new(|| None, is_interrupted),
+        pace: &mut Pace::new(|| None, || false),
     };
     cleaning.run()?;
     found.series.check_old_versions()?;

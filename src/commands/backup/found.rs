@@ -1,7 +1,6 @@
 //! Finding the series at a place.
 
 use std::collections::HashSet;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,7 +8,7 @@ use bytesize::ByteSize;
 use etcd_base::util::rate_limit::RateLimit;
 use etcd_log::Index;
 use etcd_storage::backup::{
-    BackupError, BackupStore, BackupUrl, Identities, Listing, Series, StoredSeries,
+    BackupError, BackupStore, BackupUrl, Drafts, Identities, Listing, Series, StoredSeries,
 };
 
 use super::BackupCommandError;
@@ -46,7 +45,7 @@ impl Found {
     pub(crate) fn all(
         url: &BackupUrl,
         identities: &Identities,
-        drafts: &Path,
+        drafts: &Drafts,
     ) -> Result<Vec<Self>, BackupCommandError> {
         let destination = url.open()?;
         let on_progress = Arc::new(progress_lines());

@@ -6,15 +6,14 @@ use std::path::Path;
 use std::time::Duration;
 
 use etcd_follow::{Method, Request};
-use etcd_storage::backup::{BackupSource, BackupStatus, BackupTask, BackupUrl, Recipient};
+use etcd_storage::backup::{BackupSource, BackupStatus, BackupTask, BackupUrl, Drafts, Recipient};
 use etcd_storage::checkpoint::CheckpointStore;
 use etcd_storage::directory::data_dir::{DataDir, identity_of};
 
-use super::{BackupCommandError, private_dir};
+use super::BackupCommandError;
 use crate::accounts::ask_for;
 use crate::log::{Opened, ToolError};
 use crate::shared::client::admin_client;
-use crate::shared::scratch_dir::ScratchDir;
 use crate::shared::starting;
 
 /// Backs up the log of a machine, running or stopped.
@@ -45,8 +44,9 @@ pub(crate) async fn back_up(
                 );
             }
             // The data directory comes first: a container may have no other place to write to.
-            let scratch = tempfile::tempfile_in(dir).is_err().then(private_dir).transpose()?;
-            let drafts = scratch.as_ref().map_or(dir, ScratchDir::path).join(DataDir::DRAFTS);
+            let folder = dir.join(DataDir::DRAFTS);
+            let is_writable = tempfile::tempfile_in(dir).is_ok();
+            let drafts = if is_writable { Drafts::Within(folder.clone()) } else { Drafts::Unnamed };
             let source = BackupSource {
                 cluster: identity.cluster,
                 replaces: Vec::new(),
@@ -56,11 +56,11 @@ pub(crate) async fn back_up(
                 checkpoints: CheckpointStore::new(dir.join("checkpoints"), 1),
                 end: Some(opened.settled.end),
             };
-            let task = BackupTask::new(source, drafts.clone(), recipient, None);
+            let task = BackupTask::new(source, drafts, recipient, None);
             let status = task.run_once(&to, Duration::MAX);
             // This command may run as root: left here, the directory would be unusable for the
             // machine's own user.
-            let _removed = fs::remove_dir(&drafts);
+            let _removed = fs::remove_dir(&folder);
             status?
         }
         Err(ToolError::InUse(_)) => ask_for_backup(dir, &to, recipient).await?,

@@ -8,18 +8,16 @@ mod make;
 mod replay;
 mod verify;
 
-use std::env;
 use std::io::{self, Write};
 use std::time::SystemTime;
 
 use bytesize::ByteSize;
 use chrono::{DateTime, SecondsFormat, Utc};
-use etcd_storage::backup::{BackupError, BackupUrl, Identities};
+use etcd_storage::backup::{BackupError, BackupUrl, Drafts, Identities};
 use etcd_storage::directory::data_dir::DataDirError;
 
 use super::accounts::AccountError;
 use super::log::ToolError;
-use crate::shared::scratch_dir::ScratchDir;
 use crate::shared::starting::NotRunning;
 use crate::shared::table;
 
@@ -77,7 +75,7 @@ pub enum BackupCommandError {
 ///
 /// If there are none, or they cannot be read.
 pub(crate) fn list(from: &BackupUrl, out: &mut dyn Write) -> Result<(), BackupCommandError> {
-    let all = Found::all(from, &Identities::default(), &env::temp_dir())?;
+    let all = Found::all(from, &Identities::default(), &Drafts::Unnamed)?;
     let rows = all.into_iter().map(|Found { cluster, machine, listing, .. }| {
         let last = listing.last();
         let first = listing.parts.first().map_or(last, |part| part.before.next());
@@ -92,8 +90,4 @@ pub(crate) fn list(from: &BackupUrl, out: &mut dyn Write) -> Result<(), BackupCo
         ]
     });
     Ok(table::write(out, ["CLUSTER", "MACHINE", "COMMANDS", "SIZE", "WRITTEN"], rows)?)
-}
-
-fn private_dir() -> Result<ScratchDir, BackupError> {
-    Ok(ScratchDir::create()?)
 }

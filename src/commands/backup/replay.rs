@@ -205,7 +205,7 @@ impl IntactPart {
 
 pub(super) fn read_base(series: &StoredSeries, base: &Base) -> Result<Checkpoint, ToolError> {
     let draft = series.fetch_base(&base.file)?;
-    Ok(CheckpointStore::new(series.drafts.clone(), 1).read(&draft)?)
+    Ok(CheckpointStore::new(series.drafts.dir(), 1).read(&draft)?)
 }
 
 /// Returns the error for a run in which no replay can start.

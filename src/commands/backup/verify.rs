@@ -4,14 +4,13 @@ use std::io::Write;
 
 use etcd_base::util::error_chain::ErrorChain;
 use etcd_log::RaftIndex;
-use etcd_storage::backup::{BackupError, BackupUrl, Base, Identities, Run};
+use etcd_storage::backup::{BackupError, BackupUrl, Base, Drafts, Identities, Run};
 use etcd_storage::checkpoint::CheckpointFile;
 
+use super::BackupCommandError;
 use super::found::{Found, is_damage};
 use super::replay::{Replay, lacks_start, read_base};
-use super::{BackupCommandError, private_dir};
 use crate::log::{CheckpointCount, ToolError, Verification, compare_checkpoint};
-use crate::shared::scratch_dir::wait_if_interrupted;
 
 /// Verifies all backups at a URL. It has one of their files at a time.
 ///
@@ -23,15 +22,12 @@ pub(crate) fn verify_all(
     identities: &Identities,
     out: &mut dyn Write,
 ) -> Result<(), BackupCommandError> {
-    let drafts = private_dir()?;
-    let all = Found::all(from, identities, drafts.path())?;
+    let all = Found::all(from, identities, &Drafts::Unnamed)?;
     let mut damaged = 0;
     let mut unverified = 0;
     for found in &all {
         writeln!(out, "{}:", found.series.location)?;
-        let verified = found.read(verify);
-        wait_if_interrupted();
-        match verified {
+        match found.read(verify) {
             Ok(verification) => verification.write(out)?,
             Err(error @ ToolError::Backup(BackupError::NoIdentity(_))) => return Err(error.into()),
             Err(error) => {

@@ -1,14 +1,13 @@
 //! Which series a restore reads, and which of its states. It never settles for an older one than was asked for.
 
 use std::io::Write;
-use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use etcd_base::util::error_chain::ErrorChain;
 use etcd_base::util::point_in_time::{Fixed, PointInTime};
 use etcd_log::{ClusterId, Index, LogTime};
 use etcd_projections::{Erasures, Machines, Position, State};
-use etcd_storage::backup::{BackupUrl, Identities};
+use etcd_storage::backup::{BackupUrl, Drafts, Identities};
 use itertools::Itertools as _;
 
 use super::RestoreError;
@@ -47,7 +46,7 @@ impl Backups {
     pub(super) fn find(
         urls: &[BackupUrl],
         identities: &Identities,
-        drafts: &Path,
+        drafts: &Drafts,
     ) -> Result<Self, RestoreError> {
         let mut all = Vec::new();
         for url in urls {

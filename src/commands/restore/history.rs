@@ -120,8 +120,7 @@ impl<'f> Fetch<'f> {
         self.clear()?;
         let mut state = self.replay()?.into_checkpoint();
         if let Some(erasures) = &self.later_erasures {
-            state = erasures.clean_state(state, self.dir)?;
-            self.clear()?;
+            state = erasures.clean_state(state)?;
         }
         Ok(Contents::State(state))
     }

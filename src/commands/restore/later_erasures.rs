@@ -3,15 +3,14 @@
 //! The new machine will not know them. So what was fetched is cleaned, like a series that has ended there.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
 use std::path::Path;
 
 use etcd_base::util::error_chain::ErrorChain;
 use etcd_base::util::point_in_time::{Fixed, PointInTime};
-use etcd_log::{Index, IoError, KeyPath, Value};
-use etcd_projections::{Erasures, State};
+use etcd_log::{Index, KeyPath, Value};
+use etcd_projections::{Erasures, Redaction, State};
 use etcd_storage::backup::{BackupUrl, Cleaning, Relation, StoredSeries};
-use etcd_storage::checkpoint::{Checkpoint, CheckpointStore};
+use etcd_storage::checkpoint::Checkpoint;
 use etcd_storage::erasure_pass::Pace;
 
 use super::choice::Earlier;
@@ -52,19 +51,26 @@ impl<'e> LaterErasures<'e> {
         Ok(cleaning.run()?)
     }
 
-    /// Cleans a state without history, by way of an empty directory.
-    pub(super) fn clean_state(
-        &self,
-        state: Checkpoint,
-        dir: &Path,
-    ) -> Result<Checkpoint, ToolError> {
-        let checkpoints = dir.join("checkpoints");
-        fs::create_dir_all(&checkpoints).map_err(IoError::at("create", &checkpoints))?;
-        let store = CheckpointStore::new(checkpoints, 1);
-        let file = store.write(&state)?;
-        drop(state);
-        self.clean(dir, file.index)?;
-        Ok(store.read(&file.path)?)
+    /// Cleans a state without history.
+    pub(super) fn clean_state(&self, mut then: Checkpoint) -> Result<Checkpoint, ToolError> {
+        let is_concerned = |item| Redaction::concerns_item(&self.erasures, &item);
+        if !then.state.checkpoint_items().any(is_concerned) {
+            return Ok(then);
+        }
+        let last = then.state.position().index;
+        let spared = self.spared_values(last)?;
+        let mut replaced = BTreeSet::new();
+        for erasure in self.erasures.iter().filter(|erasure| erasure.upto.index >= last) {
+            for entry in then.state.tree().keys_in(&erasure.range) {
+                if spared.get(entry.key) != Some(entry.value) {
+                    replaced.insert(entry.key.clone());
+                }
+            }
+        }
+
+        let redaction = Redaction::new(self.erasures.clone(), Index(0)).with_replaced(replaced);
+        then.state = redaction.state(&then.state)?;
+        Ok(then)
     }
 
     /// Returns the values that the erasures have left: those that the keys had at their bounds, from `last` on.

@@ -24,7 +24,7 @@ use etcd_base::util::point_in_time::{Fixed, PointInTime};
 use etcd_base::util::printable::Printable;
 use etcd_log::IoError;
 use etcd_projections::{Machines, Position, State};
-use etcd_storage::backup::{BackupError, BackupUrl, Identities, Series};
+use etcd_storage::backup::{BackupError, BackupUrl, Drafts, Identities, Series};
 use etcd_storage::directory::data_dir::{DataDir, Identity};
 use etcd_storage::directory::marker;
 
@@ -32,7 +32,6 @@ use super::backup::{Found, Replay, is_damage};
 use super::log::{MirrorGaps, StateAt};
 use crate::recover::previous_tls::PreviousTls;
 use crate::shared::new_cluster::{LogWriter, NewCluster, NewMachine, report_founder};
-use crate::shared::scratch_dir::ScratchDir;
 
 use choice::{Backups, Earlier};
 pub use error::RestoreError;
@@ -89,7 +88,8 @@ struct RestoredMachine {
 /// left unchanged.
 pub fn restore(restore: &Restore, out: &mut impl Write) -> Result<(), RestoreError> {
     let drafts = restore.into.join(DataDir::DRAFTS);
-    let backups = Backups::find(&restore.from, &restore.identities, &drafts)?;
+    let backups =
+        Backups::find(&restore.from, &restore.identities, &Drafts::Within(drafts.clone()))?;
     let mut machine = NewMachine::for_restore(&restore.into, "restored")?;
     fs::create_dir_all(&drafts).map_err(IoError::at("create", &drafts))?;
     let room = restore.room.unwrap_or_else(|| Room::of(&drafts));
@@ -181,8 +181,7 @@ pub(super) fn state_in_backups(
     at: Option<PointInTime>,
     out: &mut impl Write,
 ) -> Result<StateAt, RestoreError> {
-    let drafts = ScratchDir::create()?;
-    let backups = Backups::find(&[from], identities, drafts.path())?.compare()?;
+    let backups = Backups::find(&[from], identities, &Drafts::Unnamed)?.compare()?;
     let Some(at) = at else {
         let (_, replay) = backups.read_best(None, out, Replay::to_end)?;
         let state = replay.walk.into_state();
@@ -194,7 +193,7 @@ pub(super) fn state_in_backups(
     let (found, replay) = backups.read_best(Some(&earlier), out, |found| earlier.reach(found))?;
     let mut then = replay.into_checkpoint();
     if let Some(erasures) = LaterErasures::of(found, &earlier, then.state.position().index)? {
-        then = erasures.clean_state(then, &drafts.path().join(FETCHED))?;
+        then = erasures.clean_state(then)?;
     }
     let time = if let Fixed::Time(time) = earlier.point { Some(time) } else { None };
     Ok(StateAt::new(then.state, time, &earlier.later, earlier.knows_end)?)

@@ -6,7 +6,6 @@ pub(super) mod clock_gap;
 pub(super) mod key_name;
 pub(super) mod new_cluster;
 pub(super) mod output;
-pub(super) mod scratch_dir;
 pub(super) mod sentence;
 pub(super) mod starting;
 pub(super) mod table;

@@ -56,7 +56,7 @@ use etcd_machine::operations::Node;
 use etcd_machine::operations::assemble::{self, NodeParts, StartPoint};
 use etcd_machine::upkeep::BackfillSource;
 use etcd_projections::Position;
-use etcd_storage::backup::{BackupSource, BackupTask, Recipient};
+use etcd_storage::backup::{BackupSource, BackupTask, Drafts, Recipient};
 use etcd_storage::checkpoint::{Checkpoint, CheckpointFile, CheckpointStore};
 use etcd_storage::directory::clock_file::ClockFile;
 use etcd_storage::directory::data_dir::{DataDir, DataDirError, Identity};
@@ -401,7 +401,7 @@ fn backup_task(
         checkpoints: checkpoints.clone(),
         end: None,
     };
-    BackupTask::new(source, data_dir.drafts(), recipient, options.backup.clone())
+    BackupTask::new(source, Drafts::Within(data_dir.drafts()), recipient, options.backup.clone())
 }
 
 /// Opens the checkpoints. Returns them with the one from which the machine starts, and its file.

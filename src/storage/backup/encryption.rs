@@ -16,6 +16,7 @@ use etcd_base::util::files::if_found;
 use etcd_log::{DurableFile, IoError, write_durably};
 
 use super::BackupError;
+use super::drafts::Drafts;
 
 /// How an encrypted file begins.
 const MAGIC: [u8; 14] = *b"age-encryption";
@@ -56,10 +57,10 @@ impl Recipient {
         }
     }
 
-    fn encrypt(&self, plain: &Path, encrypted: &Path) -> io::Result<()> {
+    fn encrypt(&self, plain: &Path, encrypted: &File) -> io::Result<()> {
         let encryptor =
             Encryptor::with_recipients(iter::once(&*self.key as _)).map_err(io::Error::other)?;
-        let mut out = encryptor.wrap_output(File::create(encrypted)?)?;
+        let mut out = encryptor.wrap_output(encrypted)?;
         io::copy(&mut File::open(plain)?, &mut out)?;
         out.finish().map(drop)
     }
@@ -69,17 +70,13 @@ impl Recipient {
 pub(super) fn encrypted(
     recipient: Option<&Recipient>,
     file: &Path,
-    drafts: &Path,
+    drafts: &Drafts,
     store: impl FnOnce(&Path) -> Result<(), BackupError>,
 ) -> Result<(), BackupError> {
     let Some(recipient) = recipient else { return store(file) };
-    let draft = drafts.join("encrypted.tmp");
-    let stored = recipient
-        .encrypt(file, &draft)
-        .map_err(IoError::at("encrypt", file))
-        .map(|()| store(&draft));
-    let _removed = fs::remove_file(&draft);
-    stored?
+    let draft = drafts.create()?;
+    recipient.encrypt(file, &draft.file).map_err(IoError::at("encrypt", file))?;
+    store(&draft)
 }
 
 /// Returns whether a file begins like an encrypted one.

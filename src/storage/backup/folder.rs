@@ -1,13 +1,15 @@
 //! Backups in a directory: on another disk, or on a mounted network file system.
+//!
+//! A backup has all values, so it is as private as a data directory: only the owner can read its files and folders.
 
-use std::fs::{self, File};
+use std::fs::{self, DirBuilder, File, Permissions};
 use std::io::{self, Read as _};
-use std::os::unix::fs::{MetadataExt as _, fchown};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 
 use etcd_base::util::error_chain::ErrorChain;
 use etcd_base::util::files::if_found;
-use etcd_log::{DurableFile, IoError, create_dir_durably, sync_dir};
+use etcd_log::{DurableFile, IoError, sync_dir};
 
 use super::BackupError;
 use super::store::{BackupStore, PIECE_BYTES, Sink, StoredFile, read_pieces};
@@ -15,6 +17,9 @@ use crate::directory::file_system::measure_file_system;
 
 /// How many times a directory is listed until two lists in a row agree.
 const MAX_LISTS: usize = 1000;
+
+const FILE_MODE: u32 = 0o600;
+const FOLDER_MODE: u32 = 0o700;
 
 /// A directory with backups.
 #[derive(Debug)]
@@ -92,11 +97,7 @@ impl BackupStore for Folder {
 
     fn put(&self, name: &str, file: &Path) -> Result<(), BackupError> {
         let path = self.path.join(name);
-        create_dir_durably(path.parent().unwrap_or(&self.path)).map_err(write_error)?;
-        let mut from = File::open(file).map_err(IoError::at("read", file))?;
-        let mode = from.metadata().map_err(IoError::at("read", file))?.mode();
-        let new = DurableFile::at(&path).with_mode(mode).only_new();
-        match new.write(|mut out| io::copy(&mut from, &mut out).map(drop)) {
+        match copy(file, &path, DurableFile::at(&path).only_new()) {
             Err(error) if error.path == path && path.exists() => {
                 let is_same = is_same(file, &path).map_err(IoError::at("read", &path))?;
                 if is_same { Ok(()) } else { Err(BackupError::Other(path)) }
@@ -107,17 +108,7 @@ impl BackupStore for Folder {
 
     fn replace(&self, name: &str, file: &Path) -> Result<(), BackupError> {
         let path = self.path.join(name);
-        create_dir_durably(path.parent().unwrap_or(&self.path)).map_err(write_error)?;
-        let mode = file.metadata().map_err(IoError::at("read", file))?.mode();
-        let written = DurableFile::at(&path).with_mode(mode).write(|mut out| {
-            // The file stays as private as it was.
-            if let Ok(old) = fs::metadata(&path) {
-                let _kept = out.set_permissions(old.permissions());
-                let _kept = fchown(out, Some(old.uid()), Some(old.gid()));
-            }
-            io::copy(&mut File::open(file)?, &mut out).map(drop)
-        });
-        written.map_err(write_error)
+        copy(file, &path, DurableFile::at(&path)).map_err(write_error)
     }
 
     fn read(&self, name: &str, sink: Sink<'_>) -> Result<(), BackupError> {
@@ -150,6 +141,33 @@ impl BackupStore for Folder {
         // Some network file systems report no sizes.
         (total > 0).then_some(free)
     }
+}
+
+/// Copies a file to `path`, which `new` describes.
+fn copy(file: &Path, path: &Path, new: DurableFile<'_>) -> Result<(), IoError> {
+    let mut from = File::open(file).map_err(IoError::at("read", file))?;
+    let folder = path.parent().expect("a file of a backup is in a folder");
+    create_private_folder(folder)?;
+    let owner = folder.metadata().map_err(IoError::at("read", folder))?;
+    if owner.mode() & 0o077 != 0 {
+        // This also closes the files that are there. It fails on a file system without modes.
+        let _closed = fs::set_permissions(folder, Permissions::from_mode(FOLDER_MODE));
+    }
+
+    new.with_mode(FILE_MODE).write(|mut out| {
+        // The machine must be able to read what root adds to its series. Only root can do this.
+        let _given = fchown(out, Some(owner.uid()), Some(owner.gid()));
+        io::copy(&mut from, &mut out).map(drop)
+    })
+}
+
+/// Creates a folder and its missing parents, so that they survive a crash.
+fn create_private_folder(folder: &Path) -> Result<(), IoError> {
+    let is_missing = |path: &&Path| !path.as_os_str().is_empty() && !path.is_dir();
+    let missing: Vec<_> = folder.ancestors().take_while(is_missing).collect();
+    let created = DirBuilder::new().recursive(true).mode(FOLDER_MODE).create(folder);
+    created.map_err(IoError::at("create", folder))?;
+    missing.into_iter().try_for_each(|new| sync_dir(&new.join("..")))
 }
 
 /// Tells a full destination from other failures.

@@ -49,6 +49,7 @@
 mod bucket;
 #[cfg(feature = "s3")]
 mod bucket_settings;
+mod drafts;
 mod encryption;
 mod erase;
 mod error;
@@ -71,6 +72,7 @@ mod transfer;
 mod upkeep;
 mod writer;
 
+pub use drafts::{Draft, Drafts};
 pub use encryption::{Identities, Recipient};
 pub use erase::{Cleaning, Relation};
 pub use error::BackupError;

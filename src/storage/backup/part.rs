@@ -1,15 +1,14 @@
 //! Parts on the local disk, on their way to or from a series. Dropping one removes its file.
 
-use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
 
 use etcd_base::util::error_chain::ErrorChain;
 use etcd_log::{CopiedFile, CopyWriter, Entry, Index, IoError, LogError, RaftIndex};
 use itertools::Itertools as _;
-use tempfile::TempPath;
 
 use super::BackupError;
+use super::drafts::{Draft, Drafts};
 use super::record::{Extent, Mark};
 
 /// The sizes of parts, in bytes.
@@ -39,19 +38,19 @@ pub struct LocalPart {
     pub(super) name: String,
     /// How messages call it.
     location: String,
-    draft: TempPath,
+    draft: Draft,
 }
 
 /// A part that is being written.
 #[derive(Debug)]
 pub struct PartWriter {
     file: CopyWriter,
-    draft: TempPath,
+    draft: Draft,
 }
 
 impl LocalPart {
     /// Opens a file that was fetched from a location.
-    pub(super) fn open(draft: TempPath, name: &str, location: String) -> Result<Self, BackupError> {
+    pub(super) fn open(draft: Draft, name: &str, location: String) -> Result<Self, BackupError> {
         let file = CopiedFile::open(&draft).map_err(|error| at_location(error, &location))?;
         Ok(Self { file, name: name.to_owned(), location, draft })
     }
@@ -104,15 +103,15 @@ impl LocalPart {
 
     /// Syncs the file, and moves it to a directory on the same volume.
     pub fn keep_in(self, dir: &Path) -> Result<(), IoError> {
-        keep(self.draft, &dir.join(self.name))
+        self.draft.keep(&dir.join(self.name))
     }
 }
 
 impl PartWriter {
-    /// Begins a part whose entries follow the command `before`. A directory has room for one.
-    pub fn create(dir: &Path, before: Index) -> Result<Self, BackupError> {
-        let file = CopyWriter::create(dir, before)?;
-        let draft = TempPath::try_from_path(file.path()).map_err(IoError::at("find", dir))?;
+    /// Begins a part whose entries follow the command `before`.
+    pub fn create(drafts: &Drafts, before: Index) -> Result<Self, BackupError> {
+        let draft = drafts.create()?;
+        let file = CopyWriter::at(&draft, before)?;
         Ok(Self { file, draft })
     }
 
@@ -130,12 +129,6 @@ impl PartWriter {
         let location = self.draft.display().to_string();
         Ok(LocalPart { name: file.name(), file, location, draft: self.draft })
     }
-}
-
-/// Syncs a temporary file, and gives it a name.
-pub(super) fn keep(draft: TempPath, path: &Path) -> Result<(), IoError> {
-    File::open(&draft).and_then(|file| file.sync_all()).map_err(IoError::at("sync", path))?;
-    draft.persist(path).map_err(|failed| IoError::at("create", path)(failed.error))
 }
 
 /// Reports damage of a temporary file as that of its origin.

@@ -1,22 +1,22 @@
 //! The parts and bases of one series at its destination: listing, fetching, storing and deleting them.
 
 use std::io::{self, Write as _};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use etcd_base::util::error_chain::ErrorChain;
 use etcd_log::{Index, IoError, LogTime};
-use tempfile::{NamedTempFile, TempPath};
 
 use super::BackupError;
+use super::drafts::{Draft, Drafts};
 use super::encryption::{Identities, Recipient, encrypted, is_encrypted};
 use super::error::if_intact;
 use super::layout::{DIRECTORIES, commands_of, is_base, path_of, record_of};
 use super::listing::{Base, Listing, Part};
 use super::mount::Mount;
-use super::part::{LocalPart, keep};
+use super::part::LocalPart;
 use super::record::{Record, hash_of, hash_of_file};
 use super::store::{BackupStore, BackupUrl, Sink, StoredFile};
 use crate::checkpoint::{CheckpointError, check_hash};
@@ -41,9 +41,8 @@ pub struct StoredSeries {
     /// The public key for which it is encrypted.
     pub(super) recipient: Option<Recipient>,
     pub identities: Identities,
-    /// A local directory for temporary files, which no other thread uses.
-    pub drafts: PathBuf,
-    /// The disk with that directory.
+    pub drafts: Drafts,
+    /// The disk with the drafts.
     pub(super) disk: DiskSpace,
     /// The time that each MiB of a file takes at least to read.
     pub(super) time_per_mib: Duration,
@@ -63,7 +62,7 @@ impl StoredSeries {
         destination: Arc<dyn BackupStore>,
         url: &BackupUrl,
         folder: String,
-        drafts: &Path,
+        drafts: &Drafts,
     ) -> Result<Self, BackupError> {
         let series = Self {
             destination,
@@ -72,7 +71,7 @@ impl StoredSeries {
             folder,
             recipient: None,
             identities: Identities::default(),
-            drafts: drafts.to_owned(),
+            drafts: drafts.clone(),
             disk: DiskSpace::default(),
             time_per_mib: Duration::ZERO,
             on_progress: Arc::new(|_, _, _| {}),
@@ -169,7 +168,7 @@ impl StoredSeries {
     }
 
     /// Fetches a base, and verifies its hash.
-    pub fn fetch_base(&self, file: &StoredFile) -> Result<TempPath, BackupError> {
+    pub fn fetch_base(&self, file: &StoredFile) -> Result<Draft, BackupError> {
         self.require_space(file.bytes, "a copy of a checkpoint")?;
         let draft = self.fetch(file)?;
         let fault = match check_hash(&draft) {
@@ -183,31 +182,32 @@ impl StoredSeries {
 
     /// Fetches a base into a directory on the volume of the drafts.
     pub fn keep_base_in(&self, base: &Base, dir: &Path) -> Result<(), BackupError> {
-        Ok(keep(self.fetch_base(&base.file)?, &dir.join(&base.file.name))?)
+        Ok(self.fetch_base(&base.file)?.keep(&dir.join(&base.file.name))?)
     }
 
     /// Copies a file to the drafts, and decrypts it.
-    fn fetch(&self, file: &StoredFile) -> Result<TempPath, BackupError> {
+    fn fetch(&self, file: &StoredFile) -> Result<Draft, BackupError> {
         self.recipient.as_ref().map_or(Ok(()), |recipient| self.identities.require(recipient))?;
-        let mut stored = self.draft()?;
+        let mut stored = self.drafts.create()?;
+        let dir = self.drafts.dir();
         let mut fetched = 0;
         self.read(&file.name, &mut |piece| {
             fetched += piece.len() as u64;
             if is_base(&file.name) {
                 (self.on_progress)("a checkpoint", fetched, file.bytes);
             }
-            stored.as_file_mut().write_all(piece).map_err(IoError::at("write to", &self.drafts))
+            stored.file.write_all(piece).map_err(IoError::at("write to", &dir))
         })?;
         // The file that names the recipient may be lost.
-        if self.recipient.is_none() && !is_encrypted(stored.path()) {
-            return Ok(stored.into_temp_path());
+        if self.recipient.is_none() && !is_encrypted(&stored) {
+            return Ok(stored);
         }
 
-        let plain = self.draft()?;
-        match self.identities.decrypt(stored.path(), plain.as_file()) {
-            Ok(()) => Ok(plain.into_temp_path()),
+        let plain = self.drafts.create()?;
+        match self.identities.decrypt(&stored, &plain.file) {
+            Ok(()) => Ok(plain),
             Err(error) if error.raw_os_error().is_some() => {
-                Err(IoError::at("write to", &self.drafts)(error).into())
+                Err(IoError::at("write to", &dir)(error).into())
             }
             Err(error) if self.recipient.is_none() && error.kind() == io::ErrorKind::Other => {
                 Err(BackupError::NoIdentity("a key that it no longer names".to_owned()))
@@ -217,10 +217,6 @@ impl StoredSeries {
                 Err(BackupError::Damaged(format!("cannot decrypt {location}: {error}")))
             }
         }
-    }
-
-    fn draft(&self) -> Result<NamedTempFile, IoError> {
-        NamedTempFile::new_in(&self.drafts).map_err(IoError::at("create a file in", &self.drafts))
     }
 
     /// Fails if a temporary file would take the space that the machine's log needs.

@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::ops::Range;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use etcd_base::util::files::if_found;
 use etcd_log::{
@@ -11,6 +11,7 @@ use etcd_log::{
 use tempfile::TempPath;
 
 use super::BackupError;
+use super::drafts::Drafts;
 use super::part::{LocalPart, PartWriter};
 use super::record::Mark;
 use crate::checkpoint::{CheckpointError, CheckpointFile, CheckpointStore, leads_into};
@@ -96,16 +97,16 @@ impl BackupSource {
         Ok(from)
     }
 
-    /// Writes entries, which follow the command `before`, to a part in a directory. After each command,
+    /// Writes entries, which follow the command `before`, to a part. After each command,
     /// `ends_early` is asked with its index and the size of the entries so far.
     pub(super) fn write_part(
         &self,
-        dir: &Path,
+        drafts: &Drafts,
         entries: Range<RaftIndex>,
         before: Index,
         ends_early: impl Fn(Index, u64) -> bool,
     ) -> Result<NewPart, BackupError> {
-        let mut writer = PartWriter::create(dir, before)?;
+        let mut writer = PartWriter::create(drafts, before)?;
         let mut entry_bytes = 0;
         let mut has_erasure = false;
         for entry in self.log.iter(entries.clone()) {
@@ -129,16 +130,18 @@ impl BackupSource {
         Ok(files)
     }
 
-    /// Keeps a checkpoint through a link in a directory; `None` if it is deleted or damaged.
+    /// Keeps a checkpoint of a running machine through a link; `None` if it is deleted or damaged.
     pub(super) fn hold(
         &self,
         file: &CheckpointFile,
-        dir: &Path,
+        drafts: &Drafts,
     ) -> Result<Option<HeldCheckpoint>, BackupError> {
         let name = name_of(file);
         let mut path = file.path.clone();
         let mut link = None;
-        if self.end.is_none() {
+        if self.end.is_none()
+            && let Drafts::Within(dir) = drafts
+        {
             path = dir.join(&name);
             // A copy onto an earlier link would empty the checkpoint.
             if_found(fs::remove_file(&path)).map_err(IoError::at("remove", &path))?;

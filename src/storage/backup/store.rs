@@ -11,6 +11,7 @@ use std::time::SystemTime;
 use etcd_log::IoError;
 
 use super::BackupError;
+use super::drafts::Drafts;
 use super::folder::Folder;
 
 /// The buffer size for reading files, in bytes.
@@ -85,16 +86,15 @@ pub trait BackupStore: fmt::Debug + Send + Sync {
     /// If the file cannot be written.
     fn replace(&self, name: &str, file: &Path) -> Result<(), BackupError>;
 
-    /// Stores a line as a file, through a draft in a local directory.
+    /// Stores a line as a file, through a draft.
     ///
     /// # Errors
     ///
     /// As [`Self::replace`].
-    fn write_text(&self, name: &str, line: &str, drafts: &Path) -> Result<(), BackupError> {
-        let draft = drafts.join("line.tmp");
-        std::fs::write(&draft, format!("{line}\n")).map_err(IoError::at("write", &draft))?;
-        self.replace(name, &draft)?;
-        Ok(std::fs::remove_file(&draft).map_err(IoError::at("remove", &draft))?)
+    fn write_text(&self, name: &str, line: &str, drafts: &Drafts) -> Result<(), BackupError> {
+        let draft = drafts.create()?;
+        std::fs::write(&*draft, format!("{line}\n")).map_err(IoError::at("write", &draft))?;
+        self.replace(name, &draft)
     }
 
     /// Reads a file without holding all of it.

@@ -1,15 +1,14 @@
 //! The backup task of a machine: its settings, its status, and its series at a destination.
 
-use std::fs;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_log::{ClusterId, Index, IoError, Retain};
+use etcd_log::{ClusterId, Index, Retain};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::BackupError;
+use super::drafts::Drafts;
 use super::encryption::Recipient;
 use super::layout::Series;
 use super::mount::Mount;
@@ -43,8 +42,7 @@ pub struct Continuous {
 #[derive(Clone, Debug)]
 pub struct BackupTask {
     pub(super) source: BackupSource,
-    /// The directory for temporary files.
-    pub(super) drafts: PathBuf,
+    pub(super) drafts: Drafts,
     /// The public key for which the files are encrypted, if they are.
     pub recipient: Option<Recipient>,
     pub continuous: Option<Continuous>,
@@ -74,14 +72,14 @@ pub(super) struct Place {
     pub(super) mount: Option<Mount>,
     url: BackupUrl,
     source: BackupSource,
-    drafts: PathBuf,
+    drafts: Drafts,
 }
 
 impl BackupTask {
-    /// Returns the task of a machine, with a directory for temporary files.
+    /// Returns the task of a machine, with a place for temporary files.
     pub fn new(
         source: BackupSource,
-        drafts: PathBuf,
+        drafts: Drafts,
         recipient: Option<Recipient>,
         continuous: Option<Continuous>,
     ) -> Self {
@@ -122,22 +120,22 @@ impl BackupTask {
         self.shared.wake.notify_one();
     }
 
-    /// Opens a destination, with a directory for the temporary files of the calling thread. Fails if it is that of
+    /// Opens a destination, with the drafts of the calling thread. Fails if it is that of
     /// the continuous backup, and is no longer mounted.
-    pub(super) fn place(&self, url: &BackupUrl, drafts: &Path) -> Result<Place, BackupError> {
+    pub(super) fn place(&self, url: &BackupUrl, drafts: &Drafts) -> Result<Place, BackupError> {
         let mount = Mount::of(url);
         let recorded = ReachFile::read(&self.source, url);
         if let (Some(mount), Some(earlier)) = (&mount, recorded.mount_point()) {
             mount.require(earlier)?;
         }
 
-        fs::create_dir_all(drafts).map_err(IoError::at("create", drafts))?;
+        drafts.create_folder()?;
         Ok(Place {
             destination: (self.open)(url)?,
             mount,
             url: url.clone(),
             source: self.source.clone(),
-            drafts: drafts.to_owned(),
+            drafts: drafts.clone(),
         })
     }
 }

@@ -391,6 +391,18 @@ impl CheckpointStore {
         })?)
     }
 
+    /// Writes what [`Self::redact`] would make of a checkpoint to another file.
+    pub(crate) fn write_redacted(
+        &self,
+        path: &Path,
+        redaction: &Redaction,
+        out: &File,
+    ) -> Result<(), IoError> {
+        let old = File::open(path).map_err(IoError::at("open", path))?;
+        file::write_redacted(out, (old, path), redaction, &self.disk)
+            .map_err(IoError::at("write to", &self.dir))
+    }
+
     /// Deletes some checkpoints, durably.
     pub fn remove(
         &self,

@@ -9,6 +9,7 @@ mod erasing;
 mod histories;
 mod home;
 mod mixtures;
+mod privacy;
 mod restoring;
 mod space;
 mod unreadable;

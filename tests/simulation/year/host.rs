@@ -15,7 +15,7 @@ use etcd_machine::operations::Limits;
 use etcd_machine::operations::Node;
 use etcd_machine::operations::assemble::{self, NodeParts, StartPoint};
 use etcd_machine::upkeep::BackfillSource;
-use etcd_storage::backup::{BackupSource, BackupTask, BackupUrl, Continuous};
+use etcd_storage::backup::{BackupSource, BackupTask, BackupUrl, Continuous, Drafts};
 use etcd_storage::checkpoint::{CheckpointDistance, CheckpointStore};
 use etcd_storage::directory::clock_file::ClockFile;
 use etcd_storage::directory::data_dir::{DataDir, Identity};
@@ -145,7 +145,7 @@ impl Host {
             compatible_with: None,
         });
         let recipient = self.setup.is_encrypted.then(recipient);
-        BackupTask::new(source, dir.drafts(), recipient, continuous)
+        BackupTask::new(source, Drafts::Within(dir.drafts()), recipient, continuous)
             .simulated(destination::open, MIB)
     }
 

@@ -61,7 +61,16 @@ impl<'d> SealedWriter<'d> {
         dir: &Path,
         from: Predecessor,
     ) -> Result<Self, IoError> {
-        let draft = draft(dir);
+        Self::create_through(disk, dir, draft(dir), from)
+    }
+
+    /// As [`Self::create`], with the path that the file has while it is written.
+    pub(crate) fn create_through(
+        disk: &'d dyn Disk,
+        dir: &Path,
+        draft: PathBuf,
+        from: Predecessor,
+    ) -> Result<Self, IoError> {
         let mut file = disk.create(&draft).map_err(IoError::at("create", &draft))?;
         file.write_at(&header(FORMAT), 0).map_err(IoError::at("write", &draft))?;
         let compressor = zstd::bulk::Compressor::new(LEVEL);

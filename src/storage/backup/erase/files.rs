@@ -14,7 +14,6 @@ use crate::backup::part::PartWriter;
 use crate::backup::record::hash_of_file;
 use crate::backup::series::{Existing, StoredSeries};
 use crate::backup::stream::Parts;
-use crate::checkpoint::CheckpointFile;
 use crate::erasure_pass::{EraseError, Files, Pace, Replayed, Span, SpanEnd, SpanReplay};
 
 /// The files of a run during a pass.
@@ -111,11 +110,13 @@ impl Files for BackupFiles<'_> {
         redaction: &Redaction,
     ) -> Result<(), BackupError> {
         assert!(base.index < self.newest, "a checkpoint after the erasures stays unchanged");
-        let draft = self.series.fetch_base(&base.file)?;
-        let original = hash_of_file(&draft)?;
-        let file = CheckpointFile { path: draft.to_path_buf(), ..CheckpointFile::default() };
-        local_store(self.series).redact(&file, redaction)?;
-        if hash_of_file(&draft)? != original {
+        let original = self.series.fetch_base(&base.file)?;
+        let draft = self.series.drafts.create()?;
+        local_store(self.series).write_redacted(&original, redaction, &draft.file)?;
+        let has_changed = hash_of_file(&draft)? != hash_of_file(&original)?;
+        // An encrypted copy needs its space.
+        drop(original);
+        if has_changed {
             self.series.store_base(&base.file.name, &draft, span.start.position.time)?;
             self.replaced.insert(base.file.name.clone());
         }

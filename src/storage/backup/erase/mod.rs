@@ -168,7 +168,7 @@ impl Cleaning<'_> {
 
 /// Returns the checkpoints and the files of values in the drafts of a series.
 fn local_store(series: &StoredSeries) -> CheckpointStore {
-    CheckpointStore::new(series.drafts.clone(), 1).with_disk(series.disk.clone())
+    CheckpointStore::new(series.drafts.dir(), 1).with_disk(series.disk.clone())
 }
 
 /// Returns the state at a start of a run, and shows each item of its base to `visit`.

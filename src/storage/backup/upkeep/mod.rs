@@ -169,7 +169,7 @@ impl Upkeep {
 
     /// Does each job, also if an earlier one has failed. Returns the first failure.
     fn round(&mut self, pauses: &mut Pace) -> Result<(), BackupError> {
-        let place = self.task.place(&self.settings.url, &self.task.drafts.join("upkeep"))?;
+        let place = self.task.place(&self.settings.url, &self.task.drafts.below("upkeep"))?;
         let is_full = self.task.shared.facts().is_full;
         let made_room = if is_full { self.make_room(&place) } else { Ok(()) };
         let Some(mut current) = self.current(&place)? else { return made_room };

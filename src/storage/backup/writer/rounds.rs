@@ -1,6 +1,5 @@
 //! When the writer copies: once, at intervals, and before the machine stops.
 
-use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -41,8 +40,8 @@ impl BackupTask {
         }
         let _turn = lock(&self.shared.turn);
         // The continuous backup may run at the same time, with temporary files of its own.
-        let drafts = self.drafts.join("once");
-        let _removed = fs::remove_dir_all(&drafts);
+        let drafts = self.drafts.below("once");
+        drafts.remove_folder();
         let task = Self { drafts, continuous: None, shared: Arc::default(), ..self.clone() };
         // A timeout beyond the range of the clock never expires.
         let until = Instant::now().checked_add(timeout);
@@ -56,7 +55,7 @@ impl BackupTask {
                 status => break status,
             }
         };
-        let _removed = fs::remove_dir_all(&task.drafts);
+        task.drafts.remove_folder();
         status
     }
 
