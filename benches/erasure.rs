@@ -76,6 +76,8 @@ fn bytes_of_a_heartbeat() -> u64 {
     let dir = TempDir::new().unwrap();
     let machine = support::start(dir.path());
     let url = |path: &str| format!("{}{path}", machine.url);
+    // A setting is refused until a client has compacted.
+    ureq::post(url("/v3/kv/compaction")).send(r#"{"revision":1}"#).unwrap();
     ureq::put(url("/v1/retention?prefix=/old/&seconds=0")).send_empty().unwrap();
     write_random(&machine, (0..HEARTBEATS).map(|it| it * 7919 % NODES), HEARTBEAT_BYTES);
     ureq::delete(url("/v1/keys/old?recursive=true")).call().unwrap();

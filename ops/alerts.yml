@@ -175,7 +175,7 @@ groups:
           runbook: docs/runbooks.md#old-files-are-not-deleted
 
       - alert: EtcdNotErased
-        expr: max without (code, severity) (etcd_condition{code="not-erased"}) == 1
+        expr: max without (code, severity) (etcd_condition{code=~"not-erased|retention-stalled"}) == 1
         for: 15m
         labels: {severity: ticket}
         annotations:

@@ -928,7 +928,7 @@ paths:
       operationId: erase
       tags: [erasing]
       summary: Erase the earlier values of a key, or of all keys with a prefix
-      description: Only for `root`. Current values stay.
+      description: Only for `root`. Current values stay. A directory is refused; send its name and a slash as `prefix`.
       parameters:
         - $ref: '#/components/parameters/key'
       requestBody:

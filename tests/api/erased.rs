@@ -118,12 +118,13 @@ fn retry_of_a_revert_gets_the_first_response() {
 #[test]
 fn minutes_of_a_retention_are_spelled_out() {
     let dir = TempDir::new().unwrap();
-    let server = Server::start(dir.path());
+    let flags = ["-c", "0", "-s", "0", "--auto-compaction-retention", "1h"];
+    let server = Server::start_with(dir.path(), &flags);
     for (age, shown) in [("6m", "6m (6 minutes)"), ("60m", "1h")] {
         let printed = etcd(&["retain", "/audit/", age, "-u", &server.url]).output().unwrap().stdout;
         assert_eq!(
             String::from_utf8(printed).unwrap(),
-            format!("retention of /audit/*: {shown}\n")
+            format!("earlier values of /audit/* are erased after {shown}\n")
         );
     }
 }

@@ -30,7 +30,8 @@ fn key(name: &str) -> Value {
 fn own_restore_keeps_accounts_tokens_quotas_and_retention() {
     let dir = TempDir::new().unwrap();
     let [lost, file, restored] = ["lost", "keys.db", "restored"].map(|name| dir.path().join(name));
-    let first = Server::start(&lost);
+    let flags = ["-c", "0", "-s", "0", "--auto-compaction-retention", "1h"];
+    let first = Server::start_with(&lost, &flags);
     first.post("/v1/auth/users/guest", &[]);
     first.put("/v1/retention", &[("prefix", "/app/"), ("seconds", "3600")]);
     let [root, _] = Caller::of(&first.url).enable_auth();

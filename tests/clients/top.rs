@@ -164,7 +164,7 @@ fn erased_values_count_and_leases_and_directories_do_not() {
     caller.succeed("kv/put", &json!({"key": bytes("/d/l"), "value": "/wA=", "lease": 7}));
     set(&server, "/d/k", &"v".repeat(1000));
     assert_eq!(server.delete("/v1/keys/d?recursive=true").status, 200);
-    assert_eq!(server.post("/v1/erase/d", &[]).status, 200);
+    assert_eq!(server.post("/v1/erase?prefix=/d/", &[]).status, 200);
     let check = |server: &Server| {
         eventually("the events are stored", || server.get("/v1/top").status == 200);
         let found = report(&server.get("/v1/top"));

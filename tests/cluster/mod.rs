@@ -10,6 +10,7 @@ mod containers;
 mod copies;
 mod damage;
 pub(crate) mod erasing;
+mod erasing_without_effect;
 mod expiry;
 mod feeds;
 mod following;

@@ -83,7 +83,8 @@ class Client:
 def main() -> None:
     with tempfile.TemporaryDirectory() as temporary:
         folder = Path(temporary)
-        with running(folder / "one", "--backup-to", str(folder / "backups")) as machine:
+        flags = ["--backup-to", str(folder / "backups"), "--auto-compaction-retention", "1h"]
+        with running(folder / "one", *flags) as machine:
             client = Client(machine)
             write_keys(client)
             read_keys(client)

@@ -8,6 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use crate::cluster::erasing::compact_nothing;
 use crate::support::users::{ALICE, enable_auth};
 use crate::support::{Server, WAIT_TIMEOUT, etcd};
 
@@ -264,6 +265,7 @@ fn erase_fails_if_only_the_exact_key_has_a_history() {
 fn star_in_a_setting_is_literal_and_has_a_warning() {
     let (_dir, server) = start();
     quiet(run(&server, "role add dev"));
+    compact_nothing(&server);
     for line in ["role grant dev read /app/*", "quota set /app/* 1MB", "retain /app/* 1h"] {
         noted(run(&server, line), 0, "the star in /app/* is literal");
     }

@@ -68,6 +68,8 @@ impl Simulation {
         let _on_its_clock = runtime.enter();
         let mut reported = node.conditions();
         reported.retain(|it| it.severity > Severity::Warning);
+        // The clients set retentions whether or not they compact, and that is no fault.
+        reported.retain(|it| !it.is_any(&[Code::RetentionStalled]));
         reported
     }
 

@@ -171,6 +171,10 @@ codes! {
     NotErased = "not-erased", Problem,
         noticed "its next attempt",
         see "runbooks.md#an-erased-secret-is-still-on-disk";
+    /// A setting of `etcd retain` erases nothing, since nothing compacts.
+    RetentionStalled = "retention-stalled", Problem,
+        noticed "at once; if compactions end, after the age of the setting, and at least an hour",
+        see "runbooks.md#an-erased-secret-is-still-on-disk";
     /// The continuous backup is five minutes overdue.
     BackupBehind = "backup-behind", Problem,
         noticed "at once",

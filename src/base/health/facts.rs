@@ -42,6 +42,8 @@ pub struct Facts {
     pub refused_deletion: Option<String>,
     /// Why its `--retain` does not fit the disk.
     pub retain_shortfall: Option<String>,
+    /// Whether it leads, and a retention by prefix waits for compactions that do not come.
+    pub is_retention_stalled: bool,
     /// Why erased values stay in its files.
     pub erasure_failure: Option<String>,
     /// Why they stay in its backup.

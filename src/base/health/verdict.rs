@@ -217,6 +217,13 @@ impl Verdict<'_> {
                 "watch its free disk space, and check its files with etcd log verify",
             );
         }
+        if facts.is_retention_stalled {
+            self.add(
+                Code::RetentionStalled,
+                "retention by prefix erases nothing, since nothing compacts",
+                "start the machines with --auto-compaction-retention, or remove the settings that etcd retain lists",
+            );
+        }
         if let Some(why) = &facts.erasure_failure {
             self.add(
                 Code::NotErased,

@@ -7,7 +7,7 @@ use clap::builder::NonEmptyStringValueParser;
 use etcd_base::util::point_in_time::{PointInTime, span_of};
 use etcd_log::KeyPath;
 
-use super::Erasing;
+use super::{EraseError, Erasing, Selection};
 use crate::erase;
 use crate::flags::cluster_arg::ClusterArg;
 use crate::flags::key_arg::ExactArg;
@@ -23,7 +23,7 @@ a leaked one first:
   etcd erase /db/password
   etcd erase /registry/secrets/ --prefix --before 2026-03-01 --dry-run
 
-Exit status: 4 if the key has a history only with --exact.
+Exit status: 4 if KEY is a directory, or has a history only with --exact.
 
 Without -u or -d, the command goes to the machine in ./default.etcd, with the
 permissions of root.")]
@@ -50,7 +50,9 @@ pub(crate) struct EraseArgs {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 A value is erased once it was replaced or deleted AGE ago, and that change is
-compacted. Without arguments, the command lists the settings:
+compacted. So a client or --auto-compaction-retention must compact. A setting
+holds no history back: --retain may delete it earlier. Without arguments, the
+command lists the settings:
   etcd retain /registry/leases/ 1h
   etcd retain /registry/secrets/ 0
   etcd retain /registry/leases/ forever
@@ -61,7 +63,7 @@ pub(crate) struct RetainArgs {
     /// Beginning of the keys, as it is written
     #[arg(value_name = "PREFIX", value_parser = parse_prefix, requires = "age")]
     prefix: Option<KeyPath>,
-    /// How long to keep their earlier values: 0, 90m, 7d or forever
+    /// Age at which earlier values are erased: 0, 90m, 7d or forever
     #[arg(value_name = "AGE", value_parser = parse_age)]
     age: Option<Age>,
     #[command(flatten)]
@@ -92,13 +94,25 @@ impl EraseArgs {
     pub(crate) fn run(self) -> Result<(), Box<dyn Error>> {
         let Self { key, prefix: is_prefix, before, dry_run, exact, cluster } = self;
         let name = (!is_prefix).then(|| exact.name(Some(&key))).transpose()?;
+        let ends_in_slash = key.ends_with('/');
+        let selection = if is_prefix {
+            Selection::Prefix
+        } else if exact.exact {
+            Selection::Exact
+        } else {
+            Selection::Path
+        };
         let key = match &name {
             Some(name) => name.key().clone(),
             None => parse_prefix(&key)?,
         };
+        // The values below it may be left only in checkpoints and backups, where no search finds them.
+        if selection == Selection::Path && ends_in_slash {
+            return Err(EraseError::directory(&key).into());
+        }
         let mut client = cluster.endpoint_or_socket()?;
         let mut literal = None;
-        let erasing = Erasing { key, is_prefix, before };
+        let erasing = Erasing { key, selection, before };
         wait(async |out| {
             warn_of_clock_gap(&mut client, &[before]).await;
             if let Some(name) = &name {

@@ -1,35 +1,68 @@
 //! `etcd erase` and `etcd retain`: removing earlier values from the history of a running cluster.
 //!
-//! If a name lacks `--exact`, and only that exact key has a history, nothing is erased, and the exit status is 4.
+//! If a name without `--exact` is a directory, or only that exact key has a history, nothing is erased, and the exit
+//! status is 4.
 
 pub(crate) mod args;
 
-use std::io::Write;
+use std::io::{self, Write};
 use std::time::Duration;
 
+use bytes::Bytes;
 use etcd_base::util::point_in_time::PointInTime;
 use etcd_base::util::printable::Printable;
-use etcd_follow::{Client, Method, Request};
+use etcd_follow::{Client, Method, Request, StatusCode};
 use etcd_log::{Index, KeyPath};
 use serde::Deserialize;
 
 use super::accounts::{AccountError, ask_for, parse_lines};
 use super::keys::{Reading, meant_literal};
-use crate::shared::client::RequestError;
+use crate::shared::client::{RequestError, ask};
 use crate::shared::key_name::{KeyName, warn_of_star};
 use crate::shared::table;
+
+const ROUTE: &str = "/v1/erase";
 
 /// How long a dry run may search the history, and how long the count before an erasure may, in seconds.
 const DRY_RUN_SECONDS: u64 = 300;
 const COUNT_SECONDS: u64 = 2;
+
+/// Why nothing was erased.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum EraseError {
+    #[error(
+        "{0}/ is a directory, so nothing was erased; for the keys in it, run etcd erase {0}/ --prefix"
+    )]
+    Directory(String),
+    #[error(transparent)]
+    Request(#[from] AccountError),
+    #[error("cannot write the output")]
+    Output(#[from] io::Error),
+}
+
+impl EraseError {
+    fn directory(key: &KeyPath) -> Self {
+        Self::Directory(Printable(key).to_string().trim_end_matches('/').to_owned())
+    }
+}
+
+/// Which keys a name selects.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Selection {
+    /// One key, which must not be a directory.
+    Path,
+    /// One key, whatever is below it.
+    Exact,
+    /// All keys that begin with it.
+    Prefix,
+}
 
 /// What to erase.
 #[derive(Clone, Debug)]
 pub(crate) struct Erasing {
     /// The key, or the beginning of the keys.
     pub key: KeyPath,
-    /// Which of the two.
-    pub(crate) is_prefix: bool,
+    pub selection: Selection,
     /// The point in time from which the values stay; `None` for now.
     pub before: Option<PointInTime>,
 }
@@ -54,7 +87,6 @@ struct RetentionLine {
     prefix: String,
     seconds: Option<u64>,
     erased: Option<Index>,
-    compacted: Option<u64>,
 }
 
 impl Erasing {
@@ -67,7 +99,7 @@ impl Erasing {
         &self,
         client: &mut Client,
         out: &mut impl Write,
-    ) -> Result<(), AccountError> {
+    ) -> Result<(), EraseError> {
         let found = self.count(client, DRY_RUN_SECONDS).await?;
         for key in found.keys.iter().map(String::as_str).chain(found.more.then_some("...")) {
             writeln!(out, "{}", Printable(key))?;
@@ -85,10 +117,10 @@ impl Erasing {
         &self,
         client: &mut Client,
         out: &mut impl Write,
-    ) -> Result<(), AccountError> {
+    ) -> Result<(), EraseError> {
         // A long history must not delay the erasure.
         let found = self.count(client, COUNT_SECONDS).await.ok();
-        let erased: Vec<ErasedLine> = parse_lines(&ask_for(client, self.request()).await?)?;
+        let erased: Vec<ErasedLine> = parse_lines(&self.send(client, self.request()).await?)?;
         let Some(index) = erased.first().and_then(|line| line.index) else {
             return Ok(writeln!(out, "these values are erased already")?);
         };
@@ -97,24 +129,38 @@ impl Erasing {
         Ok(writeln!(out, "etcd status shows when they have left all files")?)
     }
 
-    async fn count(&self, client: &mut Client, seconds: u64) -> Result<ErasableLine, AccountError> {
+    async fn count(&self, client: &mut Client, seconds: u64) -> Result<ErasableLine, EraseError> {
         let request = self.request().query("dry_run", true).query("timeout", seconds);
         let request = request
             .timeout(Duration::from_secs(seconds + 1))
             .retry_for(Duration::from_secs(COUNT_SECONDS));
-        Ok(parse_lines(&ask_for(client, request).await?)?.pop().unwrap_or_default())
+        Ok(parse_lines(&self.send(client, request).await?)?.pop().unwrap_or_default())
     }
 
     fn request(&self) -> Request {
-        let field = if self.is_prefix { "prefix" } else { "exact" };
-        Request::new(Method::POST, "/v1/erase")
-            .query(field, self.key.escaped())
-            .query_some("before", self.before)
+        let with_field = |name| Request::new(Method::POST, ROUTE).query(name, self.key.escaped());
+        let request = match self.selection {
+            Selection::Path => Request::for_key(Method::POST, ROUTE, &self.key),
+            Selection::Exact => with_field("exact"),
+            Selection::Prefix => with_field("prefix"),
+        };
+        request.query_some("before", self.before)
+    }
+
+    async fn send(&self, client: &mut Client, request: Request) -> Result<Bytes, EraseError> {
+        let response = ask(client, request).await.map_err(AccountError::from)?;
+        if response.status == StatusCode::OK {
+            Ok(response.body)
+        } else if response.code() == "not-a-file" {
+            Err(EraseError::directory(&self.key))
+        } else {
+            Err(AccountError::Refused(response.message()).into())
+        }
     }
 
     fn warn_if_nothing(&self, found: &ErasableLine) {
         let key = Printable(&self.key);
-        match (found.values, found.current, self.is_prefix) {
+        match (found.values, found.current, self.selection == Selection::Prefix) {
             (0, 0, true) => {
                 tracing::warn!("no key that begins with {key} has a value in the history");
             }
@@ -161,7 +207,7 @@ pub(crate) async fn mistaken_key(
     Ok(meant_literal(client, name, Reading::Changes(None)).await.map_err(RequestError::from)?)
 }
 
-/// Sets how many seconds the replaced values of the keys with a prefix are kept; `None` removes the setting.
+/// Sets after how many seconds the replaced values of the keys with a prefix are erased; `None` removes the setting.
 ///
 /// # Errors
 ///
@@ -175,10 +221,12 @@ pub(crate) async fn retain(
     let request =
         Request::new(if seconds.is_some() { Method::PUT } else { Method::DELETE }, "/v1/retention");
     let request = request.query("prefix", prefix.escaped()).query_some("seconds", seconds);
-    warn_without_compaction(&parse_lines(&ask_for(client, request).await?)?);
-    if seconds.is_some() {
-        warn_of_star(prefix);
+    ask_for(client, request).await?;
+    let keys = format!("{}*", Printable(prefix));
+    if seconds.is_none() {
+        return Ok(writeln!(out, "earlier values of {keys} are no longer erased")?);
     }
+    warn_of_star(prefix);
     let age = age(seconds);
     // The unit could be taken for months.
     let in_words = match age.strip_suffix('m') {
@@ -186,7 +234,7 @@ pub(crate) async fn retain(
         Some(count) => format!(" ({count} minutes)"),
         None => String::new(),
     };
-    Ok(writeln!(out, "retention of {}*: {age}{in_words}", Printable(prefix))?)
+    Ok(writeln!(out, "earlier values of {keys} are erased after {age}{in_words}")?)
 }
 
 /// Prints the retention settings.
@@ -199,19 +247,10 @@ pub(crate) async fn list_retention(
     out: &mut impl Write,
 ) -> Result<(), AccountError> {
     let lines = parse_lines(&ask_for(client, Request::new(Method::GET, "/v1/retention")).await?)?;
-    warn_without_compaction(&lines);
-    let rows = lines.into_iter().map(|RetentionLine { prefix, seconds, erased, .. }| {
+    let rows = lines.into_iter().map(|RetentionLine { prefix, seconds, erased }| {
         [prefix, age(seconds), erased.map_or_else(|| "-".to_owned(), |index| index.to_string())]
     });
-    Ok(table::write(out, ["PREFIX", "KEPT", "ERASED UP TO"], rows)?)
-}
-
-fn warn_without_compaction(settings: &[RetentionLine]) {
-    if settings.iter().any(|setting| setting.seconds.is_some() && setting.compacted.is_none()) {
-        tracing::warn!(
-            "nothing has been compacted, so no value goes yet; unless a client compacts, start the machines with --auto-compaction-retention"
-        );
-    }
+    Ok(table::write(out, ["PREFIX", "ERASED AFTER", "ERASED UP TO"], rows)?)
 }
 
 /// Returns an age in the largest unit that divides it.

@@ -11,7 +11,7 @@ pub(crate) struct ExactArg {
     /// Take the key as it is written: a/b is not
     /// /a/b. Clients of etcd v3 use such keys
     #[arg(long, verbatim_doc_comment)]
-    exact: bool,
+    pub exact: bool,
 }
 
 impl ExactArg {

@@ -83,7 +83,7 @@ impl fmt::Display for CommandText<'_> {
                 f.write_str(if erase.retention { ", for its retention" } else { "" })
             }
             Command::Retain { range, seconds: Some(seconds) } => {
-                write!(f, "retain {} for {seconds} s", keys_text(range))
+                write!(f, "retain {}: erase after {seconds} s", keys_text(range))
             }
             Command::Retain { range, .. } => {
                 write!(f, "retain {} forever", keys_text(range))

@@ -5,6 +5,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use etcd_base::util::lock::lock;
+use etcd_base::util::task;
 use etcd_cluster::authentication::Principal;
 use etcd_log::{Command, Revision};
 use tokio::time::{Instant, sleep};
@@ -59,8 +61,13 @@ impl Horizon {
 }
 
 impl Node {
-    /// Compacts whenever this machine leads, for ever.
-    pub async fn compact_regularly(self, policy: AutoCompaction) {
+    /// Makes this machine compact whenever it leads.
+    pub fn enable_auto_compaction(&self, policy: AutoCompaction) {
+        lock(&self.inner.compactions).are_automatic = true;
+        task::spawn(self.clone().compact_regularly(policy));
+    }
+
+    async fn compact_regularly(self, policy: AutoCompaction) {
         let (client, seen) = (self.client(Principal::Owner), VecDeque::new());
         let mut horizon = Horizon { policy, seen };
         loop {

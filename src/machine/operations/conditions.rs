@@ -57,6 +57,7 @@ impl Node {
             refused_deletion: inner.upkeep.refused_deletion().map(|loss| loss.to_string()),
             retain_shortfall: inner.upkeep.history_status().shortfall,
             erasure_failure: inner.upkeep.erasure_failure(),
+            is_retention_stalled: self.is_retention_stalled(),
             is_obstacle_recurring: cleanliness.as_ref().is_some_and(|backup| backup.is_recurring),
             backup_obstacle: cleanliness.and_then(|backup| backup.obstacle),
             backup: self.backup_facts(),

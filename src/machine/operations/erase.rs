@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use etcd_cluster::reads_and_writes::ReadError;
-use etcd_log::{Command, Erase, Index, KeyRange};
+use etcd_log::{Command, Erase, Index, KeyPath, KeyRange};
 use etcd_projections::{Permission, Refusal, Retention};
 
 use super::client::Client;
@@ -54,6 +54,31 @@ impl Client {
             .permit_at(Permission::Everything, &[before], Freshness::Linearizable, timeout)
             .await?;
         self.node.inner.past.erasable(range, before, now, left).await
+    }
+
+    /// Returns whether some keys below a key have a value, or have an earlier one in the history that is kept.
+    ///
+    /// # Errors
+    ///
+    /// If the client is not `root`, or no leader confirms the read in time.
+    pub async fn has_values_below(
+        &self,
+        key: &KeyPath,
+        timeout: Duration,
+    ) -> Result<bool, PastError> {
+        let (_, _, left) =
+            self.permit_at(Permission::Everything, &[], Freshness::Linearizable, timeout).await?;
+        let range = KeyRange::below(key);
+        if self.node.current().state.tree().count(&range) > 0 {
+            return Ok(true);
+        }
+        // A history that cannot be searched must not prevent an erasure.
+        Ok(self.node.inner.past.has_replaced(range, left / 2).await == Ok(true))
+    }
+
+    /// Returns whether a retention setting of so many seconds would erase nothing, because nothing compacts.
+    pub fn lacks_compaction(&self, seconds: u64) -> bool {
+        self.node.lacks_compaction(seconds)
     }
 
     /// Returns the retention settings, each with the last command up to which it has erased.

@@ -33,6 +33,7 @@ use tokio::sync::watch as latest;
 use tokio::time::Instant;
 
 use super::certificate_authority::PeerAutoTls;
+use super::compactions::Compactions;
 use super::condition_log::LoggedConditions;
 use super::reads::Reads;
 use crate::mirror::Recorder;
@@ -71,6 +72,7 @@ pub(super) struct Inner {
     pub(super) skew_warning: RateLimit,
     /// How far the log clock of the leader was behind this follower's wall clock.
     pub(super) leader_lag: Mutex<Duration>,
+    pub(super) compactions: Mutex<Compactions>,
     pub(super) logged_conditions: Mutex<LoggedConditions>,
     pub(super) metrics: Metrics,
     pub(super) shutdown: latest::Sender<bool>,
@@ -154,6 +156,7 @@ impl Node {
             recorder: OnceLock::new(),
             skew_warning: RateLimit::default(),
             leader_lag: Mutex::default(),
+            compactions: Mutex::default(),
             logged_conditions: Mutex::default(),
             metrics,
             shutdown,

@@ -10,6 +10,7 @@ mod backup;
 mod certificate_authority;
 mod client;
 mod cluster_events;
+mod compactions;
 mod condition_log;
 mod conditions;
 mod damage;

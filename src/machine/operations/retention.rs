@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use etcd_base::util::lock::lock;
 use etcd_cluster::authentication::Principal;
 use etcd_log::{Command, Erase, EraseBound, KeyRange, RaftIndex, Revision};
 use etcd_projections::{Position, Retention, compacted};
@@ -23,9 +24,6 @@ const PAUSE: (Duration, Duration) = (Duration::from_mins(1), Duration::from_hour
 
 /// How long work that an erasure would disturb may delay it.
 const MAX_DELAY: Duration = Duration::from_hours(1);
-
-/// How long keys may change without a compaction before that is logged, and logged again.
-const WARN_AFTER: Duration = Duration::from_hours(1);
 
 /// The timeout of a search, and of an erasure.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -63,17 +61,16 @@ impl Node {
 
     async fn enforce_all(&self) {
         let mut enforced = BTreeMap::<KeyRange, Enforced>::new();
-        let (mut changes, mut compaction) =
-            (self.inner.published.system_changes(), (None, Instant::now()));
+        let mut changes = self.inner.published.system_changes();
         let (mut applied, mut undisturbed_at) = (RaftIndex(0), Instant::now());
         loop {
             let settings = self.current().state.tree().retention();
             enforced.retain(|range, _| settings.iter().any(|setting| setting.range == *range));
+            self.note_compactions();
             if settings.is_empty() {
+                lock(&self.inner.compactions).forget();
                 let Ok(()) = changes.changed().await else { return };
-                compaction.1 = Instant::now();
             } else if self.inner.consensus.leads() {
-                self.warn_without_compaction(&mut compaction);
                 let is_erasing = self.inner.upkeep.is_erasing();
                 let must_wait = self.would_disturb(applied) && undisturbed_at.elapsed() < MAX_DELAY;
                 undisturbed_at = if must_wait { undisturbed_at } else { Instant::now() };
@@ -127,18 +124,26 @@ impl Node {
         Ok(())
     }
 
-    /// Logs if the compacted revision, which was `last` at a time, stays behind.
-    fn warn_without_compaction(&self, (last, since): &mut (Option<Revision>, Instant)) {
+    fn note_compactions(&self) {
         let now = self.current();
-        let compacted = compacted(now.state.tree());
-        let is_mirror = now.state.tree().mirror().is_some();
-        if is_mirror || compacted != *last || compacted == Some(now.state.tree().revision()) {
-            (*last, *since) = (compacted, Instant::now());
-        } else if since.elapsed() >= WARN_AFTER {
-            *since = Instant::now();
-            tracing::warn!(
-                "retention by prefix erases nothing: no compaction for an hour; set --auto-compaction-retention"
-            );
-        }
+        let tree = now.state.tree();
+        lock(&self.inner.compactions).note(compacted(tree), tree.revision(), Instant::now());
+    }
+
+    /// Returns whether a setting of so many seconds cannot be enforced, because nothing compacts.
+    pub(super) fn lacks_compaction(&self, seconds: u64) -> bool {
+        let now = self.current();
+        let tree = now.state.tree();
+        let age = Duration::from_secs(seconds);
+        // A mirror waits for no compaction.
+        tree.mirror().is_none()
+            && lock(&self.inner.compactions).are_missing(compacted(tree), age, Instant::now())
+    }
+
+    /// Returns whether this machine leads, and has a setting that it cannot enforce.
+    pub(super) fn is_retention_stalled(&self) -> bool {
+        let settings = self.current().state.tree().retention();
+        let shortest = settings.iter().map(|setting| setting.seconds).min();
+        self.inner.consensus.leads() && shortest.is_some_and(|age| self.lacks_compaction(age))
     }
 }

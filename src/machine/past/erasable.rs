@@ -77,6 +77,22 @@ impl Past {
         .await
     }
 
+    /// Returns whether the history that is kept has an earlier value of a key in a range.
+    pub(crate) async fn has_replaced(
+        &self,
+        range: KeyRange,
+        timeout: Duration,
+    ) -> Result<bool, PastError> {
+        self.look(Deadline::after(timeout), move |past, reader, view| {
+            let end = view.position;
+            drop(view);
+            let start = past.position_before_all(&reader.events)?;
+            let is_none = visit_replaced(&reader, &range, (start, end), |_| false)?;
+            Ok(!is_none)
+        })
+        .await
+    }
+
     /// Returns the position up to which changes are compacted and older than a retention, and whether they may
     /// have replaced a value after `since`. Returns `None` if nothing is compacted.
     ///

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_base::tls::{ClientProtocols, ClusterSecret, CommonName, PeerCheck, TlsFiles};
-use etcd_base::util::task;
 use etcd_cluster::authentication::{JoinToken, LoginSettings};
 use etcd_cluster::consensus::Timing;
 use etcd_log::{LogFormat, MemberRole, Retain};
@@ -137,7 +136,7 @@ impl EtcdFeatures {
         }
         node.configure_logins(self.logins);
         if let Some(policy) = self.auto_compaction {
-            task::spawn(node.clone().compact_regularly(policy));
+            node.enable_auto_compaction(policy);
         }
         if self.awaits_authentication {
             tracing::warn!(

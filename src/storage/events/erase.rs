@@ -8,7 +8,9 @@
 //! idle cluster frees none.
 
 use std::collections::BTreeSet;
+use std::fs::File;
 
+use etcd_base::util::files::{if_found, paths_in};
 use etcd_base::util::lock::lock;
 use etcd_log::{EventNumber, Index, IoError, KeyPath, sync_dir};
 use etcd_projections::{Erasures, Position};
@@ -77,7 +79,17 @@ impl EventStore {
         self.erase_expired(ended_at, disk)?;
         self.repair_files();
         self.repeat_failed_repairs()?;
-        Ok(sync_dir(&self.dir)?)
+        Ok(self.sync_files()?)
+    }
+
+    /// Syncs all files, and their names. Otherwise a power loss could bring back what was truncated, also by an
+    /// earlier process, or deleted.
+    fn sync_files(&self) -> Result<(), IoError> {
+        for path in paths_in(&self.dir)? {
+            let synced = File::open(&path).and_then(|file| file.sync_all());
+            if_found(synced).map_err(IoError::at("sync", &path))?;
+        }
+        sync_dir(&self.dir)
     }
 
     /// Removes the erased values from the expired files, after a pass that has ended at a position, or has

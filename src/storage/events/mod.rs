@@ -2,7 +2,7 @@
 //! needs no replay of the log.
 //!
 //! It is a cache that every machine writes while it applies the log. Losing it costs time, not
-//! data. So nothing in it is synced, everything is verified when it is read, and damaged or missing
+//! data. So only an erasure syncs it, everything is verified when it is read, and damaged or missing
 //! parts are *gaps*: the reader reports them, and a replay of the log fills them.
 //!
 //! ```text

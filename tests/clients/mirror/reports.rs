@@ -293,7 +293,7 @@ fn leases_have_no_expiry_and_retention_needs_no_compaction() {
         let text = run(&pair, command, 0);
         assert!(!text.is_empty() && !text.contains("2262-"), "{command}: {text}");
     }
-    assert_eq!(run(&pair, "retain /a 1h", 0), "retention of /a*: 1h\n");
+    assert_eq!(run(&pair, "retain /a 1h", 0), "earlier values of /a* are erased after 1h\n");
     assert_has(&run(&pair, "top", 0), "/a");
     run(&pair, "erase /a", 0);
 }

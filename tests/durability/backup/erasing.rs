@@ -4,6 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 
 use super::home::{BASES, Home, SECRET, SHORT_HISTORY, files, get, set, with_secret};
+use crate::cluster::erasing::compact_nothing;
 use crate::support::conditions::until_condition;
 use crate::support::{Server, WAIT_TIMEOUT, agent, eventually};
 
@@ -54,6 +55,7 @@ fn restore_before_an_erasure_has_its_effect_although_the_backup_is_not_clean() {
 fn encrypted_backup_is_a_problem_only_for_a_requested_erasure() {
     let home = Home::new(true);
     let server = home.start("");
+    compact_nothing(&server);
     home.run("retain /db/ 0 -d data");
     for value in ["1", "2", "3"] {
         set(&server, "db/a", value);

@@ -62,8 +62,8 @@ pub(super) async fn erase(
     fields.allow_only(&["exact", "prefix", "before", "dry_run", "timeout"])?;
     let key = Some(fields.exact_or(path)?)
         .filter(|key| !key.is_top() && (!key.is_root() || fields.has("exact")));
-    let range = match (key, fields.exact_prefix()?) {
-        (Some(key), None) => KeyRange::of(&of_client(key)?),
+    let range = match (&key, fields.exact_prefix()?) {
+        (Some(key), None) => KeyRange::of(&of_client(key.clone())?),
         (None, Some(prefix)) => KeyRange::with_prefix(&of_client(prefix)?),
         _ => return Err(Problem::invalid("Erase: Either A Key Or prefix=TEXT Required")),
     };
@@ -74,6 +74,16 @@ pub(super) async fn erase(
     }
     let (timeout, problem) =
         (fields.timeout()?.unwrap_or(REQUEST_TIMEOUT), |it| Problem::past("Before", it));
+    if let Some(key) = key.filter(|_| !fields.has("exact"))
+        && (request.uri().path().ends_with('/')
+            || client.has_values_below(&key, timeout).await.map_err(problem)?)
+    {
+        let key = key.escaped();
+        let text = format!(
+            "{key} is a directory, so nothing is erased; for the keys in it, send prefix={key}/"
+        );
+        return Err(Problem::new(ErrorCode::NotAFile, text));
+    }
     if fields.flag("dry_run")? {
         let Erasable { values, keys, has_more_keys: more, current, since } =
             client.dry_erase(range, before, timeout).await.map_err(problem)?;
@@ -119,6 +129,10 @@ pub(super) async fn retention(
         let new = Retention { range: range.clone(), seconds };
         for (other, _) in client.retention(timeout).await? {
             check_nesting(&new, &other).and(check_nesting(&other, &new))?;
+        }
+        if client.lacks_compaction(seconds) {
+            let text = "this setting would erase no value, since nothing compacts; start the machines with --auto-compaction-retention";
+            return Err(Problem::new(ErrorCode::Conflict, text));
         }
     }
     match &client
