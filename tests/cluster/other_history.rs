@@ -12,7 +12,7 @@ use super::erasing::{run, set};
 use super::old_history::{SMALL, until_history_is_deleted, write_history};
 use crate::support::cluster::Cluster;
 use crate::support::conditions::{until_condition, until_healthy};
-use crate::support::require::{LAST_RELEASE, require};
+use crate::support::require::{RELEASE_0_8, require};
 use crate::support::{StopOnDrop, WAIT_TIMEOUT, agent, etcd};
 
 /// The number of keys that only node1 has.
@@ -133,9 +133,9 @@ fn mixed_cluster(programs: &[Option<&Path>], needs_checkpoint: bool) -> Cluster 
 }
 
 #[test]
-#[ignore = "last_release: needs the last release"]
-fn member_with_lost_writes_stops_under_a_leader_of_the_last_release() {
-    let released = require(&LAST_RELEASE);
+#[ignore = "earlier_releases: builds 0.8.0"]
+fn member_with_lost_writes_stops_under_a_leader_of_release_0_8() {
+    let released = require(&RELEASE_0_8);
     let released = Some(released.as_path());
     for needs_checkpoint in [false, true] {
         assert_node1_stays_out(&mut mixed_cluster(&[None, released, released], needs_checkpoint));
@@ -143,9 +143,9 @@ fn member_with_lost_writes_stops_under_a_leader_of_the_last_release() {
 }
 
 #[test]
-#[ignore = "last_release: needs the last release"]
-fn member_of_the_last_release_is_reported_and_keeps_its_lost_writes() {
-    let released = require(&LAST_RELEASE);
+#[ignore = "earlier_releases: builds 0.8.0"]
+fn member_of_release_0_8_is_reported_and_keeps_its_lost_writes() {
+    let released = require(&RELEASE_0_8);
     let mut cluster = mixed_cluster(&[Some(released.as_path()), None, None], true);
     let before = log_of_node1(&cluster);
     cluster.launch(0, &[]);

@@ -11,7 +11,7 @@ use super::erasing::{run, set};
 use crate::support::cluster::Cluster;
 use crate::support::conditions::{until_condition, until_healthy};
 use crate::support::metrics::Metrics;
-use crate::support::require::{LAST_RELEASE, require};
+use crate::support::require::{RELEASE_0_8, require};
 use crate::support::{Server, etcd, eventually};
 
 /// Returns the status through several addresses, and the exit status.
@@ -84,9 +84,9 @@ fn assert_founder_on_a_copy_is_reported(args: &[&str]) {
 
 /// No machine compares anything there.
 #[test]
-#[ignore = "last_release: builds that release"]
-fn status_of_several_addresses_finds_a_split_of_the_last_release() {
-    let released = Some(require(&LAST_RELEASE).as_path());
+#[ignore = "earlier_releases: builds 0.8.0"]
+fn status_of_several_addresses_finds_a_split_of_release_0_8() {
+    let released = Some(require(&RELEASE_0_8).as_path());
     let mut cluster = Cluster::start_programs(&[released], &[]);
     cluster.set_program(1, released);
     cluster.set_program(2, released);

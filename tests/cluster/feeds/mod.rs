@@ -19,7 +19,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::support::port::kept_port;
-use crate::support::require::{LAST_RELEASE, require};
+use crate::support::require::{RELEASE_0_8, require};
 use crate::support::users::{ALICE, ROOT, enable_auth};
 use crate::support::{KillOnDrop, Server, etcd, program, refusal};
 use old_store::{OldStore, SECRET};
@@ -344,11 +344,11 @@ fn model_that_stores_its_bookmark_starts_again() {
 
 /// A follower of this version works with such a machine as far as that can.
 #[test]
-#[ignore = "last_release"]
-fn machine_of_the_last_release_signals_the_present_and_is_refused_for_a_first_state() {
+#[ignore = "earlier_releases: builds 0.8.0"]
+fn machine_of_release_0_8_signals_the_present_and_is_refused_for_a_first_state() {
     let dir = TempDir::new().unwrap();
     let args = ["-c", "0", "-s", "0", "-d", text(dir.path())];
-    let server = Server::start_command(&mut program(require(&LAST_RELEASE).as_path(), &args));
+    let server = Server::start_command(&mut program(require(&RELEASE_0_8).as_path(), &args));
     server.post("/v1/keys/a", &[("value", "1")]);
 
     let mut replica = Replica::default();
