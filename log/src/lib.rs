@@ -147,10 +147,10 @@ pub use types::{
     KeyRange, LaterWord, LeaseChange, LeaseId, LeaseShift, LogFormat, LogId, LogTime, Machine,
     MemberChange, MemberRole, Membership, MirrorSource, MirrorStep, MirroredChange, NodeId,
     Payload, PutLease, RaftIndex, RequestHash, RequestId, Restore, RestoreChange, Revert,
-    RevertGuard, Revision, Right, RoleChange, RoleName, SecretHash, SetBytes, SetIf, Stage,
-    StagedRestore, TakeOver, TakenChange, Target, Term, TestAndSet, TokenChange, TokenId, TokenOf,
-    Ttl, Txn, TxnStep, UnpackError, UserChange, UserName, Value, Vote, WRITTEN_LATER, decode_value,
-    encode_value, escape_key, is_packed, pack, unescape_key, unpack,
+    RevertGuard, Revision, Right, RoleChange, RoleName, SecretHash, SetBytes, SetIf, SkipLengths,
+    Stage, StagedRestore, TakeOver, TakenChange, Target, Term, TestAndSet, TokenChange, TokenId,
+    TokenOf, Ttl, Txn, TxnStep, UnpackError, UserChange, UserName, Value, Vote, WRITTEN_LATER,
+    decode_value, encode_value, escape_key, is_packed, pack, unescape_key, unpack,
 };
 pub use types::{
     Anchor, CommandClass, Erase, EraseBound, Erased, Sender, Subject, Tested, TestedChange,

@@ -73,7 +73,6 @@ pub use cluster::alarms::alarms;
 pub use cluster::erasures::Retention;
 pub use cluster::machines::Machines;
 pub use cluster::members::{AdvertisedUrls, MemberSettings};
-pub use cluster::skipped::Skipped;
 pub use decide::txn::{compacted, holds};
 pub use etcd_log::Value;
 pub use keys::expiry::ExpiryIndex;
@@ -96,6 +95,7 @@ pub use model::position::{Bookmark, InvalidBookmark, Position};
 pub use model::refusal::Refusal;
 pub use model::request::{RecordedResult, RequestRecord, Requested};
 pub use model::revisions::{EventRevisions, KeyRevisions};
+pub use model::skipped::Skipped;
 pub use model::system_keys::{
     Account, CLUSTER_KEY, account_of, is_reserved, lease_key, lease_of_key, machine_key,
     member_key, quota_key,

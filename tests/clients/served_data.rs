@@ -229,9 +229,10 @@ fn bumped_revision_ends_the_watches_of_the_lost_cluster() {
     assert_eq!(warnings, "");
     let server = home.serve("-d default.etcd");
     let caller = Caller::of(&server.url);
-    let bumped = home.revision + 1_000_000_000;
     let read = caller.succeed("kv/range", &json!({"key": bytes("/kept")}));
-    assert_eq!((revision(&read), number(&read["kvs"][0]["mod_revision"])), (bumped, home.revision));
+    let bumped = revision(&read);
+    assert!(bumped > home.revision + 1_000_000_000);
+    assert_eq!(number(&read["kvs"][0]["mod_revision"]), home.revision);
     assert_eq!(revision(&caller.put("/kept", "next")), bumped + 1);
     let watch = |from: u64| {
         let request = json!({"create_request": {"key": bytes("/kept"), "start_revision": from}});
@@ -253,8 +254,7 @@ fn restore_warns_of_what_clients_may_miss() {
     fs::write(home.path("db"), &whole[..whole.len() - 32]).unwrap();
     let lost = "lacks the last acknowledged writes";
     assert!(home.run("restore db -d one --skip-hash-check").contains(lost));
-    let warnings = home.run("restore keys.db -d two");
-    assert!(warnings.contains("--bump-revision") && !warnings.contains(lost), "{warnings}");
+    assert_eq!(home.run("restore keys.db -d two"), "");
     let server = Server::start(&home.path("empty"));
     let warnings = home.run(&format!("import db -u {}", server.url));
     assert_eq!(warnings.matches(lost).count(), 1, "{warnings}");

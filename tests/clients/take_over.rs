@@ -50,6 +50,14 @@ fn own_snapshot(dir: &TempDir) -> (PathBuf, (Value, u64)) {
     (file, keys_at(&caller, 0))
 }
 
+/// Checks that a restore from a snapshot of this store has its keys, at a later revision. Returns that.
+fn assert_restored(server: &Server, (keys, saved): &(Value, u64)) -> u64 {
+    let (found, revision) = keys_at(&Caller::of(&server.url), 0);
+    assert_eq!(found, *keys);
+    assert!(revision > *saved, "{revision} after {saved}");
+    revision
+}
+
 /// As with kubeadm, each member's own settings list only those that were there before it.
 #[test]
 #[ignore = "slow_clients"]
@@ -72,18 +80,19 @@ fn members_that_are_restored_with_one_list_form_one_cluster() {
             command.args(["--initial-cluster", &members[..=at].join(",")]).arg("-d").arg(data),
         )
     });
-    for server in &mut servers {
+    let [last, others @ ..] = servers.each_mut().map(|server| {
         server.wait_until_ready();
-        assert_eq!(keys_at(&Caller::of(&server.url), 0), expected);
-    }
+        assert_restored(server, &expected)
+    });
+    assert_eq!(others, [last; 2]);
     let [first, second] = [0, 2].map(|at| Caller::of(&servers[at].url));
-    assert_eq!(revision(&first.put("foo", "next")), expected.1 + 1);
+    assert_eq!(revision(&first.put("foo", "next")), last + 1);
     // A client that has seen the last revision misses nothing.
-    let watch = json!({"create_request": {"key": bytes("foo"), "start_revision": expected.1 + 1}});
+    let watch = json!({"create_request": {"key": bytes("foo"), "start_revision": last + 1}});
     let events = second.stream("watch", &watch).nth(1).unwrap();
     let changed = &events["events"][0]["kv"];
     assert_eq!((number(&changed["create_revision"]), number(&changed["version"])), (2, 4));
-    assert_eq!(keys_at(&second, expected.1).0, expected.0);
+    assert_eq!(keys_at(&second, last).0, expected.0);
     let lease = second.succeed("lease/timetolive", &json!({"ID": -7, "keys": true}));
     assert_eq!(lease["keys"], json!(["/wA="]));
 
@@ -112,7 +121,7 @@ fn restored_member_gets_its_vote_although_the_data_exceeds_its_limit() {
 
     let second = Server::start_command(small.args(["--data-limit", "1MiB"]));
     first.wait_until_ready();
-    assert_eq!(keys_at(&Caller::of(&second.url), 0), expected);
+    assert_restored(&second, &expected);
     assert_eq!(first.delete("/v1/keys/large").status, 200);
 }
 
@@ -177,8 +186,7 @@ fn doubtful_snapshots_are_refused_and_leave_nothing() {
 
     fs::write(&other, database).unwrap();
     restore(&other, &into, "--skip-hash-check").unwrap();
-    let server = Server::start(&into);
-    assert_eq!(keys_at(&Caller::of(&server.url), 0), expected);
+    assert_restored(&Server::start(&into), &expected);
 }
 
 #[test]
@@ -216,6 +224,8 @@ fn history_and_accounts_come_from_etcd_and_accounts_go_back() {
     let output = restore(&path("theirs.db"), &path("ours"), "").unwrap();
     let summary = "revision 13, with the history from revision 8 on\nkeys: 6, leases: 0, users: 2";
     assert!(output.contains(summary), "{output}");
+    let again = etcd(&["restore"]).arg(path("theirs.db")).arg("-d").arg(path("again")).output();
+    assert!(String::from_utf8(again.unwrap().stderr).unwrap().contains("--bump-revision"));
     let server = Server::start(&path("ours"));
     let ours = assert_has_accounts(&server.url);
     for at in 8..=13 {

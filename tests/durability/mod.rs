@@ -17,5 +17,6 @@ mod leases;
 mod locks;
 mod recorded;
 mod released;
+mod restored_twice;
 mod skipped_numbers;
 mod storage_suite;

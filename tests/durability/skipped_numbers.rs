@@ -4,14 +4,12 @@ use std::fs;
 use std::path::Path;
 
 use etcd_follow::{FollowError, Follower, Start};
-use etcd_log::{Command, EventNumber, KeyPath};
+use etcd_log::{EventNumber, KeyPath};
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio_stream::StreamExt as _;
 
 use crate::support::{Server, WAIT_TIMEOUT, agent, etcd, timeout};
-
-const SKIPPED: u64 = Command::SKIPPED;
 
 /// Runs a command line in a directory, and returns its output.
 fn run(dir: &Path, line: &str) -> String {
@@ -37,6 +35,14 @@ fn fields(server: &Server, path: &str, name: &str) -> Vec<Value> {
         .collect()
 }
 
+/// Returns the last skipped index and event number.
+fn skipped(server: &Server) -> [u64; 2] {
+    let value = server.get("/v1/keys/_etcd/skipped?raw=true").body;
+    ["index=", "event="].map(|name| {
+        value.split(' ').find_map(|field| field.strip_prefix(name)).unwrap().parse().unwrap()
+    })
+}
+
 fn revision(server: &Server) -> u64 {
     let url = format!("{}/v3/maintenance/status", server.url);
     let status =
@@ -60,7 +66,9 @@ fn restored() -> (TempDir, Server) {
 
 /// Checks what clients see of a restored history whose last write is `new`.
 fn check_past(server: &Server) {
-    let first = SKIPPED + 5;
+    let [index, event] = skipped(server);
+    assert_eq!(index, event);
+    let first = index + 1;
     let last_skipped = format!("index={}", first - 1);
     for start in ["index=3", "index=6", "after=5", "after=0&stream=true", &last_skipped] {
         let response = server.get(&format!("/v1/watch/app?{start}"));
@@ -85,8 +93,9 @@ fn check_past(server: &Server) {
 #[test]
 fn watches_are_refused_before_the_restore_and_the_past_is_read_across_it() {
     let (dir, server) = restored();
-    assert!(set(&server, "new") > SKIPPED + 5);
-    assert_eq!(revision(&server), SKIPPED + 4);
+    let [last_skipped, _] = skipped(&server);
+    assert!(set(&server, "new") > last_skipped + 1);
+    assert_eq!(revision(&server), last_skipped + 1);
     check_past(&server);
     server.stop("-TERM");
     // From the files of the event store, then from the log, then on a new machine.
@@ -104,11 +113,14 @@ fn tools_read_across_skipped_numbers() {
     let (dir, server) = restored();
     let (last, run) = (set(&server, "new"), |line: &str| run(dir.path(), line));
     run("backup make again -d restored");
+    let length = skipped(&server)[0] - 4;
     server.stop("-TERM");
-    let commands = format!("{} commands", last - SKIPPED + 1);
+    let commands = format!("{} commands", last - length + 1);
     assert!(run("log verify -d restored").contains(&commands));
-    assert!(run("log show -d restored --from 77 --to 78").contains("skip 1000000000 numbers"));
-    assert!(run("log export -d restored --from 77 --to 78").contains(r#"[{"skip":{}}]"#));
+    assert!(
+        run("log show -d restored --from 77 --to 78").contains(&format!("skip {length} numbers"))
+    );
+    assert!(run("log export -d restored --from 77 --to 78").contains(r#"[{"skipBy":{"#));
     fs::write(dir.path().join("log.jsonl"), run("log export -d restored")).unwrap();
     assert!(run("log import log.jsonl -d imported").contains(&commands));
     run("restore again -d twice");
@@ -125,13 +137,18 @@ fn numbers_rise_with_each_restore_and_recovery() {
     run(dir.path(), "restore again -d twice --at 3");
     let twice = Server::start(&dir.path().join("twice"));
     assert_eq!(fields(&twice, "/v1/keys/app/a", "value"), ["first"]);
-    let billions = |server: &Server| [set(server, "x") / SKIPPED, revision(server) / SKIPPED];
-    assert_eq!([billions(&server), billions(&twice)], [[1; 2], [2; 2]]);
+    let mut before = [set(&server, "x"), revision(&server)];
+    let mut assert_has_risen = |server: &Server| {
+        let after = [set(server, "x"), revision(server)];
+        assert!(before[0] + 100 < after[0] && before[1] + 100 < after[1], "{before:?}, {after:?}");
+        before = after;
+    };
+    assert_has_risen(&twice);
     run(dir.path(), "restore again -d within --at 77");
-    assert_eq!(billions(&Server::start(&dir.path().join("within"))), [2; 2]);
+    assert_has_risen(&Server::start(&dir.path().join("within")));
     twice.kill();
     run(dir.path(), "recover -d twice --force-new-cluster");
-    assert_eq!(billions(&Server::start(&dir.path().join("twice"))), [3; 2]);
+    assert_has_risen(&Server::start(&dir.path().join("twice")));
 }
 
 #[tokio::test]

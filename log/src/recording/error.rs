@@ -90,6 +90,12 @@ pub enum RecordingError {
         /// The expected index.
         expected: Index,
     },
+    /// Skips have raised the numbers so far that they could overflow.
+    #[error("line {line}: the skips up to here take more numbers than a log has")]
+    TooManySkipped {
+        /// The line number, from 1.
+        line: usize,
+    },
     /// The end marker does not name the last command.
     #[error(
         "line {line}: end marker after command {found}, but the last command is {last}; {IF_EDITED}"

@@ -95,6 +95,8 @@
 //! users and roles need not be [simple](crate::UserName::is_simple). `mirror` has one step of a mirror: see
 //! [`MirrorStep`](crate::MirrorStep).
 //!
+//! Format 11 adds `skipBy`: a `skip` with `indexes`, `events` and `revisions`. See [`SkipLengths`](crate::SkipLengths).
+//!
 //! Keys are clean paths: one slash before each part, and none at the end. Since format 7 they can be
 //! any text of up to 4096 bytes and 128 slashes. Since format 9, any other key is an object with its
 //! [escaped form](crate::escape_key): `{"escaped":"/a/␛FF"}`. Identities have 16 hexadecimal digits, digests 32.

@@ -16,10 +16,13 @@ use super::{
     End, LINE_BYTES, Part, RecordedBatch, RecordedEnd, RecordedPart, RecordingError,
     UNPACKED_LINE_BYTES,
 };
-use crate::types::{Batch, Command, Index, IndexedBatch, LaterWord, LogFormat};
+use crate::types::{Batch, Command, Index, IndexedBatch, LaterWord, LogFormat, SkipLengths};
 
 /// The byte-order mark, in UTF-8.
 const MARK: &[u8] = "\u{feff}".as_bytes();
+
+/// The numbers that all skips of a recording may take. It is far above what any cluster has.
+const MAX_SKIPPED: u64 = 1 << 62;
 
 /// An iterator over the batches of a recorded log. It ends after the first error.
 #[derive(Debug)]
@@ -29,6 +32,8 @@ pub struct RecordingReader<R> {
     /// The number of lines read.
     line: usize,
     last: Index,
+    /// The sum of the skips so far, each with its greatest length.
+    skipped: u64,
     end: Option<End>,
     progress: Progress,
     is_edited: bool,
@@ -63,6 +68,7 @@ impl<R: BufRead> RecordingReader<R> {
             text: Vec::new(),
             line: 0,
             last: Index(0),
+            skipped: 0,
             end: None,
             progress: Progress::AfterLine,
             is_edited: false,
@@ -199,6 +205,16 @@ impl<R: BufRead> RecordingReader<R> {
         }
     }
 
+    /// Fails once skips have taken more numbers than any real log has, before a counter overflows.
+    fn count_skip(&mut self, batch: &Batch) -> Result<(), RecordingError> {
+        let Some(SkipLengths { indexes, events, revisions }) = batch.skip() else { return Ok(()) };
+        self.skipped += indexes.max(events).max(revisions).get();
+        if self.skipped > MAX_SKIPPED {
+            return Err(RecordingError::TooManySkipped { line: self.line });
+        }
+        Ok(())
+    }
+
     /// Processes the current line. Returns `None` if it has no batch to return.
     fn take(&mut self) -> Result<Option<IndexedBatch>, RecordingError> {
         let (line, last) = (self.line, self.last);
@@ -230,6 +246,7 @@ impl<R: BufRead> RecordingReader<R> {
                 if text.len() > UNPACKED_LINE_BYTES && !fits_packed(&batch) {
                     return Err(RecordingError::TooLong { line, length: text.len() });
                 }
+                self.count_skip(&batch)?;
                 self.last = Index(last.0 + batch.indexes());
                 Ok(Some(IndexedBatch { index: last.next(), entry: None, batch }))
             }

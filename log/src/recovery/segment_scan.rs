@@ -229,7 +229,7 @@ impl SegmentScan<'_> {
             let (id, last) = (header.id, self.scanned.tail.last());
             return Err(self.damage(offset, format!("entry {id} does not follow {}", Shown(last))));
         }
-        self.scanned.tail.push_written(header.id, header.commands.into(), place);
+        self.scanned.tail.push_written(header.id, header.commands, place);
         Ok(())
     }
 

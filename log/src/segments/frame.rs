@@ -22,6 +22,9 @@
 //!  │ term │ node │ index │ commands │ JSON or packed …
 //! ```
 //!
+//! `commands` counts the indexes that the entry takes. If a skip takes 2^32 - 1 or more, it has that number, and
+//! only the payload tells how many.
+//!
 //! All numbers are little-endian.
 //!
 //! Not here: the position of frames in a file (`segment`), and the state that they add up to
@@ -170,17 +173,19 @@ impl Undecodable {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct EntryHeader {
     pub(crate) id: LogId,
-    /// The number of commands in the entry.
-    pub(crate) commands: u32,
+    /// The number of indexes that its commands take.
+    pub(crate) commands: u64,
 }
 
 /// The length of an entry's header, in bytes.
 const ENTRY_HEADER: usize = 28;
 
+/// Stands in an entry's header for a number of commands that does not fit there.
+const MANY_COMMANDS: u32 = u32::MAX;
+
 impl EntryHeader {
     fn of(entry: &Entry) -> Self {
-        let commands = u32::try_from(entry.commands()).expect("batches are bounded");
-        Self { id: entry.id, commands }
+        Self { id: entry.id, commands: entry.commands() }
     }
 
     fn to_bytes(self) -> [u8; ENTRY_HEADER] {
@@ -188,7 +193,8 @@ impl EntryHeader {
         bytes[0..8].copy_from_slice(&self.id.term.0.to_le_bytes());
         bytes[8..16].copy_from_slice(&self.id.node.0.to_le_bytes());
         bytes[16..24].copy_from_slice(&self.id.index.0.to_le_bytes());
-        bytes[24..28].copy_from_slice(&self.commands.to_le_bytes());
+        let commands = u32::try_from(self.commands).unwrap_or(MANY_COMMANDS);
+        bytes[24..28].copy_from_slice(&commands.to_le_bytes());
         bytes
     }
 
@@ -196,7 +202,7 @@ impl EntryHeader {
     ///
     /// # Errors
     ///
-    /// Returns a description if the payload is too short.
+    /// Returns a description if the payload is too short, or is that of a long skip and unreadable.
     pub(crate) fn read(payload: &[u8]) -> Result<Self, String> {
         let bytes = payload
             .first_chunk::<ENTRY_HEADER>()
@@ -205,7 +211,11 @@ impl EntryHeader {
         let id =
             LogId { term: Term(number(0)), node: NodeId(number(8)), index: RaftIndex(number(16)) };
         let commands = u32::from_le_bytes(bytes[24..28].try_into().expect("four bytes"));
-        Ok(Self { id, commands })
+        if commands == MANY_COMMANDS {
+            let payload = decode_body(id, payload).map_err(|error| error.to_string())?;
+            return Ok(Self::of(&Entry { id, payload }));
+        }
+        Ok(Self { id, commands: commands.into() })
     }
 }
 

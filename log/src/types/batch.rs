@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::command::Command;
 use super::format::LogFormat;
 use super::numbers::{Digest, EventNumber, Index, LogTime, RaftIndex};
+use super::skip::SkipLengths;
 
 /// The content of one Raft entry: the leader's time, and the commands that it proposed together.
 ///
@@ -61,12 +62,21 @@ impl Batch {
 
     /// Returns whether the batch skips numbers: see [`Command::Skip`].
     pub fn is_skip(&self) -> bool {
-        matches!(self.commands[..], [Command::Skip {}])
+        self.skip().is_some()
+    }
+
+    /// Returns how many numbers the batch skips, if its only command is [`Command::Skip`] or [`Command::SkipBy`].
+    pub fn skip(&self) -> Option<SkipLengths> {
+        match self.commands[..] {
+            [Command::Skip {}] => Some(SkipLengths::default()),
+            [Command::SkipBy(lengths)] => Some(lengths),
+            _ => None,
+        }
     }
 
     /// Returns how many indexes the batch takes: one for each command, unless it is a skip.
     pub fn indexes(&self) -> u64 {
-        if self.is_skip() { Command::SKIPPED } else { self.commands.len() as u64 }
+        self.skip().map_or(self.commands.len() as u64, |lengths| lengths.indexes.get())
     }
 
     /// Returns a batch with the first `commands` commands only, for a replay that stops within it.

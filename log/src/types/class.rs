@@ -126,6 +126,7 @@ impl Command {
             Self::Sync { .. }
             | Self::Upgrade { .. }
             | Self::Skip {}
+            | Self::SkipBy(_)
             | Self::Join(_)
             | Self::RestrictJoins { .. }
             | Self::OpenMetrics {} => class(Sender::Leader, Subject::System),

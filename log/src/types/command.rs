@@ -38,6 +38,7 @@ use super::redacted::Tested;
 use super::request::IdempotentCommand;
 use super::restore::{Restore, RestoreChange};
 use super::revert::Revert;
+use super::skip::SkipLengths;
 use super::staged::{Stage, StagedRestore};
 use super::take_over::TakeOver;
 use super::txn::Txn;
@@ -253,6 +254,9 @@ pub enum Command {
     OpenMetrics {},
     /// Records what a mirror has learnt of the etcd that it follows (format 10). Only machines send it.
     Mirror(MirrorStep),
+    /// Like [`Self::Skip`], with lengths of its own (format 11), so that two restores of one backup use
+    /// different numbers.
+    SkipBy(SkipLengths),
 }
 
 /// The fields of [`Command::TestAndSet`].
@@ -354,6 +358,7 @@ impl Command {
             | Self::Tested(_)
             | Self::Refused {} => LogFormat(9),
             Self::RestrictJoins { .. } | Self::OpenMetrics {} | Self::Mirror(_) => LogFormat(10),
+            Self::SkipBy(_) => LogFormat(11),
         }
     }
 

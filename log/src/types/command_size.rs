@@ -112,6 +112,7 @@ impl Command {
             | Self::Compact { .. }
             | Self::Lease { .. }
             | Self::Skip {}
+            | Self::SkipBy(_)
             | Self::Refused {}
             | Self::Alarm { .. }
             | Self::ShiftLeases(_)

@@ -13,7 +13,7 @@
 //!            erase, retain; tested, refused and placeholders, which erasures leave in earlier commands
 //! format 10  restrictJoins, openMetrics, mirror; a second hash of a password; more than 100,000 leases
 //!            a txn over 12 MiB; names of users and roles with any characters; advertise, a change of a member
-//! format 11  a skip that names its length
+//! format 11  skipBy: a skip that names its lengths
 //! ```
 //!
 //! A machine stops at a command that it cannot read. So a machine proposes commands of a format

@@ -37,13 +37,13 @@ macro_rules! counter {
 
 counter! {
     /// The number of a command, from 1; 0 means before the first. Clients see it as `index`. Only
-    /// [`Command::Skip`](super::Command::Skip) leaves a gap.
+    /// a [skip](super::Batch::skip) leaves a gap.
     Index, "#{}"
 }
 
 counter! {
     /// The number of an event, from 1; 0 means before the first. Only
-    /// [`Command::Skip`](super::Command::Skip) leaves a gap.
+    /// a [skip](super::Batch::skip) leaves a gap.
     EventNumber, "e{}"
 }
 

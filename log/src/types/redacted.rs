@@ -131,6 +131,7 @@ impl Command {
             | Self::RestrictJoins { .. }
             | Self::OpenMetrics {}
             | Self::Skip {}
+            | Self::SkipBy(_)
             | Self::Alarm { .. }
             | Self::Join(_)
             | Self::Leave { .. }

@@ -243,7 +243,7 @@ impl Backfill {
         let mut file = SealedWriter::create(&*self.pruner.disk, archive.dir(), from)?;
         for entry in self.ready.drain(..) {
             let header = EntryHeader::read(&entry).expect("it was read when it came");
-            commands += u64::from(header.commands);
+            commands += header.commands;
             file.push(&entry)?;
         }
         let file = file.finish()?;

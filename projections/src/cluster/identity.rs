@@ -1,8 +1,16 @@
-//! The identity of the cluster and its active log format, as a state has them.
+//! The identity of the cluster, its active log format and its skips, as a state has them.
 
 use crate::keys::tree::KeyTree;
 use crate::model::cluster_value::ClusterValue;
+use crate::model::skipped::Skipped;
 use crate::model::system_keys::cluster_key;
+
+impl Skipped {
+    /// Returns the skips up to a state.
+    pub fn of(tree: &KeyTree) -> Self {
+        tree.skipped()
+    }
+}
 
 impl ClusterValue {
     /// Returns the value in a tree; `None` if the key does not exist.

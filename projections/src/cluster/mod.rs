@@ -7,4 +7,3 @@ pub(crate) mod joins;
 pub(crate) mod machines;
 pub(crate) mod members;
 pub(crate) mod metrics;
-pub(crate) mod skipped;

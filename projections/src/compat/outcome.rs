@@ -153,10 +153,10 @@ impl Position {
         let events = u64::from(matches!(outcome.what, OutcomeKind::Event(_)));
         let is_next = next.event.0 == self.event.0.saturating_add(events)
             && (next.index == self.index || next.index == self.index.next());
+        let skip = if let OutcomeKind::Event(event) = &outcome.what { event.skip() } else { None };
+        let is_skip = skip.is_some_and(|lengths| next == self.after_skip_by(lengths, next.time));
         assert!(
-            (is_next || next == self.after_skip(next.time))
-                && next.time >= self.time
-                && next != *self,
+            (is_next || is_skip) && next.time >= self.time && next != *self,
             "outcome at {next:?} does not follow {self:?}"
         );
     }

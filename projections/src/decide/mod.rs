@@ -134,8 +134,8 @@ pub(crate) fn decide<'c>(
         Command::ShiftLeases(shift) => Changes(shift_leases(tree, *shift, time)),
         Command::Compact { revision } => Change(compact(tree, *revision)?),
         Command::Alarm { alarm, raised } => Change(decide_alarm(tree, *alarm, *raised)?),
-        // It only has an effect as a batch of its own.
-        Command::Skip {} => return Err(Refusal::NothingToDo),
+        // A skip only has an effect as a batch of its own.
+        Command::Skip {} | Command::SkipBy(_) => return Err(Refusal::NothingToDo),
         Command::Erase(erase) => Decision::Erase(erase),
         Command::Retain { range, seconds } => Change(decide_retain(tree, range, *seconds)?),
         Command::Tested(tested) => decide_tested(tree, tested, time)?,

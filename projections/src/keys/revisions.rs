@@ -7,8 +7,9 @@
 //!    /a expires                 revision 4
 //! ```
 //!
-//! When a cluster continues a restored history, its revisions continue `RESTORE_GAP` higher: the lost
-//! cluster may have had further ones, which its clients still know. A mirror keeps those of its source.
+//! When a cluster continues a restored history, its revisions leave a gap: the lost cluster may have had further
+//! ones, which its clients still know. A skip directly before the new identity names the gap. A mirror keeps the
+//! revisions of its source.
 //!
 //! A cluster that replaces an etcd takes its revisions over. Up to its last compaction they have gaps,
 //! and a large revision has several commands.
@@ -21,12 +22,13 @@ use serde::{Deserialize, Serialize};
 use crate::model::cluster_value::ClusterValue;
 use crate::model::event::{TreeChange, TreeEvent};
 use crate::model::revisions::{EventRevisions, FIRST};
+use crate::model::skipped::Skipped;
 use crate::model::system_keys::{CLUSTER_KEY, is_reserved};
 
 /// The first log format with revisions.
 const FIRST_FORMAT: LogFormat = LogFormat(7);
 
-/// The distance of revisions over a restore: more than the lost cluster had after the backup.
+/// The gap in the revisions at a new identity, unless a skip names another one.
 const RESTORE_GAP: u64 = 1_000_000_000;
 
 /// Counts the revisions.
@@ -76,14 +78,16 @@ impl RevisionCounter {
         (self.current, self.command) = (revision, command);
     }
 
-    /// Counts an event. All changes of a command have the same revision.
-    pub(crate) fn count(&mut self, event: &TreeEvent, is_mirror: bool) {
+    /// Counts an event, which may leave a [gap](gap_at). All changes of a command have the same revision.
+    pub(crate) fn count(&mut self, event: &TreeEvent, gap: Option<u64>) {
         if event.key.as_bytes() == CLUSTER_KEY.as_bytes()
             && let TreeChange::Set { value, .. } = &event.change
         {
             self.is_active = ClusterValue::parse(&value.encoded()).is_some_and(has_revisions);
-            if self.is_active && !is_mirror && continues_another(event) {
-                self.current.0 += RESTORE_GAP;
+            if self.is_active
+                && let Some(gap) = gap
+            {
+                self.current.0 += gap;
                 (self.restored, self.command) = (self.current, Index(0));
             }
         }
@@ -102,18 +106,23 @@ impl RevisionCounter {
     }
 
     /// Returns to the revision before an event. All events since then must be undone already.
-    pub(crate) fn undo(&mut self, event: &TreeEvent, revisions: EventRevisions, is_mirror: bool) {
+    pub(crate) fn undo(&mut self, event: &TreeEvent, revisions: EventRevisions, gap: Option<u64>) {
         if matches!(event.change, TreeChange::Refresh { .. }) {
             return;
         }
         let Revision(revision) = revisions.revision;
-        let undone = if !is_mirror && continues_another(event) && revision > RESTORE_GAP {
-            RESTORE_GAP
-        } else {
-            u64::from(is_counted(event) && revision > FIRST.0)
+        let undone = match gap {
+            Some(gap) if revision > gap => gap,
+            Some(_) | None => u64::from(is_counted(event) && revision > FIRST.0),
         };
         (self.current, self.command) = (Revision(revision - undone), Index(0));
     }
+}
+
+/// Returns the gap in the revisions at an event that [continues another cluster](continues_another).
+pub(crate) fn gap_at(event: &TreeEvent, skipped: Skipped) -> u64 {
+    let follows_skip = skipped.index.0.checked_add(1) == Some(event.index.0);
+    if follows_skip { skipped.lengths.revisions.get() } else { RESTORE_GAP }
 }
 
 /// Returns whether a cluster's log format has revisions.
@@ -127,7 +136,7 @@ fn is_none(revision: &Revision) -> bool {
 }
 
 /// Returns whether an event gives the cluster a new identity: it was restored or recovered.
-fn continues_another(event: &TreeEvent) -> bool {
+pub(crate) fn continues_another(event: &TreeEvent) -> bool {
     let identity = |value: &Value| ClusterValue::parse(&value.encoded()).map(|value| value.cluster);
     if let TreeChange::Set { value, prev: Some(prev), .. } = &event.change
         && event.key.as_bytes() == CLUSTER_KEY.as_bytes()

@@ -32,7 +32,7 @@ use crate::compat::LentNodes;
 use crate::keys::attachments::Attachments;
 use crate::keys::directories::Directories;
 use crate::keys::lease_offset::LeaseOffset;
-use crate::keys::revisions::RevisionCounter;
+use crate::keys::revisions::{RevisionCounter, continues_another, gap_at};
 use crate::keys::sorted_map::SortedMap;
 use crate::model::cluster_value::ClusterValue;
 use crate::model::event::{TreeChange, TreeEvent};
@@ -41,7 +41,10 @@ use crate::model::key_value::Key;
 use crate::model::mirror::Mirror;
 use crate::model::position::Position;
 use crate::model::revisions::{EventRevisions, KeyRevisions};
-use crate::model::system_keys::{CLUSTER_KEY, LEASE_OFFSET_KEY, MIRROR_KEY, is_reserved};
+use crate::model::skipped::Skipped;
+use crate::model::system_keys::{
+    CLUSTER_KEY, LEASE_OFFSET_KEY, MIRROR_KEY, is_reserved, skipped_key,
+};
 
 pub use key_values::{KeyRef, client_ranges};
 
@@ -135,6 +138,12 @@ impl KeyTree {
     /// Returns the source and the gaps, if the cluster mirrors an etcd.
     pub fn mirror(&self) -> Option<&Mirror> {
         self.mirror.as_deref()
+    }
+
+    /// Returns the skips so far.
+    pub(crate) fn skipped(&self) -> Skipped {
+        let Some(value) = self.value(&skipped_key()) else { return Skipped::default() };
+        Skipped::parse(&value.encoded()).unwrap_or_default()
     }
 
     fn read_mirror(&self) -> Option<Arc<Mirror>> {
@@ -272,12 +281,14 @@ impl KeyTree {
     /// Applies an event or a refresh. Returns the data that is needed to undo it, without the leases.
     pub(crate) fn apply(&mut self, event: &TreeEvent) -> (Undo, EventRevisions) {
         self.lent.clear();
+        let mut gap = None;
         if event.key.as_bytes() == CLUSTER_KEY.as_bytes()
             && let Some(value) = event.change.value()
         {
             self.format = ClusterValue::read(&value.encoded()).format;
+            gap = self.revision_gap(event);
         }
-        self.revisions.count(event, self.mirror.is_some());
+        self.revisions.count(event, gap);
         let revision = self.revisions.current();
         let (mut undo, mut replaced) = (Undo::default(), KeyRevisions::default());
         self.attachments.follow(event, false);
@@ -315,7 +326,7 @@ impl KeyTree {
 
     pub(crate) fn undo_event(&mut self, event: &TreeEvent, undo: Undo, revisions: EventRevisions) {
         self.lent.clear();
-        self.revisions.undo(event, revisions, self.mirror.is_some());
+        self.revisions.undo(event, revisions, self.revision_gap(event));
         self.attachments.follow(event, true);
         let is_of_value =
             !matches!(event.change, TreeChange::DeleteDir | TreeChange::Refresh { .. });
@@ -348,6 +359,14 @@ impl KeyTree {
             }
         }
         self.follow_system_key(key);
+    }
+
+    /// Returns how many revisions an event skips, if it gives the cluster a new identity.
+    fn revision_gap(&self, event: &TreeEvent) -> Option<u64> {
+        if self.mirror.is_some() || !continues_another(event) {
+            return None;
+        }
+        Some(gap_at(event, self.skipped()))
     }
 
     /// Reads the offset of the leases or the state of the mirror again if this key, which has changed, has it.

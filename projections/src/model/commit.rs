@@ -98,9 +98,13 @@ impl Commit {
         let Position { index, event, time } = self.position;
         let is_next = index.0.checked_sub(before.index.0) == Some(u64::from(self.is_of_command()))
             && event.0.checked_sub(before.event.0) == Some(self.changes.len() as u64);
-        (is_next || self.position == before.after_skip(time))
-            && time >= before.time
-            && self.position != before
+        (is_next || self.is_skip_after(before)) && time >= before.time && self.position != before
+    }
+
+    fn is_skip_after(&self, before: Position) -> bool {
+        let [change] = &self.changes[..] else { return false };
+        let Some(lengths) = change.event().skip() else { return false };
+        self.position == before.after_skip_by(lengths, self.position.time)
     }
 
     /// Returns whether a command made this commit, and not the clock.

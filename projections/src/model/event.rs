@@ -1,10 +1,10 @@
 //! Events: the changes of keys. An event cannot fail, and is the same on every machine.
 
-use etcd_log::{Command, EventNumber, Index, KeyPath, LogTime, Ttl, UserName, Value};
+use etcd_log::{EventNumber, Index, KeyPath, LogTime, SkipLengths, Ttl, UserName, Value};
 use serde::{Deserialize, Serialize};
 
 use crate::model::position::Position;
-use crate::model::system_keys::SKIPPED_KEY;
+use crate::model::skipped::Skipped;
 
 /// A change of a key, with its position in history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,9 +28,14 @@ pub struct TreeEvent {
 
 impl TreeEvent {
     /// Returns whether this is the next event after a number. Numbers are consecutive, except at a
-    /// [`Command::Skip`].
+    /// [skip](etcd_log::Batch::skip).
     pub fn follows(&self, last: EventNumber) -> bool {
-        follows(&self.key, self.number, last)
+        follows(self.skip(), self.number, last)
+    }
+
+    /// Returns the lengths of the skip that has made the event, if one has.
+    pub fn skip(&self) -> Option<SkipLengths> {
+        Skipped::lengths_in(&self.key, self.change.value()?.as_str())
     }
 
     /// Returns the position after the event.
@@ -117,9 +122,9 @@ impl TreeChange {
     }
 }
 
-/// Returns whether the event of a key with this number is the next one after `last`.
-pub(super) fn follows(key: &KeyPath, number: EventNumber, last: EventNumber) -> bool {
-    let step = if key.as_bytes() == SKIPPED_KEY.as_bytes() { Command::SKIPPED } else { 1 };
+/// Returns whether the event with this number, which may be that of a skip, is the next one after `last`.
+pub(super) fn follows(skip: Option<SkipLengths>, number: EventNumber, last: EventNumber) -> bool {
+    let step = skip.map_or(1, |lengths| lengths.events.get());
     number.0.checked_sub(last.0) == Some(step)
 }
 

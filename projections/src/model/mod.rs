@@ -12,6 +12,7 @@ pub(crate) mod position;
 pub(crate) mod refusal;
 pub(crate) mod request;
 pub(crate) mod revisions;
+pub(crate) mod skipped;
 pub(crate) mod system_keys;
 pub(crate) mod text_event;
 pub(crate) mod unknown;

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use etcd_log::{Command, Digest, EventNumber, Index, LogTime};
+use etcd_log::{Digest, EventNumber, Index, LogTime, SkipLengths};
 use serde::{Deserialize, Serialize};
 
 /// A position in the history of a state.
@@ -27,12 +27,16 @@ impl Position {
         Self { index, ..self.after_clock(time, makes_event) }
     }
 
-    /// Returns the position after a [`Command::Skip`].
+    /// Returns the position after a [`Command::Skip`](etcd_log::Command::Skip).
     pub fn after_skip(self, time: LogTime) -> Self {
-        let skipped = |number: u64| number.saturating_add(Command::SKIPPED);
+        self.after_skip_by(SkipLengths::default(), time)
+    }
+
+    /// Returns the position after a skip of any lengths.
+    pub fn after_skip_by(self, lengths: SkipLengths, time: LogTime) -> Self {
         Self {
-            index: Index(skipped(self.index.0)),
-            event: EventNumber(skipped(self.event.0)),
+            index: Index(self.index.0.saturating_add(lengths.indexes.get())),
+            event: EventNumber(self.event.0.saturating_add(lengths.events.get())),
             time,
         }
     }

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
-use etcd_log::{EventNumber, Index, KeyPath, LogTime, UserName, Value};
+use etcd_log::{EventNumber, Index, KeyPath, LogTime, SkipLengths, UserName, Value};
 use serde::{Deserialize, Serialize};
 
 use crate::model::event::{TreeChange, TreeEvent, follows};
 use crate::model::position::Position;
+use crate::model::skipped::Skipped;
 
 /// A [`TreeEvent`] with the [text](Value::encoded) of its values.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,9 +31,15 @@ pub struct Event {
 
 impl Event {
     /// Returns whether this is the next event after a number. Numbers are consecutive, except at a
-    /// [`Command::Skip`](etcd_log::Command::Skip).
+    /// [skip](etcd_log::Batch::skip).
     pub fn follows(&self, last: EventNumber) -> bool {
-        follows(&self.key, self.number, last)
+        follows(self.skip(), self.number, last)
+    }
+
+    /// Returns the lengths of the skip that has made the event, if one has.
+    pub(crate) fn skip(&self) -> Option<SkipLengths> {
+        let Change::Set { value, .. } = &self.change else { return None };
+        Skipped::lengths_in(&self.key, Some(value))
     }
 
     /// Returns the position after the event.

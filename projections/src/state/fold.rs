@@ -20,11 +20,10 @@
 
 use std::sync::Arc;
 
-use etcd_log::{Batch, Command, KeyPath, LogTime, SecretHash, UserName};
+use etcd_log::{Batch, Command, KeyPath, LogTime, SecretHash, SkipLengths, UserName};
 
 use super::State;
 use super::digest::Item;
-use crate::cluster::skipped::Skipped;
 use crate::decide::Decision;
 use crate::keys::tree::KeyTree;
 use crate::model::commit::{Commit, Success};
@@ -47,8 +46,8 @@ impl State {
             sink(Fold::new(self, time).expiry(key), None);
         }
 
-        if batch.is_skip() {
-            sink(Fold::new(self, time).skip(), None);
+        if let Some(lengths) = batch.skip() {
+            sink(Fold::new(self, time).skip(lengths), None);
             return;
         }
         for command in &batch.commands {
@@ -130,10 +129,9 @@ impl<'s> Fold<'s> {
     }
 
     /// Skips the numbers that a lost cluster may have used after its backup, and notes that in a key.
-    fn skip(mut self) -> Commit {
-        let position = self.before.after_skip(self.time);
-        let times = Skipped::of(self.tree()).times + 1;
-        let skipped = Skipped { times, index: position.index, event: position.event };
+    fn skip(mut self, lengths: SkipLengths) -> Commit {
+        let position = self.before.after_skip_by(lengths, self.time);
+        let skipped = self.tree().skipped().with(lengths, position);
         let (key, change) = self.tree().overwriting(skipped_key(), skipped.to_string());
         self.emit_at(position, key, change, Details::default());
         self.finish(Ok(Success::Changed))

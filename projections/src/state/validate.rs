@@ -6,13 +6,13 @@
 use std::collections::BTreeSet;
 
 use etcd_log::recording::first_state::{FirstState, StateHeader, StateItem};
-use etcd_log::{Command, KeyPath, Value};
+use etcd_log::{KeyPath, Value};
 
 use super::snapshot::RestoreError;
 use crate::cluster::machines;
 use crate::cluster::members::MemberSettings;
-use crate::cluster::skipped::Skipped;
 use crate::model::cluster_value::ClusterValue;
+use crate::model::skipped::Skipped;
 use crate::model::system_keys::{
     Account, CLUSTER_KEY, SKIPPED_KEY, account_of, attachment_key, attachment_of, is_machine,
     is_reserved, lease_key, lease_of_key, member_directories, member_of, quota_of,
@@ -79,7 +79,7 @@ fn is_valid_file(key: &KeyPath, value: &Value, has_deadline: bool) -> bool {
     if key.as_bytes() == CLUSTER_KEY.as_bytes() {
         ClusterValue::parse(&text).is_some()
     } else if key.as_bytes() == SKIPPED_KEY.as_bytes() {
-        Skipped::parse(&text).is_some_and(|skipped| skipped.times <= MAX_NUMBER / Command::SKIPPED)
+        Skipped::parse(&text).is_some_and(is_valid_skip)
     } else if quota_of(key).is_some() {
         text.parse::<u64>().is_ok()
     } else if member_of(key).is_some() {
@@ -89,6 +89,11 @@ fn is_valid_file(key: &KeyPath, value: &Value, has_deadline: bool) -> bool {
     } else {
         true
     }
+}
+
+fn is_valid_skip(skipped: Skipped) -> bool {
+    let Skipped { times, lengths, unused_indexes, unused_events, .. } = skipped;
+    ![times, lengths.revisions.get(), unused_indexes, unused_events].iter().any(is_too_large)
 }
 
 /// Each key that attaches another one to a lease must name a client's key, which has no other lease. `keys` is sorted.

@@ -17,5 +17,6 @@ mod revisions;
 mod scripts;
 #[path = "../../../tests/support/scripts_are_tests.rs"]
 mod scripts_are_tests;
+mod skips;
 #[path = "../../../tests/support/timeout.rs"]
 mod timeout;

@@ -9,7 +9,7 @@ use std::path::Path;
 
 use etcd_log::Ttl;
 use etcd_machine::etcd_client::{CallError, Endpoint};
-use etcd_storage::etcd_files::snapshot::KeyRecord;
+use etcd_storage::etcd_files::snapshot::{KeyRecord, is_written_by_etcd};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -56,6 +56,8 @@ impl KeyVersion {
 /// What a snapshot has at its last revision.
 pub(super) struct Expected {
     revision: u64,
+    /// Whether a restore keeps that revision. One from a snapshot of this store jumps ahead.
+    keeps_revision: bool,
     keys: BTreeMap<Vec<u8>, KeyVersion>,
     /// The lifetime of each lease, in seconds.
     leases: BTreeMap<u64, u64>,
@@ -81,7 +83,8 @@ impl Expected {
         })?;
         let (leases, accounts) = (snapshot.leases()?, Accounts::of_snapshot(&mut snapshot)?);
         let named_leases = keys.values().map(|key| key.lease).collect();
-        Ok(Self { revision, keys, leases, named_leases, accounts })
+        let keeps_revision = is_written_by_etcd(&mut snapshot)?;
+        Ok(Self { revision, keeps_revision, keys, leases, named_leases, accounts })
     }
 
     /// Reports all that an endpoint has otherwise.
@@ -114,7 +117,7 @@ impl Expected {
                 "{found} is below {expected}, so the cluster was not restored from this snapshot; check its data directory"
             );
             report.add(Difference, Subject::Revision, message);
-        } else if found > expected {
+        } else if found > expected && self.keeps_revision {
             let message = format!(
                 "{found} is above {expected}, as after writes, the end of a lease, or --bump-revision"
             );

@@ -163,9 +163,10 @@ impl Verification {
 
     fn of(state: &State) -> Self {
         let Position { index, event, time } = state.position();
-        let unused = Skipped::of(state.tree()).unused_numbers();
-        let (commands, events, digest) =
-            (index.0 - unused, event.0 - unused, state.digest().to_string());
+        let skipped = Skipped::of(state.tree());
+        let commands = index.0 - skipped.unused_indexes;
+        let events = event.0 - skipped.unused_events;
+        let digest = state.digest().to_string();
         Self { commands, events, index, time, digest, ..Self::default() }
     }
 

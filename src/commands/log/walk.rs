@@ -107,7 +107,7 @@ impl Walk {
 
     /// Returns the number of commands from the beginning of the history to the current position.
     pub(super) fn commands(&self) -> u64 {
-        self.position().index.0 - Skipped::of(self.state.tree()).unused_numbers()
+        self.position().index.0 - Skipped::of(self.state.tree()).unused_indexes
     }
 
     /// Replays up to a bound, or to the end.

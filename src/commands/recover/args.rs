@@ -5,6 +5,7 @@ use std::io;
 use std::path::PathBuf;
 
 use clap::Args;
+use etcd_storage::directory::release::Release;
 
 use crate::log::ToolError;
 use crate::recover;
@@ -24,6 +25,17 @@ pub(crate) struct RecoverArgs {
     /// that was taken under writes; later writes are lost
     #[arg(long, verbatim_doc_comment)]
     intact_part: bool,
+    #[command(flatten)]
+    compatible: CompatibleArg,
+}
+
+/// The release that a cluster which replaces a lost one can go back to.
+#[derive(Debug, Args)]
+pub(crate) struct CompatibleArg {
+    /// Keep the log readable for RELEASE (such as 0.9.0),
+    /// so that an upgrade can still be undone
+    #[arg(long = "compatible-with", value_name = "RELEASE", verbatim_doc_comment)]
+    pub release: Option<Release>,
 }
 
 /// The directory of a machine that need not run.
@@ -46,7 +58,12 @@ impl RecoverArgs {
     pub(crate) fn run(&self) -> Result<(), Box<dyn Error>> {
         // Required by clap.
         assert!(self.force_new_cluster, "clap requires the flag");
-        match recover::run(&self.dir.path, self.intact_part, &mut io::stdout()) {
+        match recover::run(
+            &self.dir.path,
+            self.intact_part,
+            self.compatible.release,
+            &mut io::stdout(),
+        ) {
             Err(ToolError::Output(error)) if is_closed_pipe(&error) => Ok(()),
             done => Ok(done?),
         }

@@ -28,6 +28,7 @@ use etcd_storage::checkpoint::CheckpointStore;
 use etcd_storage::directory::data_dir::{DataDir, Identity};
 use etcd_storage::directory::marker::{self, Marker};
 use etcd_storage::directory::recovery::{RecoveryError, start_state};
+use etcd_storage::directory::release::Release;
 
 use super::log::ToolError;
 use crate::shared::new_cluster::{LogWriter, NewCluster, report_founder};
@@ -52,6 +53,7 @@ pub(super) struct SurvivingLog {
 pub(crate) fn run(
     dir: &Path,
     only_intact_part: bool,
+    compatible_with: Option<Release>,
     out: &mut impl io::Write,
 ) -> Result<(), ToolError> {
     if !dir.exists() {
@@ -67,7 +69,7 @@ pub(crate) fn run(
         Survivor::open(&data_dir, identity).map_err(|error| with_advice(&data_dir, error))?;
     let tls = PreviousTls::of(survivor.survived.state.machines().iter());
     tls.keep_in(&data_dir)?;
-    let (survived, identity) = survivor.create_cluster()?;
+    let (survived, identity) = survivor.create_cluster(compatible_with)?;
     if let Some(aside) = aside {
         let aside = Printable(aside.display());
         writeln!(
@@ -109,10 +111,13 @@ impl<'d> Survivor<'d> {
     }
 
     /// Makes it the only member of a new cluster. Returns what its log had, and its new identity.
-    pub(super) fn create_cluster(self) -> Result<(SurvivingLog, Identity), ToolError> {
+    pub(super) fn create_cluster(
+        self,
+        compatible_with: Option<Release>,
+    ) -> Result<(SurvivingLog, Identity), ToolError> {
         let Self { data_dir, identity, mut log, survived } = self;
         let (state, unfetched) = (&survived.state, unfetched(&log.wal));
-        let cluster = NewCluster::Replacement { reached: state.position().index };
+        let cluster = NewCluster::Replacement { reached: state.position().index, compatible_with };
         marker::record_replaced(data_dir.path(), identity.cluster)?;
         // Write the identity before the log. After a crash in between, the machine has a new cluster ID
         // and no other members, and can be recovered again. In the other order, it would continue under

@@ -13,6 +13,7 @@ use super::{Restore, Room, Target};
 use crate::backup::args::IdentityArg;
 use crate::flags::values::{parse_name, parse_size};
 use crate::flags::when::WhenParser;
+use crate::recover::args::CompatibleArg;
 use crate::restore;
 use crate::serve::default_names::DEFAULT_NAME;
 use crate::serve::etcd_settings::{Members, parse_members, parse_switch};
@@ -33,7 +34,7 @@ Replace etcd, on each of its members:
   etcd restore snapshot.db -d /var/lib/etcd --name a \\
     --initial-cluster a=https://10.0.0.1:2380,b=https://10.0.0.2:2380
 
-Go back to an older snapshot, so that watching clients notice it:
+Go back to an older snapshot of etcd, so that watching clients notice it:
   etcd restore old.db -d node1 --bump-revision 1000000000 --mark-compacted
 
 To bring back earlier values of keys while the cluster runs, use etcd undo.")]
@@ -68,6 +69,8 @@ pub(crate) struct RestoreArgs {
     name: Option<String>,
     #[command(flatten)]
     identity: IdentityArg,
+    #[command(flatten)]
+    compatible: CompatibleArg,
     #[command(flatten)]
     snapshot: SnapshotArgs,
 }
@@ -105,7 +108,18 @@ struct SnapshotArgs {
 
 impl RestoreArgs {
     pub(crate) fn run(self) -> Result<(), Box<dyn Error>> {
-        let Self { from, others, at, intact_part, history, into, name, identity, snapshot } = self;
+        let Self {
+            from,
+            others,
+            at,
+            intact_part,
+            history,
+            into,
+            name,
+            identity,
+            compatible,
+            snapshot,
+        } = self;
         let revision_bump = snapshot.revision_bump()?;
         let without_hash = snapshot.skip_hash_check == Some(true);
         let is_for_snapshot =
@@ -119,6 +133,12 @@ impl RestoreArgs {
             BackupUrl::Folder(file) if SnapshotRestore::takes(&file) || is_for_snapshot => {
                 if at.is_some() {
                     return Err(usage("--at is for backups; a snapshot has no times").into());
+                }
+                if compatible.release.is_some() {
+                    return Err(usage(
+                        "--compatible-with is for backups; restore a snapshot with that release",
+                    )
+                    .into());
                 }
                 if intact_part || history.is_some() || !others.is_empty() {
                     return Err(usage(
@@ -146,6 +166,7 @@ impl RestoreArgs {
                     into,
                     name,
                     identities: identity.read()?,
+                    compatible_with: compatible.release,
                 };
                 wait(async |out| restore::restore(&what, out))
             }

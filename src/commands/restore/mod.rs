@@ -27,6 +27,7 @@ use etcd_projections::{Machines, Position, State};
 use etcd_storage::backup::{BackupError, BackupUrl, Drafts, Identities, Series};
 use etcd_storage::directory::data_dir::{DataDir, Identity};
 use etcd_storage::directory::marker;
+use etcd_storage::directory::release::Release;
 
 use super::backup::{Found, Replay, is_damage};
 use super::log::{MirrorGaps, StateAt};
@@ -57,6 +58,8 @@ pub struct Restore {
     pub name: Option<String>,
     /// The private keys of encrypted backups.
     pub identities: Identities,
+    /// The release that must be able to read the new log, if it can read the backup.
+    pub compatible_with: Option<Release>,
 }
 
 /// A state in the backups.
@@ -119,7 +122,10 @@ pub fn restore(restore: &Restore, out: &mut impl Write) -> Result<(), RestoreErr
         machine.identity.name = name.into();
     }
 
-    let cluster = NewCluster::Replacement { reached: backups.newest };
+    let cluster = NewCluster::Replacement {
+        reached: backups.newest,
+        compatible_with: restore.compatible_with,
+    };
     log.close(cluster.batches(&state, &machine.identity))?;
     if let Some(lost) = found.cluster.parse().ok().or(state.cluster()) {
         marker::record_replaced(machine.dir.path(), lost)?;

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use etcd_server::process::{StartTools, ToolResult};
 use etcd_storage::directory::data_dir::{DataDir, Identity};
+use etcd_storage::directory::release::Release;
 use etcd_storage::etcd_files::member::RestoredMember;
 
 use crate::recover::Survivor;
@@ -23,9 +24,9 @@ fn restore(member: &RestoredMember, into: &Path) -> ToolResult {
 }
 
 /// Unlike the command, it does not make TLS mandatory: the settings of this start are the machine's own.
-fn recover(data_dir: &DataDir, identity: Identity) -> ToolResult {
+fn recover(data_dir: &DataDir, identity: Identity, compatible_with: Option<Release>) -> ToolResult {
     let survivor = Survivor::open(data_dir, identity)?;
-    let (log, identity) = survivor.create_cluster()?;
+    let (log, identity) = survivor.create_cluster(compatible_with)?;
     tracing::warn!(
         "forced the new cluster {}, with this machine as its only member; kept all commands up to {}, of which {} may not have been acknowledged",
         identity.cluster,

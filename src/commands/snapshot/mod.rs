@@ -216,7 +216,7 @@ impl Written<'_> {
         writeln!(out, "this is the state after index {index}, at {time}")?;
         writeln!(
             out,
-            "restore it on each member, with that member's flags, and with a revision above any that clients have seen:"
+            "restore it on each member, with that member's flags: by etcd restore, or for etcd 3 with a revision above any that clients have seen:"
         )?;
         let bump = bump(revision, newest);
         writeln!(

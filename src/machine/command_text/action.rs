@@ -128,7 +128,7 @@ impl Action {
                 TestedChange::Delete => Self::TestAndDelete,
                 TestedChange::Refresh(_) => Self::Refresh,
             },
-            Command::Skip {} => Self::Skip,
+            Command::Skip {} | Command::SkipBy(_) => Self::Skip,
             Command::As(asked) => Self::of_command(&asked.command),
             Command::By(authored) => Self::of_command(&authored.command),
             Command::From(addressed) => Self::of_command(&addressed.command),

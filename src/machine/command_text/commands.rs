@@ -95,6 +95,7 @@ impl fmt::Display for CommandText<'_> {
             Command::Alarm { alarm, raised: true } => write!(f, "raise alarm {alarm}"),
             Command::Alarm { alarm, .. } => write!(f, "clear alarm {alarm}"),
             Command::Skip {} => write!(f, "skip {} numbers", Command::SKIPPED),
+            Command::SkipBy(lengths) => write!(f, "skip {} numbers", lengths.indexes),
             Command::Compact { revision } => write!(f, "compact up to {revision}"),
             Command::Lease { id, change, .. } => LeaseText(*id, *change).fmt(f),
             Command::ExtendLeases { .. } => f.write_str("extend all leases"),

@@ -18,6 +18,7 @@ use etcd_base::util::printable::Printable;
 use etcd_cluster::peers::Connect;
 use etcd_storage::directory::adoption::Adoption;
 use etcd_storage::directory::data_dir::{DataDir, DataDirError, Identity, identity_of};
+use etcd_storage::directory::release::Release;
 use etcd_storage::directory::restored_file::RestoredFile;
 use etcd_storage::etcd_files::member::RestoredMember;
 use tokio::task::block_in_place;
@@ -39,7 +40,7 @@ pub struct StartTools {
     /// Creates the machine for a restored member in an empty directory, as `etcd restore` does.
     pub restore: fn(&RestoredMember, &Path) -> ToolResult,
     /// Makes a machine the only member of a new cluster, as `etcd recover` does.
-    pub recover: fn(&DataDir, Identity) -> ToolResult,
+    pub recover: fn(&DataDir, Identity, Option<Release>) -> ToolResult,
 }
 
 /// What the steps of a plan work with.
@@ -152,7 +153,8 @@ impl Preparation<'_> {
         if let Some(address) = find_responder(addresses, self.network, |_| true).await {
             return Err(PlanError::Survivor(address).into());
         }
-        let recovered = block_in_place(|| (self.tools.recover)(data_dir, identity));
+        let recovered =
+            block_in_place(|| (self.tools.recover)(data_dir, identity, options.compatible_with));
         Ok(recovered.map_err(|error| PlanError::Failed("force a new cluster", error))?)
     }
 }

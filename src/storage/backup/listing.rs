@@ -172,7 +172,9 @@ impl Run {
         let share = |part: &Part| {
             let commands = part.last.min(upto).0.saturating_sub(part.before.max(after).0);
             let all = part.last.0.saturating_sub(part.before.0).max(1);
-            part.file.bytes.saturating_mul(commands) / all
+            // A skip takes so many indexes that the product needs more than 64 bits.
+            let bytes = u128::from(part.file.bytes) * u128::from(commands) / u128::from(all);
+            u64::try_from(bytes).unwrap_or(part.file.bytes)
         };
         self.parts_after(after).iter().take_while(|part| part.before < upto).map(share).sum()
     }

@@ -1,15 +1,16 @@
 //! Decoding the records of a block. `encoding.rs` describes them.
 
 use std::net::IpAddr;
+use std::num::NonZeroU64;
 use std::sync::Arc;
 
-use etcd_log::{Index, KeyPath, LogTime, Revision, Value, unpack};
+use etcd_log::{Index, KeyPath, LogTime, Revision, SkipLengths, Value, unpack};
 use etcd_projections::{EventRevisions, KeyChange, Position, Refresh, TreeChange, TreeEvent, Undo};
 
 use super::encoding::{
     BY, CLIENT, COMMAND, DELETE, ERASED_PREV, ERASED_VALUE, EXPIRE, HAD_DEADLINE, HAD_VALUE,
     HAS_DEADLINE, IS_LATER, KIND, MACHINE, ORIGIN, PREVIOUS, RAW_PREV, RAW_VALUE, REFRESH,
-    RESTORED, SET, SKIP, TAKES_INDEX, TICK,
+    RESTORED, SET, SKIP, SKIP_BY, TAKES_INDEX, TICK,
 };
 use super::index::{Effect, Impact};
 use super::origin::Origin;
@@ -56,13 +57,14 @@ impl<'a> Records<'a> {
     /// Decodes the next record.
     pub(super) fn next(&mut self) -> Result<Entry<'a>, Malformed> {
         let (mut tag, mut origin) = (self.byte()?, Origin::default());
-        let (mut revisions, mut leases, mut is_skip) = (None, [None; 2], false);
+        let (mut revisions, mut leases, mut skip) = (None, [None; 2], None);
         let (mut previous, mut forms) = (None, [Form::Text; 2]);
         while tag == ORIGIN {
             match self.byte()? {
                 REVISIONS => revisions = Some(StoredRevisions::decode(|| self.number())?),
                 LEASES => leases = decode_leases(|| self.number())?,
-                SKIP => is_skip = true,
+                SKIP => skip = Some(SkipLengths::default()),
+                SKIP_BY => skip = Some(self.skip_lengths()?),
                 RAW_VALUE => forms[0] = Form::Raw,
                 RAW_PREV => forms[1] = Form::Raw,
                 ERASED_VALUE => forms[0] = Form::Erased(self.bytes()?),
@@ -79,8 +81,8 @@ impl<'a> Records<'a> {
         let elapsed = if tag & IS_LATER == 0 { 0 } else { self.number()? };
         let time = LogTime(self.position.time.0.checked_add(elapsed).ok_or(Malformed)?);
         let makes_event = tag & KIND < COMMAND;
-        self.position = if is_skip {
-            self.position.after_skip(time)
+        self.position = if let Some(lengths) = skip {
+            self.position.after_skip_by(lengths, time)
         } else if tag & TAKES_INDEX == 0 {
             self.position.after_clock(time, makes_event)
         } else {
@@ -100,6 +102,11 @@ impl<'a> Records<'a> {
         };
         let previous = previous.map(u64::from_le_bytes);
         Ok(Entry { position, origin, revisions, previous, content })
+    }
+
+    fn skip_lengths(&mut self) -> Result<SkipLengths, Malformed> {
+        let mut length = || NonZeroU64::new(self.number()?).ok_or(Malformed);
+        Ok(SkipLengths { indexes: length()?, events: length()?, revisions: length()? })
     }
 
     /// Decodes a part of an origin.

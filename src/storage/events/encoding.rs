@@ -21,7 +21,8 @@
 //! the last one. If the key had or has a lease, a byte of 7, the kind 5, and both leases follow, with 0 for
 //! none.
 //!
-//! The event of a skip (log format 8) has a byte of 7 and the kind 6.
+//! The event of a skip (log format 8) has a byte of 7 and the kind 6. If the skip has lengths of its own (log
+//! format 11), the kind is 18, and the three lengths follow.
 //!
 //! Format 1 of the files adds five parts, each after a byte of 7. The kinds 13 and 14 tell that the value
 //! and the previous value are raw bytes; otherwise they are the text of the v1 API. The kind 15 has the
@@ -34,7 +35,7 @@
 
 use std::net::IpAddr;
 
-use etcd_log::{LogTime, Value, pack};
+use etcd_log::{LogTime, SkipLengths, Value, pack};
 use etcd_projections::{EventRevisions, Position, TreeChange, Undo, unknown_variant};
 
 use super::origin::Origin;
@@ -60,6 +61,9 @@ pub(super) const MACHINE: u8 = 3;
 
 /// Marks the event of a skip. It has no value.
 pub(super) const SKIP: u8 = 6;
+
+/// Marks the event of a skip with lengths of its own, which follow.
+pub(super) const SKIP_BY: u8 = 18;
 
 /// Mark a value and a previous value that are raw bytes. They have no value of their own.
 pub(super) const RAW_VALUE: u8 = 13;
@@ -104,10 +108,12 @@ pub(super) fn encode(
         RecordKind::Refresh(refresh) => refresh.undo(),
         RecordKind::Command | RecordKind::Tick => Undo::default(),
     };
-    let Position { index, time, .. } = record.position;
+    let Position { index, event, time } = record.position;
     let elapsed = time.0 - before.time.0;
-    if index > before.index.next() {
-        out.extend([ORIGIN, SKIP]);
+    if (index > before.index.next() || event > before.event.next())
+        && let Some(lengths) = record.event().and_then(|event| event.skip())
+    {
+        encode_skip(out, lengths);
     }
     encode_origin(out, &record.origin);
     if let Some(previous) = previous {
@@ -138,6 +144,16 @@ pub(super) fn encode(
     }
     if matches!(event.change, TreeChange::Set { prev: None, .. }) {
         number(out, u64::from(undo.made));
+    }
+}
+
+fn encode_skip(out: &mut Vec<u8>, lengths: SkipLengths) {
+    if lengths == SkipLengths::default() {
+        return out.extend([ORIGIN, SKIP]);
+    }
+    out.extend([ORIGIN, SKIP_BY]);
+    for length in [lengths.indexes, lengths.events, lengths.revisions] {
+        number(out, length.get());
     }
 }
 

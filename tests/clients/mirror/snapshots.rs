@@ -36,9 +36,13 @@ fn restored_here(dir: &TempDir, file: &str) -> Server {
     Server::start(&into)
 }
 
+/// Returns the keys and the revision in a snapshot. The restored cluster continues at a later one.
 fn keys_in(dir: &TempDir, file: &str) -> (Value, u64) {
-    let server = restored_here(dir, file);
-    keys_at(&Caller::of(&server.url), 0)
+    let into = dir.path().join(format!("{file}.keys"));
+    let report = restore(&dir.path().join(file), &into, "").unwrap();
+    let (saved, _) = report.strip_prefix("restored revision ").unwrap().split_once(';').unwrap();
+    let (keys, _) = keys_at(&Caller::of(&Server::start(&into).url), 0);
+    (keys, saved.parse().unwrap())
 }
 
 /// Starts etcd 3.4 on a snapshot.
@@ -272,10 +276,12 @@ fn protected_source_needs_a_choice_of_accounts() {
 
     run(dir, "snapshot -d mirror closed.db --accounts-from theirs.db").unwrap();
     let (there, here) = (restored_by_etcd(dir, "closed.db"), restored_here(dir, "closed.db"));
-    for caller in [Caller::of(&there.url), Caller::of(&here.url)] {
-        caller.fail("kv/range", &json!({"key": bytes("/a")}));
-        assert_eq!(keys_at(&caller.log_in("root", "secret"), 0), keys_at(&root, 0));
-    }
+    let [there, here] = [&there.url, &here.url].map(|url| {
+        Caller::of(url).fail("kv/range", &json!({"key": bytes("/a")}));
+        keys_at(&Caller::of(url).log_in("root", "secret"), 0)
+    });
+    assert_eq!(there, keys_at(&root, 0));
+    assert_eq!(here.0, there.0);
 }
 
 #[test]

@@ -131,6 +131,7 @@ impl Year {
             into: into.to_owned(),
             name: Some(name.to_owned()),
             identities: identities(),
+            compatible_with: None,
         };
         match restore(&arguments, &mut io::stderr()) {
             Err(RestoreError::Diverged(choices)) if self.model.is_rolled_back => {

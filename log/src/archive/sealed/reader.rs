@@ -86,7 +86,7 @@ impl SealedReader {
         for payload in Payloads::new(&raw) {
             let header =
                 payload.and_then(EntryHeader::read).map_err(|what| self.damage(at, what))?;
-            let last = Index(before.0 + u64::from(header.commands));
+            let last = Index(before.0 + header.commands);
             if last >= index {
                 return Ok((header.id.index, before));
             }

@@ -144,7 +144,7 @@ impl<'d> SealedWriter<'d> {
         let is_first = self.footer.blocks.is_empty() && self.raw.is_empty();
         let follows = is_first || header.id.index == self.footer.last.index.next();
         assert!(follows, "entry {} sealed after {}", header.id, self.footer.last);
-        self.footer.index = Index(self.footer.index.0 + u64::from(header.commands));
+        self.footer.index = Index(self.footer.index.0 + header.commands);
         self.footer.last = header.id;
         let length = u32::try_from(payload.len()).expect("payloads are bounded");
         self.raw.extend_from_slice(&length.to_le_bytes());

@@ -4,6 +4,7 @@
 //! up to the compaction   the last version of each key, at its revision │ compact
 //! after it               every change, revision by revision
 //! with a bump            compact, at the raised revision
+//! of this store          skip │ sync, as after a backup: its clients may have seen later numbers
 //! ```
 //!
 //! Each command is folded, and its result compared with the snapshot. So a restore is exact, or fails.
@@ -21,12 +22,16 @@ use std::sync::Arc;
 use bytesize::ByteSize;
 use etcd_base::util::clock::Clock;
 use etcd_log::{
-    Batch, ClusterId, Command, KeyPath, KeyRange, LeaseChange, LeaseId, LogFormat, LogTime,
+    Batch, ClusterId, Command, Index, KeyPath, KeyRange, LeaseChange, LeaseId, LogFormat, LogTime,
     Revision, TakeOver, TakenChange, Ttl, Value,
 };
 use etcd_projections::{Commit, KeyRevisions, State, compacted, is_reserved};
 use etcd_server::api::RequestLimits;
-use etcd_storage::etcd_files::snapshot::{KeyRecord, RestoredSettings, SnapshotReader};
+use etcd_storage::etcd_files::snapshot::{
+    KeyRecord, RestoredSettings, SnapshotReader, is_written_by_etcd,
+};
+
+use crate::shared::new_cluster::skip_after;
 
 /// A command or a batch ends once it has so many changes or commands, or so many bytes.
 const MAX_COUNT: usize = 1000;
@@ -45,6 +50,8 @@ pub(crate) struct Summary {
     pub compacted: Revision,
     pub leases: usize,
     pub users: usize,
+    /// Whether all numbers jump ahead after that revision.
+    pub has_skip: bool,
 }
 
 /// What has to be known of a snapshot before its first version.
@@ -110,7 +117,10 @@ pub(super) fn convert(
     }
     let leases = snapshot.leases()?;
     let mut log = Log { state: State::new(1), time, commands: Vec::new(), bytes: 0, sink };
-    log.append(Command::Sync { cluster, format: LogFormat::NEWEST })?;
+    let has_skip = !is_written_by_etcd(snapshot)?;
+    // The revision jumps with a new identity.
+    let first_cluster = if has_skip { ClusterId::random() } else { cluster };
+    log.append(Command::Sync { cluster: first_cluster, format: LogFormat::NEWEST })?;
     for (id, ttl) in &leases {
         log.grant(LeaseId(*id), Ttl::new(*ttl).unwrap_or(Ttl::MIN))?;
     }
@@ -126,13 +136,18 @@ pub(super) fn convert(
     }
     log.flush()?;
     let tree = log.state.tree();
-    Ok(Summary {
+    let summary = Summary {
         keys: tree.count(&KeyRange::all()),
         revision: tree.revision(),
         compacted: compacted(tree).unwrap_or(Revision(1)),
         leases: tree.leases().len(),
         users: log.state.access().users().count(),
-    })
+        has_skip,
+    };
+    if has_skip {
+        log.skip_numbers(cluster)?;
+    }
+    Ok(summary)
 }
 
 /// The log so far.
@@ -165,6 +180,16 @@ impl Log<'_> {
         // Their ends differ, so that they need not all end with one batch.
         let from = Some(LogTime(self.time.0 + self.state.tree().leases().len() as u64));
         self.append(Command::Lease { id, change: LeaseChange::Grant(ttl), from }).map(drop)
+    }
+
+    /// Ends a flushed log with a skip, which needs a batch of its own, and with the identity of the cluster.
+    fn skip_numbers(&mut self, cluster: ClusterId) -> io::Result<()> {
+        let skip = Command::SkipBy(skip_after(&self.state, Index(0), Clock::default().now()));
+        for command in [skip, Command::Sync { cluster, format: LogFormat::NEWEST }] {
+            self.append(command)?;
+            self.flush()?;
+        }
+        Ok(())
     }
 
     fn flush(&mut self) -> io::Result<()> {

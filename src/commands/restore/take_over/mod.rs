@@ -68,13 +68,20 @@ impl SnapshotRestore {
         if *first != self.name && !self.members.iter().any(|(name, _)| *name == self.name) {
             return Err(RestoreError::Unlisted(self.name.clone()));
         }
-        let Summary { keys, revision, compacted, leases, users } = if EtcdMember::is_in(&self.file)
-        {
+        let summary = if EtcdMember::is_in(&self.file) {
             self.run_for_stopped_member()?
         } else {
             self.create(open(&self.file, self.without_hash).map_err(|it| self.invalid(it))?)?
         };
-        writeln!(out, "restored {revision}, with the history from {compacted} on")?;
+        let Summary { keys, revision, compacted, leases, users, has_skip } = summary;
+        if has_skip {
+            writeln!(
+                out,
+                "restored {revision}; the numbers jump ahead, so clients read their keys again"
+            )?;
+        } else {
+            writeln!(out, "restored {revision}, with the history from {compacted} on")?;
+        }
         writeln!(out, "keys: {keys}, leases: {leases}, users: {users}")?;
         let (name, dir) = (Printable(&self.name), Printable(self.into.display()));
         if self.members.len() < 2 {
@@ -82,7 +89,7 @@ impl SnapshotRestore {
         } else if *first != self.name {
             writeln!(out, "{name} gets the data from {} when both run", Printable(first))?;
         }
-        if self.revision_bump == 0 {
+        if self.revision_bump == 0 && !has_skip {
             tracing::warn!(
                 "if the cluster had writes after this snapshot, the revision goes back, and clients that watch or cache keys, such as Kubernetes, miss changes; in that case, restore with --bump-revision 1000000000 --mark-compacted"
             );

@@ -1,8 +1,8 @@
 //! The batches with which a history becomes that of a new cluster with one machine.
 //!
 //! ```text
-//! copy          history │ sync, leaves
-//! replacement   history │ skip │ sync, leaves
+//! copy          history │ deletions of erased keys │ sync, leaves
+//! replacement   history │ deletions of erased keys │ skip │ sync, leaves
 //! ```
 //!
 //! They have the last logged time. With the clock's time, keys and leases would end before the new leader
@@ -10,16 +10,24 @@
 
 use std::sync::Arc;
 
+use etcd_base::util::clock::Clock;
 use etcd_base::util::printable::Printable;
 use etcd_log::{
     AuthenticatedCommand, Batch, ClusterId, Command, Digest, GapCause, Index, KeyPath, KeyRange,
-    LogFormat, MemberChange, MemberRole, MirrorStep, MirroredChange, Txn, TxnStep, UserName,
+    LogFormat, MemberChange, MemberRole, MirrorStep, MirroredChange, SkipLengths, Txn, TxnStep,
+    UserName,
 };
 use etcd_projections::{KeyTree, Skipped, State};
 use etcd_storage::directory::data_dir::Identity;
+use etcd_storage::directory::release::Release;
+
+use super::numbers::skip_after;
 
 /// The number of keys that one transaction deletes. With their directories, they are within its limit.
 const KEYS_AT_ONCE: usize = 500;
+
+/// The number of earlier restores that skips of a fixed length pass.
+const MAX_FIXED_SKIPS: u64 = 1000;
 
 /// How a new cluster relates to the one whose history it has.
 #[derive(Clone, Copy, Debug)]
@@ -30,44 +38,71 @@ pub(crate) enum NewCluster {
     Replacement {
         /// The last index that the lost cluster is known to have used.
         reached: Index,
+        /// The release that must be able to read the log, if there is one.
+        compatible_with: Option<Release>,
     },
 }
 
 impl NewCluster {
     /// Returns the log format of the new cluster.
     pub(crate) fn format(self, state: &State) -> LogFormat {
-        match self {
+        let mut format = state.format();
+        if state.digest() == Digest::ERASED {
             // Redacted commands need that format.
-            _ if state.digest() == Digest::ERASED => state.format().max(LogFormat::BYTES),
-            Self::Copy => state.format(),
-            Self::Replacement { .. } => state.format().max(Command::Skip {}.format()),
+            format = format.max(LogFormat::BYTES);
         }
+        let newest = Command::SkipBy(SkipLengths::default()).format();
+        if Skipped::of(state.tree()).lengths != SkipLengths::default() {
+            // The history may end between such a skip and the command that has activated its format.
+            format = format.max(newest);
+        }
+        let Self::Replacement { reached, compatible_with } = self else { return format };
+
+        let is_allowed = compatible_with.is_none_or(|release| release.log_format >= newest);
+        // Each fixed skip is an entry, and only a cluster that had the newest format has needed so many.
+        let is_far =
+            reached.0.saturating_sub(state.position().index.0) > MAX_FIXED_SKIPS * Command::SKIPPED;
+        format.max(if is_allowed || is_far { newest } else { Command::Skip {}.format() })
     }
 
     /// Returns all batches that follow the history up to a state.
     pub(crate) fn batches(self, state: &State, founder: &Identity) -> Vec<Arc<Batch>> {
-        let position = state.position();
-        let alone = |command| Arc::new(Batch::new(position.time, vec![command]));
-        let mut batches = Vec::new();
-        if let Self::Replacement { reached } = self {
-            // The state may be from before earlier restores, or from within one. Their numbers are
-            // skipped too. Revisions skip with each new identity.
-            let sync =
-                || Command::Sync { cluster: ClusterId::random(), format: self.format(state) };
-            if Skipped::of(state.tree()).index == position.index {
-                batches.push(alone(sync()));
-            }
-            for _ in 0..reached.0.saturating_sub(position.index.0) / Command::SKIPPED {
-                batches.extend([Command::Skip {}, sync()].map(alone));
-            }
-            batches.push(alone(Command::Skip {}));
+        let mut batches = vec![delete_erased(state)];
+        if let Self::Replacement { reached, .. } = self {
+            batches.extend(self.skips(state, reached).into_iter().map(|command| vec![command]));
         }
-        batches.push(self.last_batch(state, founder));
-        batches
+        batches.push(self.new_identity(state, founder));
+
+        batches.retain(|commands| !commands.is_empty());
+        let time = state.position().time;
+        batches.into_iter().map(|commands| Arc::new(Batch::new(time, commands))).collect()
     }
 
-    /// Returns the batch that gives the cluster its identity, and removes all other members.
-    fn last_batch(self, state: &State, founder: &Identity) -> Arc<Batch> {
+    /// Returns the commands that skip the numbers of the lost cluster. Each needs a batch of its own.
+    fn skips(self, state: &State, reached: Index) -> Vec<Command> {
+        let format = self.format(state);
+        let skip = Command::SkipBy(skip_after(state, reached, Clock::default().now()));
+        if skip.format() <= format {
+            return vec![skip];
+        }
+
+        // An earlier format has one length. The state may be from before earlier restores, or from within
+        // one. Their numbers are skipped too. Revisions skip with each new identity.
+        let sync = || Command::Sync { cluster: ClusterId::random(), format };
+        let index = state.position().index;
+        let mut commands = Vec::new();
+        if Skipped::of(state.tree()).index == index {
+            commands.push(sync());
+        }
+        for _ in 0..reached.0.saturating_sub(index.0) / Command::SKIPPED {
+            commands.extend([Command::Skip {}, sync()]);
+        }
+        commands.push(Command::Skip {});
+        commands
+    }
+
+    /// Returns the commands that give the cluster its identity, and remove all other members.
+    fn new_identity(self, state: &State, founder: &Identity) -> Vec<Command> {
         let sync = Command::Sync { cluster: founder.cluster, format: self.format(state) };
         let machines = state.machines();
         let others = machines.iter().filter(|machine| machine.node != founder.node);
@@ -76,9 +111,7 @@ impl NewCluster {
         let lacks_vote = machines.role(founder.node) != MemberRole::Voter;
         let changes = cancelled.chain(lacks_vote.then_some((founder.node, MemberChange::Promote)));
         let changes = changes.map(|(node, change)| Command::Member { node, change });
-        let commands =
-            delete_erased(state).into_iter().chain([sync]).chain(leaves).chain(changes).collect();
-        Arc::new(Batch::new(state.position().time, commands))
+        [sync].into_iter().chain(leaves).chain(changes).collect()
     }
 }
 

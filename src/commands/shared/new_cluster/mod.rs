@@ -9,7 +9,9 @@
 mod batches;
 mod log_writer;
 mod new_machine;
+mod numbers;
 
 pub(crate) use batches::{NewCluster, warn_of_erased};
 pub(crate) use log_writer::LogWriter;
 pub(crate) use new_machine::{NewMachine, report_founder};
+pub(crate) use numbers::skip_after;

@@ -30,7 +30,7 @@ pub use accounts::passwords_without_bcrypt;
 pub use key_record::KeyRecord;
 pub use page::is_database as is_snapshot;
 pub use reader::{SnapshotKey, SnapshotReader, read_snapshot};
-pub use settings::{RestoredSettings, SnapshotSettings};
+pub use settings::{RestoredSettings, SnapshotSettings, is_written_by_etcd};
 pub use writer::SnapshotWriter;
 
 const KEYS: &str = "key";

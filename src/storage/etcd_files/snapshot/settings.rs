@@ -198,7 +198,8 @@ impl RestoredSettings {
     }
 }
 
-fn is_written_by_etcd(snapshot: &mut SnapshotReader<impl Read + Seek>) -> io::Result<bool> {
+/// Returns whether etcd or one of its tools has written to a snapshot. Otherwise it is one of this store.
+pub fn is_written_by_etcd(snapshot: &mut SnapshotReader<impl Read + Seek>) -> io::Result<bool> {
     // etcd records its Raft index there, from the restore on.
     let mut is_of_etcd = false;
     snapshot.database.bucket(META, &mut |name, _| {
