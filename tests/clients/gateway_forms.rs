@@ -37,15 +37,15 @@ fn has_the_forms_of_etcd(url: &str) {
         assert_eq!(response["succeeded"] == true, holds, "{result}");
     }
 
-    let queued =
-        |name, lease, value| json!({"name": bytes(name), "lease": lease, "value": bytes(value)});
+    let lock = |lease| json!({"name": bytes("l"), "lease": lease});
+    let campaign = |value| json!({"name": bytes("e"), "lease": 1, "value": bytes(value)});
     let key = |key| caller.succeed("kv/range", &json!({"key": bytes(key)}))["kvs"][0].clone();
     for id in [1, 2] {
         caller.succeed("lease/grant", &json!({"ID": id, "TTL": 600}));
     }
     for (value, version) in [("x", "1"), ("x", "1"), ("y", "2")] {
-        caller.succeed("lock/lock", &queued("l", 1, ""));
-        caller.succeed("election/campaign", &queued("e", 1, value));
+        caller.succeed("lock/lock", &lock(1));
+        caller.succeed("election/campaign", &campaign(value));
         assert_eq!(key("l/1")["version"], "1");
         assert_eq!(
             (text(&key("e/1")["value"]), &key("e/1")["version"]),
@@ -53,7 +53,7 @@ fn has_the_forms_of_etcd(url: &str) {
         );
     }
 
-    let waiter = queued("l", 2, "").to_string();
+    let waiter = lock(2).to_string();
     let (status, late) = post(url, "lock/lock", &[("Grpc-Timeout", "300m")], &waiter);
     assert_eq!((status, &late["code"]), (504, &json!(4)), "{late}");
     eventually("the waiter leaves", || key("l/2").is_null());

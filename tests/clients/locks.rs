@@ -22,6 +22,10 @@ fn with_leases() -> (TempDir, Server, Caller) {
 }
 
 fn request(lease: u64) -> Value {
+    json!({"name": bytes("q"), "lease": lease})
+}
+
+fn campaign(lease: u64) -> Value {
     json!({"name": bytes("q"), "lease": lease, "value": bytes(&format!("client {lease}"))})
 }
 
@@ -101,11 +105,11 @@ fn observer_follows_the_leaders_and_their_values() {
     assert_eq!(caller.fail("election/leader", &request(1)), "election: no leader");
     let mut observed =
         caller.stream("election/observe", &request(1)).map(|it| text(&it["kv"]["value"]));
-    let leader = caller.succeed("election/campaign", &request(1))["leader"].take();
+    let leader = caller.succeed("election/campaign", &campaign(1))["leader"].take();
     assert_eq!(observed.next().unwrap(), "client 1");
     let proclaimed = json!({"leader": leader, "value": bytes("changed")});
     thread::scope(|scope| {
-        scope.spawn(|| caller.succeed("election/campaign", &request(2)));
+        scope.spawn(|| caller.succeed("election/campaign", &campaign(2)));
         until_queued(&caller, 2);
         caller.succeed("election/proclaim", &proclaimed);
         caller.succeed("election/resign", &json!({"leader": leader}));

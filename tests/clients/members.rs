@@ -165,12 +165,12 @@ fn only_root_manages_members() {
     let cluster = Cluster::start(2, &[]);
     let (id, follower) = (cluster.id(1).to_string(), &cluster.server(1).url);
     let [root, alice] = Caller::of(&cluster.server(0).url).enable_auth();
-    let request = json!({"ID": id, "targetID": id, "peerURLs": ["http://h:1"]});
-    for method in [
-        "cluster/member/add",
-        "cluster/member/update",
-        "cluster/member/promote",
-        "maintenance/transfer-leadership",
+    let new = json!({"peerURLs": ["http://h:1"]});
+    for (method, request) in [
+        ("cluster/member/add", new.clone()),
+        ("cluster/member/update", json!({"ID": id, "peerURLs": ["http://h:1"]})),
+        ("cluster/member/promote", json!({"ID": id})),
+        ("maintenance/transfer-leadership", json!({"targetID": id})),
     ] {
         assert_eq!(alice.at(follower).fail(method, &request), "etcdserver: permission denied");
     }
@@ -181,7 +181,7 @@ fn only_root_manages_members() {
             403
         );
     }
-    root.at(follower).succeed("cluster/member/add", &request);
+    root.at(follower).succeed("cluster/member/add", &new);
 }
 
 /// A single member of each gets the same calls.

@@ -52,5 +52,6 @@ mod snapshot_settings;
 mod snapshots;
 mod take_over;
 mod top;
+mod unknown_fields;
 mod upgrade;
 mod watches;

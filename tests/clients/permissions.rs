@@ -154,7 +154,7 @@ fn random_requests_read_and_change_nothing_outside_of_random_permissions() {
             let (method, request) = match choices.below(12) {
                 0 => ("lease/timetolive", json!({"ID": lease, "keys": true})),
                 1 => ("election/leader", json!({"name": name})),
-                2 => ("lock/unlock", choices.keys()),
+                2 => ("lock/unlock", json!({"key": choices.keys()["key"]})),
                 3 => (
                     "election/proclaim",
                     json!({"leader": {"key": name, "rev": current, "lease": lease}}),
@@ -191,18 +191,17 @@ fn user_without_permissions_can_neither_administer_nor_wait_for_locks() {
     let server = Server::start(dir.path());
     let anonymous = Caller::of(&server.url);
     let [root, alice] = anonymous.enable_auth();
-    // Each method reads its own fields. The name is valid Base64, too.
-    let request = json!({
-        "name": "root", "user": "alice", "role": "root", "password": "x", "perm": range("a", ""),
-        "action": "ACTIVATE", "alarm": "NOSPACE", "revision": 1,
-    });
-    let services = [
-        ("auth", "enable disable"),
-        ("auth/user", "add get list delete changepw grant revoke"),
-        ("auth/role", "add get list delete grant revoke"),
-        ("maintenance", "alarm defragment hash hashkv transfer-leadership"),
-        ("cluster/member", "remove"),
-        ("kv", "compaction"),
+    let requests = [
+        ("auth/enable auth/disable auth/user/list auth/role/list", json!({})),
+        ("auth/user/add auth/user/changepw", json!({"name": "root", "password": "x"})),
+        ("auth/user/get auth/user/delete auth/role/add", json!({"name": "root"})),
+        ("auth/user/grant", json!({"user": "alice", "role": "root"})),
+        ("auth/user/revoke", json!({"name": "root", "role": "root"})),
+        ("auth/role/get auth/role/delete auth/role/revoke", json!({"role": "root"})),
+        ("auth/role/grant", json!({"name": "root", "perm": range("a", "")})),
+        ("maintenance/alarm", json!({"action": "ACTIVATE", "alarm": "NOSPACE"})),
+        ("maintenance/defragment maintenance/transfer-leadership cluster/member/remove", json!({})),
+        ("maintenance/hash maintenance/hashkv kv/compaction", json!({"revision": 1})),
     ];
     let refused = |method: &str, request: &Value| {
         assert_eq!(
@@ -211,8 +210,8 @@ fn user_without_permissions_can_neither_administer_nor_wait_for_locks() {
             "{method}"
         );
     };
-    for (service, methods) in services {
-        methods.split(' ').for_each(|method| refused(&format!("{service}/{method}"), &request));
+    for (methods, request) in requests {
+        methods.split(' ').for_each(|method| refused(method, &request));
     }
     let election = json!({"name": bytes("e")});
     root.succeed("election/campaign", &election);

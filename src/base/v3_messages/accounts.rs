@@ -22,10 +22,12 @@ messages! {
         "3" auth_revision as "authRevision": uint64,
     }
 
+    #[serde(deny_unknown_fields)]
     UserRequest {
         "1" name: string,
     }
 
+    #[serde(deny_unknown_fields)]
     UserAddRequest {
         "1" name: string,
         "2" password: string,
@@ -33,21 +35,25 @@ messages! {
         "4" hashed_password: string,
     }
 
+    #[serde(deny_unknown_fields)]
     UserAddOptions {
         "1" no_password: bool,
     }
 
+    #[serde(deny_unknown_fields)]
     PasswordRequest {
         "1" name: string,
         "2" password: string,
         "3" hashed_password: string,
     }
 
+    #[serde(deny_unknown_fields)]
     GrantRoleRequest {
         "1" user: string,
         "2" role: string,
     }
 
+    #[serde(deny_unknown_fields)]
     RevokeRoleRequest {
         "1" name: string,
         "2" role: string,
@@ -58,19 +64,23 @@ messages! {
         "2" users: repeated unchecked string,
     }
 
+    #[serde(deny_unknown_fields)]
     RoleAddRequest {
         "1" name: string,
     }
 
+    #[serde(deny_unknown_fields)]
     RoleRequest {
         "1" role: string,
     }
 
+    #[serde(deny_unknown_fields)]
     GrantRequest {
         "1" name: string,
         "2" perm: RangePermission,
     }
 
+    #[serde(deny_unknown_fields)]
     RevokeRequest {
         "1" role: string,
         "2" key: bytes,
@@ -78,6 +88,7 @@ messages! {
     }
 
     /// The end is empty for one key, and a zero byte for none.
+    #[serde(deny_unknown_fields)]
     RangePermission {
         "1" perm_type as "permType": enumeration "PermissionType",
         "2" key: bytes,

@@ -22,6 +22,7 @@ messages! {
         "5" is_learner as "isLearner": bool,
     }
 
+    #[serde(deny_unknown_fields)]
     MemberAddRequest {
         "1" peer_urls as "peerURLs": repeated string,
         "2" is_learner as "isLearner": bool,
@@ -33,15 +34,18 @@ messages! {
         "3" members: repeated Member,
     }
 
+    #[serde(deny_unknown_fields)]
     MemberUpdateRequest {
         "1" id as "ID": uint64,
         "2" peer_urls as "peerURLs": repeated string,
     }
 
+    #[serde(deny_unknown_fields)]
     MemberPromoteRequest {
         "1" id as "ID": uint64,
     }
 
+    #[serde(deny_unknown_fields)]
     MemberRemoveRequest {
         "1" id as "ID": uint64,
     }
@@ -67,6 +71,7 @@ messages! {
         "2" target_version as "targetVersion": string,
     }
 
+    #[serde(deny_unknown_fields)]
     AlarmRequest {
         "1" action: enumeration "AlarmAction",
         "2" member_id as "memberID": uint64,
@@ -96,6 +101,7 @@ messages! {
         "4" hash_revision: int64,
     }
 
+    #[serde(deny_unknown_fields)]
     MoveLeaderRequest {
         "1" target_id as "targetID": uint64,
     }

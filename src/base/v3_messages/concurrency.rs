@@ -4,6 +4,7 @@ use super::keys::{KeyValue, ResponseHeader};
 use super::message::{self, messages};
 
 messages! {
+    #[serde(deny_unknown_fields)]
     LockRequest {
         "1" name: bytes,
         "2" lease: int64,
@@ -14,10 +15,12 @@ messages! {
         "2" key: bytes,
     }
 
+    #[serde(deny_unknown_fields)]
     UnlockRequest {
         "1" key: bytes,
     }
 
+    #[serde(deny_unknown_fields)]
     CampaignRequest {
         "1" name: bytes,
         "2" lease: int64,
@@ -30,6 +33,7 @@ messages! {
     }
 
     /// The proof of a leadership: a key, and the revision that created it.
+    #[serde(deny_unknown_fields)]
     LeaderKey {
         "1" name: bytes,
         "2" key: bytes,
@@ -38,6 +42,7 @@ messages! {
     }
 
     /// Also the request of `Resign`, which has no value.
+    #[serde(deny_unknown_fields)]
     ProclaimRequest {
         "1" leader: LeaderKey,
         "2" value: bytes,

@@ -1,6 +1,7 @@
 //! The messages about keys, watches and leases.
 
 use serde::{Deserialize, Serialize};
+use serde_json::Map;
 
 use super::message::{self, Oneof, enumerations, messages};
 
@@ -59,6 +60,7 @@ messages! {
         "1" range_response: RangeResponse,
     }
 
+    #[serde(deny_unknown_fields)]
     PutRequest {
         "1" key: bytes,
         "2" value: shared bytes,
@@ -73,6 +75,7 @@ messages! {
         "2" prev_kv: KeyValue,
     }
 
+    #[serde(deny_unknown_fields)]
     DeleteRangeRequest {
         "1" key: bytes,
         "2" range_end: bytes,
@@ -97,6 +100,7 @@ messages! {
         "64" range_end: bytes,
     }
 
+    #[serde(deny_unknown_fields)]
     TxnRequest {
         "1" compare: repeated Compare,
         "2" success: repeated RequestOp,
@@ -110,6 +114,7 @@ messages! {
     }
 
     /// `physical` waits until the space is free. Compaction frees none here.
+    #[serde(deny_unknown_fields)]
     CompactionRequest {
         "1" revision: int64,
         "2" physical: bool,
@@ -153,6 +158,7 @@ messages! {
         "3" prev_kv: KeyValue,
     }
 
+    #[serde(deny_unknown_fields)]
     LeaseGrantRequest {
         "1" ttl as "TTL": int64,
         "2" id as "ID": int64,
@@ -165,6 +171,7 @@ messages! {
         "4" error: string,
     }
 
+    #[serde(deny_unknown_fields)]
     LeaseRevokeRequest {
         "1" id as "ID": int64,
     }
@@ -233,7 +240,12 @@ pub struct RequestOp {
 /// With `flatten`, serde would keep a copy of a nested transaction for each level.
 impl<'de> Deserialize<'de> for RequestOp {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        message::oneof(deserializer).map(|request| Self { request })
+        let fields = Map::deserialize(deserializer)?;
+        // As in etcd, a transaction that has such an operation is refused with "key not found".
+        if !Request::NAMES.iter().any(|name| fields.contains_key(*name)) {
+            return Ok(Self { request: None });
+        }
+        message::oneof_in(fields).map(|request| Self { request })
     }
 }
 
@@ -316,17 +328,21 @@ impl From<WatchCreateRequest> for WatchRequest {
 
 impl Oneof for Request {
     const NAMES: &[&str] = &["request_range", "request_put", "request_delete_range", "request_txn"];
+    const DENIES_UNKNOWN_FIELDS: bool = true;
 }
 
 impl Oneof for Response {
     const NAMES: &[&str] =
         &["response_range", "response_put", "response_delete_range", "response_txn"];
+    const DENIES_UNKNOWN_FIELDS: bool = false;
 }
 
 impl Oneof for TargetUnion {
     const NAMES: &[&str] = &["version", "create_revision", "mod_revision", "value", "lease"];
+    const DENIES_UNKNOWN_FIELDS: bool = true;
 }
 
 impl Oneof for WatchRequestUnion {
     const NAMES: &[&str] = &["create_request", "cancel_request", "progress_request"];
+    const DENIES_UNKNOWN_FIELDS: bool = false;
 }

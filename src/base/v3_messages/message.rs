@@ -13,7 +13,7 @@
 use base64::Engine as _;
 use base64::alphabet::STANDARD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
-use serde::de::{DeserializeOwned, Error as _};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize as _, Deserializer};
 use serde_json::{Map, Value};
 
@@ -36,8 +36,8 @@ macro_rules! messages {
         $(messages! { @ [$(#[$meta])* $name] [] $($fields)* })*
     };
     (@ [$(#[$meta:meta])* $name:ident] [$($fields:tt)*]) => {
-        $(#[$meta])*
         #[derive(Clone, PartialEq, prost::Message, serde::Serialize, serde::Deserialize)]
+        $(#[$meta])*
         #[serde(default)]
         pub struct $name { $($fields)* }
     };
@@ -209,17 +209,36 @@ impl Enumerated for Vec<i32> {
 pub(super) trait Oneof: DeserializeOwned {
     /// Their names in JSON.
     const NAMES: &[&str];
+    /// Whether its message refuses unknown fields. `deny_unknown_fields` does not work beside `flatten`.
+    const DENIES_UNKNOWN_FIELDS: bool;
 }
 
 /// Reads the one field that is there. serde alone would ignore an invalid one.
 pub(super) fn oneof<'de, T: Oneof, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<T>, D::Error> {
-    let mut fields = Map::deserialize(deserializer)?;
+    oneof_in(Map::deserialize(deserializer)?)
+}
+
+/// As [`oneof`], in the fields that the rest of its message has left.
+pub(super) fn oneof_in<T: Oneof, E: serde::de::Error>(
+    mut fields: Map<String, Value>,
+) -> Result<Option<T>, E> {
     let found = T::NAMES.iter().find_map(|name| Some((*name, fields.remove(*name)?)));
+    if T::DENIES_UNKNOWN_FIELDS
+        && let Some(other) = fields.keys().next()
+    {
+        return Err(match found {
+            Some((name, _)) if T::NAMES.contains(&other.as_str()) => {
+                E::custom(format_args!("`{name}` and `{other}` cannot be in one object"))
+            }
+            _ => E::custom(format_args!("unknown field `{other}`")),
+        });
+    }
+
     let Some((name, value)) = found else { return Ok(None) };
     let found = serde_json::from_value(Map::from_iter([(name.to_owned(), value)]).into());
-    found.map(Some).map_err(|error| D::Error::custom(format_args!("{name}: {error}")))
+    found.map(Some).map_err(|error| E::custom(format_args!("{name}: {error}")))
 }
 
 /// Returns whether a value is left out of JSON.
