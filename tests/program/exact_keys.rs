@@ -125,12 +125,28 @@ fn reads_fall_back_to_the_key_as_it_is_written() {
 }
 
 #[test]
-fn writes_warn_and_need_exact() {
+fn writes_need_exact_or_the_path() {
     let (_dir, server) = start();
     let hint = "use --exact service/web/1";
-    noted(run(&server, "revert service/web/1 --at 3"), 4, hint);
-    noted(run(&server, "delete service/web/1"), 4, hint);
-    noted(run(&server, "set service/web/1 C"), 0, hint);
+    let index = || server.get("/v1/keys/app").header("x-etcd-index").to_owned();
+    let before = index();
+    for line in [
+        "set service/web/1 C",
+        "set service/web/1 C --if-absent",
+        "set service/web/1 --refresh --ttl 1h",
+        "delete service/web/1",
+        "revert service/web/1 --at 3",
+        "undo service/web/1 --at 3 --yes",
+    ] {
+        noted(run(&server, line), 4, hint);
+    }
+    noted(run_with("register service/web/1 C -u", &[&server.url, "--", "true"]), 4, hint);
+    noted(run(&server, "delete service -r"), 4, "write /service for the path");
+    assert_eq!(index(), before);
+
+    quiet(run(&server, "set /service/web/1 C"));
+    // Once the path exists, reads and writes both mean it.
+    quiet(run(&server, "set service/web/1 C"));
     quiet(run(&server, "revert --exact service/web/1 --at 3"));
     assert_eq!(quiet(run(&server, "list -r -v")), "/app\t1\n/service/web/1\tC\nservice/web/1\tA\n");
     noted(run(&server, "set --exact service/web/1 D --if-value B"), 5, "has another value");
@@ -190,7 +206,9 @@ fn roles_are_granted_on_any_key() {
     let login =
         ["-u", &server.url, "--user", "alice", "--password-file", password.to_str().unwrap()];
     let alice = |line: &str| run_with(line, &login);
-    noted(root("role grant dev read service"), 0, "use --exact service");
+    noted(root("role grant dev read service"), 4, "use --exact service");
+    assert!(!quiet(root("role list")).contains("service"));
+    quiet(root("role grant dev read /service"));
     noted(alice("get --exact service/web/1"), 1, "not permitted: alice may not read");
     quiet(root("role revoke dev /service"));
     quiet(root("role grant dev readwrite --exact service"));

@@ -114,9 +114,28 @@ fn missing_value_is_not_an_empty_one() {
     assert_eq!(output(&["get", "/db", "-u", &server.url]), "kept\n");
     output(&[&set[..], &[""]].concat());
     output(&[&set[..], &["--file", empty.to_str().unwrap()]].concat());
-    assert!(etcd(&set).stdin(fs::File::open(&empty).unwrap()).status().unwrap().success());
-    assert!(run(&set, b"").status.success());
-    assert_eq!(server.get("/v1/history/db").body.matches(r#""value":"","#).count(), 4);
+    output(&[&set[..], &["--file", "/dev/null"]].concat());
+    assert_eq!(server.get("/v1/history/db").body.matches(r#""value":"","#).count(), 3);
+}
+
+/// As after `cat missing | etcd set /db`.
+#[test]
+fn empty_input_is_refused() {
+    let dir = TempDir::new().unwrap();
+    let server = Server::start(&dir.path().join("data"));
+    let (set, empty) = (["set", "/db", "-u", &server.url], dir.path().join("empty"));
+    fs::write(&empty, "").unwrap();
+    output(&[&set[..], &["kept"]].concat());
+
+    let flags: [&[&str]; 4] =
+        [&[], &["--file", "-"], &["--file", "/dev/stdin"], &["--if-value", "kept"]];
+    let piped = flags.map(|flags| run(&[&set[..], flags].concat(), b""));
+    let redirected = etcd(&set).stdin(fs::File::open(&empty).unwrap()).output().unwrap();
+    for refused in piped.iter().chain([&redirected]) {
+        assert_eq!(refused.status.code(), Some(2), "{refused:?}");
+        assert!(String::from_utf8_lossy(&refused.stderr).contains("is empty"), "{refused:?}");
+    }
+    assert_eq!(output(&["get", "/db", "-u", &server.url]), "kept\n");
 }
 
 /// A condition names a value as the API shows it, whatever is written.
@@ -134,7 +153,7 @@ fn conditions_can_name_empty_and_binary_values() {
     assert_eq!(set(b"\xff\0", "text"), 0);
     assert_eq!(set(b"\xff", "data:;base64,/wA="), 0);
     assert_eq!(set(b"text", "data:;base64,/w=="), 0);
-    assert_eq!(set(b"", "text"), 0);
+    output(&["set", "/a", "", "--if-value", "text", "-u", &server.url]);
     output(&["delete", "/a", "--if-value", "", "-u", &server.url]);
     assert_eq!(server.get("/v1/keys/a").status, 404);
 }

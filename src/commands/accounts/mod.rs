@@ -12,7 +12,7 @@ use etcd_projections::{Account, RoleValue, TokenValue, UserValue, account_of};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use super::keys::check_write;
+use super::keys::{KeyError, check_write};
 use crate::shared::client::{RequestError, ask};
 use crate::shared::key_name::{KeyName, warn_of_star};
 use crate::shared::table;
@@ -23,6 +23,9 @@ pub enum AccountError {
     /// The request failed.
     #[error(transparent)]
     Request(#[from] RequestError),
+    /// The key of a grant cannot be used.
+    #[error(transparent)]
+    Key(KeyError),
     /// The cluster rejected the request.
     #[error("request refused: {0}")]
     Refused(String),
@@ -111,8 +114,7 @@ pub(crate) async fn change(
     Ok(writeln!(out, "{}", change.done)?)
 }
 
-/// Sends a change of the grants for a key, as [`change`]. Warns if it was probably meant for another
-/// key.
+/// Sends a change of the grants for a key, as [`change`]. Refuses a name that can mean another key.
 ///
 /// # Errors
 ///
@@ -123,13 +125,12 @@ pub(crate) async fn change_grant(
     name: &KeyName,
     out: &mut impl Write,
 ) -> Result<(), AccountError> {
+    check_write(client, name, None).await.map_err(AccountError::Key)?;
     let is_added = grant.method == Method::PUT;
     change(client, grant, out).await?;
     if is_added {
         warn_of_star(name.key());
     }
-    // The change is made, whether this check succeeds or not.
-    let _checked = check_write(client, name, None).await;
     Ok(())
 }
 

@@ -19,6 +19,7 @@ use etcd_base::util::error_chain;
 use etcd_base::util::printable::Printable;
 use etcd_log::LogError;
 
+use crate::accounts::AccountError;
 use crate::accounts::args::{AuthCommand, RoleCommand, TokenCommand, UserCommand};
 use crate::backup::args::BackupCommand;
 use crate::bench::args::BenchCommand;
@@ -311,6 +312,9 @@ pub fn status(error: &(dyn Error + 'static)) -> u8 {
     }
     if let Some(EraseError::Directory(_)) = error.downcast_ref() {
         return 4;
+    }
+    if let Some(AccountError::Key(error)) = error.downcast_ref() {
+        return error.status();
     }
     if let Some(error) = error.downcast_ref::<Unhealthy>() {
         return error.status();

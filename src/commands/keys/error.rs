@@ -53,6 +53,18 @@ pub enum KeyError {
         /// The key as it is written.
         literal: KeyPath,
     },
+    /// A write names a path, but a read of the same name uses the key as it is written.
+    #[error(
+        "nothing was changed, since that name can mean two keys; write {} for the path, or use --exact {} for the key of etcd v3",
+        Printable(path),
+        Printable(literal)
+    )]
+    AmbiguousName {
+        /// The path.
+        path: KeyPath,
+        /// The key as it is written.
+        literal: KeyPath,
+    },
     /// The condition of a write does not hold.
     #[error("condition failed: {0}")]
     Condition(String),
@@ -178,6 +190,7 @@ impl KeyError {
         match self {
             Self::NotFound(_)
             | Self::NotFoundAt { .. }
+            | Self::AmbiguousName { .. }
             | Self::NoHistory(_)
             | Self::NotErased { .. }
             | Self::NeverExisted(_) => 4,

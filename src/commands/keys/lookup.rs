@@ -16,6 +16,7 @@ use etcd_follow::{Client, ClientError, Method, Request, Response, StatusCode};
 use etcd_log::KeyPath;
 use serde::Deserialize;
 
+use super::error::KeyError;
 use super::gateway;
 use crate::shared::client::{lines, read_request};
 use crate::shared::key_name::{KeyName, warn_of_keys_outside_root};
@@ -127,19 +128,19 @@ pub(crate) async fn meant_literal(
     Ok(Some(literal))
 }
 
-/// Logs a warning if a write was probably meant for another key, or omits keys outside `/`. `at` is
-/// the point in time that a revert restores.
+/// Checks the name in a write, and logs a warning if it omits keys outside `/`. `at` is the point in time
+/// that a revert restores.
 ///
 /// # Errors
 ///
-/// As [`key_to_read`].
+/// If a read of that name uses another key than the write would. Otherwise as [`key_to_read`].
 pub(crate) async fn check_write(
     client: &mut Client,
     name: &KeyName,
     at: Option<PointInTime>,
-) -> Result<(), ClientError> {
-    if let Some(literal) = only_literal(client, name, Reading::Changes(at)).await? {
-        name.warn_of_other_key(&literal);
+) -> Result<(), KeyError> {
+    if let Some(literal) = meant_literal(client, name, Reading::Changes(at)).await? {
+        return Err(KeyError::AmbiguousName { path: name.key().clone(), literal });
     }
     if name.key().is_root() {
         count_outside_root(client, Reading::Changes(at)).await;

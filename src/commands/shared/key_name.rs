@@ -12,7 +12,7 @@
 //! ```
 //!
 //! A name means its path. Clients of etcd v3 write keys literally, so a read uses a literal key if only
-//! that one exists or existed, and a write warns of it.
+//! that one exists or existed, and a write is then refused.
 
 use etcd_base::util::printable::Printable;
 use etcd_base::util::scope::Scope;

@@ -13,6 +13,7 @@ use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, BufWriter, IsTerminal as _, Read as _, Write};
 use std::os::unix::ffi::OsStringExt as _;
+use std::os::unix::fs::FileTypeExt as _;
 use std::path::{Path, PathBuf};
 
 use anstream::{AutoStream, ColorChoice};
@@ -68,8 +69,10 @@ Set a value, the content of a file, or the output of a command:
 Let a key expire ten minutes from now, and keep its value:
   etcd set /app/started --refresh --ttl 10m
 
-Exit status: 4 if a key to refresh does not exist, 5 if a condition fails, 6 if
-no machine responds.")]
+An empty input is refused; for an empty value, write \"\" after the key.
+
+Exit status: 4 if a key to refresh does not exist or the key needs --exact, 5 if
+a condition fails, 6 if no machine responds.")]
     #[command(visible_alias = "put")]
     Set(SetArgs),
     /// Delete a key, or a directory with all keys below it
@@ -316,8 +319,9 @@ fn read_value(file: Option<&Path>) -> Result<Vec<u8>, Box<dyn Error>> {
     let is_missing = file.is_none() && is_stdin_a_device();
     let file = file.filter(|path| *path != Path::new("-"));
     if is_missing || (file.is_none() && io::stdin().is_terminal()) {
-        let why = "no value: write it after the key (\"\" for an empty one), name a --file, or pipe it to this command\n";
-        return Err(clap::Error::raw(ErrorKind::MissingRequiredArgument, why).into());
+        return Err(no_value(
+            "write it after the key (\"\" for an empty one), name a --file, or pipe it to this command",
+        ));
     }
     let mut value = Vec::new();
     let read = match file {
@@ -327,8 +331,24 @@ fn read_value(file: Option<&Path>) -> Result<Vec<u8>, Box<dyn Error>> {
         None => io::stdin().lock().take(MAX_BYTES).read_to_end(&mut value),
     };
     let from = file.map_or("the standard input".to_owned(), |path| path.display().to_string());
-    read.map_err(|source| KeyError::Value { from, source })?;
+    read.map_err(|source| KeyError::Value { from: from.clone(), source })?;
+
+    // A command that fails before a pipe leaves it empty. Only a file that is named may be empty.
+    if value.is_empty() && file.is_none_or(is_pipe) {
+        return Err(no_value(&format!(
+            "{from} is empty; for an empty value, write \"\" after the key"
+        )));
+    }
     Ok(value)
+}
+
+/// Returns whether a path names a pipe, as `<(COMMAND)` and `/dev/stdin` do.
+fn is_pipe(path: &Path) -> bool {
+    path.metadata().is_ok_and(|metadata| metadata.file_type().is_fifo())
+}
+
+fn no_value(why: &str) -> Box<dyn Error> {
+    clap::Error::raw(ErrorKind::MissingRequiredArgument, format!("no value: {why}\n")).into()
 }
 
 /// Returns whether the standard input is a device, such as `/dev/null`. So is a closed one.

@@ -179,7 +179,7 @@ impl RevertArgs {
     }
 }
 
-/// Warns of names and times that may not mean what the user thinks.
+/// Checks names and times that may not mean what the user thinks.
 pub(super) async fn check_names(
     client: &mut Client,
     names: &[KeyName],
