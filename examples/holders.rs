@@ -22,9 +22,8 @@ impl ReadModel for Holders {
         for change in commit.client_changes() {
             // A turn ends when its key is removed.
             let (Some(held), None) = (change.before(), change.after()) else { continue };
-            let holder = String::from_utf8_lossy(held.value.as_bytes());
             let end = if commit.result == Ok(Success::Expired) { "lost" } else { "released" };
-            self.turns.push(format!("{holder} {end} {}", change.key()));
+            self.turns.push(format!("{} {end} {}", held.value, change.key()));
         }
         Ok(())
     }

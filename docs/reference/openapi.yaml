@@ -2319,7 +2319,7 @@ components:
       description: A key with its value, or a directory.
       required: [action, key, index]
       properties:
-        action: {type: string, enum: [GET]}
+        action: {type: string, enum: [GET, ERASED]}
         key: {$ref: '#/components/schemas/Key'}
         value: {$ref: '#/components/schemas/Value'}
         dir: {type: boolean}
@@ -2340,10 +2340,10 @@ components:
         - {type: object}
     Child:
       type: object
-      required: [Key, Value, Type]
+      required: [Key, Type]
       properties:
         Key: {type: string, description: Its name.}
-        Value: {type: string, description: 'Its value, or `.` for a directory.'}
+        Value: {type: string, description: 'Its value, or `.` for a directory. Absent if it is erased.'}
         Type: {type: string, enum: [f, d]}
         Erased: {$ref: '#/components/schemas/Erased'}
     Change:
@@ -2351,7 +2351,7 @@ components:
       description: The result of a write, or the event of a long poll. An expiry shows as `DELETE`.
       required: [action, key, index]
       properties:
-        action: {type: string, enum: [SET, DELETE, REFRESH]}
+        action: {type: string, enum: [SET, ERASED, DELETE, REFRESH]}
         key: {$ref: '#/components/schemas/Key'}
         prevValue: {$ref: '#/components/schemas/Value'}
         value: {$ref: '#/components/schemas/Value'}
@@ -2368,7 +2368,7 @@ components:
       description: A change in a stream or a history. Only a history has the fields from `client` on.
       required: [action, key, index, event, time]
       properties:
-        action: {type: string, enum: [SET, DELETE, EXPIRE, REFRESH]}
+        action: {type: string, enum: [SET, ERASED, DELETE, EXPIRE, REFRESH]}
         key: {$ref: '#/components/schemas/Key'}
         prevValue: {$ref: '#/components/schemas/Value'}
         value: {$ref: '#/components/schemas/Value'}
@@ -2389,7 +2389,7 @@ components:
         manager: {type: string, description: The field manager of Kubernetes.}
     Erased:
       type: object
-      description: The command that has erased a value.
+      description: The command that has erased a value, which is then absent. In place of `GET` or `SET`, the action is `ERASED`.
       required: [index]
       properties:
         index: {$ref: '#/components/schemas/Count'}
@@ -2553,7 +2553,7 @@ components:
 
     Difference:
       type: object
-      description: A key that differs. `from` or `to` is absent where the key does not exist.
+      description: A key that differs. `from` or `to` is absent where the key does not exist, or its value is erased.
       required: [key]
       properties:
         key: {$ref: '#/components/schemas/Key'}

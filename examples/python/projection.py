@@ -63,7 +63,8 @@ def fold(database: sqlite3.Connection, lines: Iterable[bytes]) -> None:
             case "GET" | "SET":
                 row = (line["key"], line["value"], line.get("expiration"))
                 database.execute("INSERT OR REPLACE INTO keys VALUES (?, ?, ?)", row)
-            case "DELETE" | "EXPIRE":
+            # An erased value is unknown. A later line has the one that replaced it.
+            case "DELETE" | "EXPIRE" | "ERASED":
                 database.execute("DELETE FROM keys WHERE key = ?", (line["key"],))
             case "REFRESH":
                 update = "UPDATE keys SET expiration = ? WHERE key = ?"

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use etcd_log::{EventNumber, KeyPath};
-use etcd_projections::Event;
+use etcd_projections::TreeEvent;
 use hyper::Method;
 use hyper::header::{ACCEPT, HeaderValue};
 
@@ -33,7 +33,7 @@ pub(crate) struct Following {
 }
 
 impl Route for Following {
-    type Item = Arc<Event>;
+    type Item = Arc<TreeEvent>;
 
     async fn open(&mut self, source: &mut Source) -> Result<Lines, Fault> {
         if self.after.is_none() {
@@ -42,7 +42,7 @@ impl Route for Following {
         self.open_at(source, "/v1/watch", ("after", &self.last_event().0.to_string())).await
     }
 
-    fn read(&mut self, line: &[u8]) -> Result<Step<Arc<Event>>, Fault> {
+    fn read(&mut self, line: &[u8]) -> Result<Step<Arc<TreeEvent>>, Fault> {
         Ok(match self.messages.read(line)? {
             None => Step::Nothing,
             Some(Message::Comment) => Step::Heartbeat,
@@ -159,7 +159,7 @@ impl Following {
     }
 
     /// Validates the next event and advances the position.
-    fn accept(&mut self, id: EventNumber, data: &[u8]) -> Result<Event, Fault> {
+    fn accept(&mut self, id: EventNumber, data: &[u8]) -> Result<TreeEvent, Fault> {
         let event = line::read(data)?;
         if event.number != id {
             return Err(Fault::Unreadable(format!("event {} was sent as {id}", event.number)));

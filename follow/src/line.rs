@@ -6,11 +6,11 @@
 //!
 //! Unknown fields are ignored, because later servers may add some. Unknown actions are an error,
 //! because their effect is unknown.
+//!
+//! A line omits an erased value, and names the erasure in `erased` or `prevErased`.
 
-use std::sync::Arc;
-
-use etcd_log::{EventNumber, Index, KeyPath, LogTime, UserName};
-use etcd_projections::{Change, Event};
+use etcd_log::{Erased, EventNumber, Index, KeyPath, LogTime, UserName, Value};
+use etcd_projections::{Change, Event, TreeChange, TreeEvent};
 use serde::Deserialize;
 
 use crate::error::Fault;
@@ -21,8 +21,10 @@ struct Line {
     action: String,
     #[serde(deserialize_with = "KeyPath::deserialize_escaped")]
     key: KeyPath,
-    prev_value: Option<Arc<str>>,
-    value: Option<Arc<str>>,
+    prev_value: Option<Value>,
+    value: Option<Value>,
+    prev_erased: Option<Erased>,
+    erased: Option<Erased>,
     #[serde(default)]
     dir: bool,
     expiration: Option<LogTime>,
@@ -38,27 +40,56 @@ struct Line {
 ///
 /// If the line is not a valid event, or has an unknown action. The line `GAP` in the history of a mirror is not an
 /// event.
-pub fn read(line: &[u8]) -> Result<Event, Fault> {
+pub fn read(line: &[u8]) -> Result<TreeEvent, Fault> {
     let unreadable = |what: String| Fault::Unreadable(what);
     let line: Line = serde_json::from_slice(line).map_err(|error| unreadable(error.to_string()))?;
-    let Line { action, key, prev_value: prev, value, dir, expiration, .. } = line;
+    let value = line.erased.as_ref().map(placeholder).or(line.value);
+    let prev = line.prev_erased.as_ref().map(placeholder).or(line.prev_value);
+    let Line { action, key, dir, expiration, index, event: number, time, by, .. } = line;
     let change = match (&*action, value, prev, expiration) {
-        ("SET", Some(value), prev, deadline) => Change::Set { value, prev, deadline },
-        ("DELETE", None, None, None) if dir => Change::DeleteDir,
-        ("DELETE", None, Some(prev), deadline) => Change::Delete { prev, deadline },
-        ("EXPIRE", None, Some(prev), Some(deadline)) => Change::Expire { prev, deadline },
+        ("SET" | "ERASED", Some(value), prev, deadline) => {
+            TreeChange::Set { value, prev, deadline }
+        }
+        ("DELETE", None, None, None) if dir => TreeChange::DeleteDir,
+        ("DELETE", None, Some(prev), deadline) => TreeChange::Delete { prev, deadline },
+        ("EXPIRE", None, Some(prev), Some(deadline)) => TreeChange::Expire { prev, deadline },
         _ => return Err(unreadable(format!("{action} of {key} with unexpected fields"))),
     };
-    Ok(Event { number: line.event, index: line.index, time: line.time, key, change, by: line.by })
+    Ok(TreeEvent { number, index, time, key, change, by })
+}
+
+/// Returns what stands for an erased value. A line does not tell its length.
+fn placeholder(erased: &Erased) -> Value {
+    Value::from("").erase(erased)
+}
+
+/// Returns an event with its values as text; `None` if it sets an erased value, which a later event has replaced.
+/// The text of an erased previous value names the erasure.
+pub(crate) fn with_texts(event: &TreeEvent) -> Option<Event> {
+    if event.change.value().is_some_and(Value::is_erased) {
+        return None;
+    }
+    let mut with_texts = Event::from(event);
+    if let Some(erased) = event.change.prev().filter(|prev| prev.is_erased())
+        && let Change::Set { prev: Some(prev), .. }
+        | Change::Delete { prev, .. }
+        | Change::Expire { prev, .. } = &mut with_texts.change
+    {
+        *prev = erased.to_string().into();
+    }
+    Some(with_texts)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use super::*;
 
     fn read_with(fields: &str) -> Result<Event, Fault> {
         let time = r#""time":"1970-01-01T00:00:02.000000000+00:00""#;
-        read(format!(r#"{{{fields},"index":6,"event":5,{time},"new":1}}"#).as_bytes())
+        let event = read(format!(r#"{{{fields},"index":6,"event":5,{time},"new":1}}"#).as_bytes())?;
+        Ok(Event::from(&event))
     }
 
     #[test]
@@ -101,6 +132,7 @@ mod tests {
     fn invalid_event_is_refused() {
         for fields in [
             r#""action":"SET","key":"/a""#,
+            r#""action":"ERASED","key":"/a""#,
             r#""action":"SET","key":"","value":"b""#,
             r#""action":"GET","key":"/a","value":"b""#,
             r#""action":"RESTORE","key":"/a""#,

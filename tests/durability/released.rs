@@ -45,7 +45,8 @@ impl Release {
         let responses = fs::read_to_string(self.path("responses.txt")).unwrap();
         for recorded in responses.strip_prefix("> ").unwrap().split("\n> ") {
             let (path, expected) = recorded.split_once('\n').unwrap();
-            assert_eq!(root.get(path).body.trim_end(), expected.trim_end(), "{path}");
+            let expected: Vec<_> = expected.trim_end().lines().map(without_erased_values).collect();
+            assert_eq!(root.get(path).body.trim_end(), expected.join("\n"), "{path}");
         }
         assert_eq!(root.set("/after", "the upgrade").status, 200);
         let mut log = server.startup_log.clone();
@@ -53,6 +54,18 @@ impl Release {
         assert!(!log.iter().any(|line| line.contains("damaged")), "{log:#?}");
         self.run(&format!("log verify -d {data}"));
     }
+}
+
+/// Converts a line of a history, in which releases up to 0.9.0 have shown an erased value as an empty one.
+fn without_erased_values(line: &str) -> String {
+    let mut line = line.to_owned();
+    if line.contains(r#""prevErased":"#) {
+        line = line.replace(r#""prevValue":"","#, "");
+    }
+    if line.contains(r#""erased":"#) {
+        line = line.replace(r#""value":"","#, "").replace(r#""SET""#, r#""ERASED""#);
+    }
+    line
 }
 
 #[test]

@@ -5,6 +5,7 @@ mod any_keys;
 mod banner;
 mod browser;
 mod editor;
+mod erased;
 mod files;
 mod focus;
 mod json;

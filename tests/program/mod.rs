@@ -7,6 +7,7 @@ mod cache;
 mod connection;
 mod default_ports;
 mod docs;
+mod erased_outputs;
 mod etcd_certificates;
 mod etcd_flags;
 mod etcd_free_ports;

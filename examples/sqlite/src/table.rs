@@ -56,7 +56,8 @@ impl ReadModel for Table {
     fn apply(&mut self, commit: &Commit) -> Result<(), ModelError> {
         for change in &commit.changes {
             let key = change.key().to_string();
-            if let Some(after) = change.after() {
+            // An erased value is unknown, so its key has no row until the next change.
+            if let Some(after) = change.after().filter(|after| !after.value.is_erased()) {
                 let bytes = after.value.as_bytes();
                 let is_text = after.value.as_str().is_some();
                 let value = if is_text { ValueRef::Text(bytes) } else { ValueRef::Blob(bytes) };

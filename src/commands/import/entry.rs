@@ -134,6 +134,8 @@ pub(super) enum SkipReason {
     /// A key such as `app/` without a value, which marks a directory in Consul.
     #[error("a directory, which exists once it has keys")]
     DirectoryMark,
+    #[error("its value is erased")]
+    Erased,
     #[error("the key exists")]
     Exists,
     /// The text of the cluster's response.

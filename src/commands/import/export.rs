@@ -96,7 +96,7 @@ fn is_listing(start: &[u8]) -> bool {
     let Some(at) = memmem::find(start, name) else { return false };
     let value = start[at + name.len()..].trim_ascii_start().strip_prefix(b":");
     let value = value.unwrap_or_default().trim_ascii_start();
-    value.starts_with(br#""GET""#) || value.starts_with(br#""STATE""#)
+    [r#""GET""#, r#""ERASED""#, r#""STATE""#].iter().any(|it| value.starts_with(it.as_bytes()))
 }
 
 /// Returns whether a text begins like an array of objects, or like an object.

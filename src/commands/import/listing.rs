@@ -4,6 +4,7 @@
 //! ```text
 //! {"action":"GET","key":"/app/port","value":"80","index":41}
 //! {"action":"GET","key":"/job","value":"1","expiration":"2026-12-20T04:31:16Z","ttl":4,"index":41}
+//! {"action":"ERASED","key":"/pw","index":41,"erased":{"index":57}}
 //! {"action":"STATE","key":"/","index":41,"event":40}       the end, with `stream=true`
 //! {"error":"…"}                                            the listing is incomplete
 //! ```
@@ -15,6 +16,7 @@ use etcd_base::util::printable::Printable;
 use etcd_log::{KeyPath, decode_value, unescape_key};
 use etcd_projections::is_reserved;
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 
 use super::entry::{Content, Entry, Format, InputPosition, SkipReason};
 use super::export::{Each, ReadError};
@@ -39,6 +41,9 @@ pub(super) struct Listed {
     /// The text that stores the value; absent for a directory.
     #[serde(alias = "Value")]
     pub(super) value: Option<String>,
+    /// The erasure of the value. Listings that releases up to 0.9.0 have written have an empty value beside it.
+    #[serde(alias = "Erased")]
+    erased: Option<IgnoredAny>,
     #[serde(default)]
     dir: bool,
     expiration: Option<DateTime<Utc>>,
@@ -77,13 +82,15 @@ pub(super) fn read(mut input: impl BufRead, each: Each<'_>) -> Result<(), ReadEr
 impl Listed {
     /// Returns the entry; `None` for the end of the listing. The error is why the listing is refused.
     pub(super) fn into_entry(self, place: InputPosition) -> Result<Option<Entry>, String> {
-        let Self { action, key, value, dir, expiration: expires, error } = self;
+        let Self { action, key, value, erased, dir, expiration: expires, error } = self;
         if let Some(error) = error {
             return Err(format!("the listing is incomplete: {}", Printable(error)));
         }
         let (key, value) = match (action.as_deref().unwrap_or("GET"), key, value) {
             ("STATE", ..) => return Ok(None),
-            ("GET", Some(key), Some(value)) => (key, value),
+            ("GET", Some(key), _) if erased.is_some() => (key, None),
+            ("ERASED", Some(key), _) => (key, None),
+            ("GET", Some(key), Some(value)) => (key, Some(value)),
             ("GET", Some(_), None) if dir => return Err(NOT_RECURSIVE.to_owned()),
             ("GET", Some(key), None) => {
                 return Err(format!("{} has no value; export with the values", Printable(key)));
@@ -92,8 +99,10 @@ impl Listed {
         };
         let content = if KeyPath::from_escaped(&key).is_some_and(|key| is_reserved(&key)) {
             Err(SkipReason::System)
-        } else {
+        } else if let Some(value) = value {
             Ok(Content { value: decode_value(&value).into_owned(), expires, has_lease: false })
+        } else {
+            Err(SkipReason::Erased)
         };
         Ok(Some(Entry {
             format: Format::Etcd,

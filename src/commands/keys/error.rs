@@ -65,6 +65,9 @@ pub enum KeyError {
         /// The key as it is written.
         literal: KeyPath,
     },
+    /// A read has left out this number of keys.
+    #[error("keys with an erased value are left out: {0}")]
+    ErasedValues(usize),
     /// The condition of a write does not hold.
     #[error("condition failed: {0}")]
     Condition(String),

@@ -8,7 +8,7 @@ use etcd_base::util::point_in_time::PointInTime;
 use etcd_base::util::printable::{Printable, is_printable};
 use etcd_base::util::scope::Scope;
 use etcd_follow::{Client, ClientError, Lines, Method, Request, StatusCode};
-use etcd_log::{Index, KeyPath, LogTime, Value, decode_value};
+use etcd_log::{Erased, Index, KeyPath, LogTime, Value, decode_value};
 use etcd_projections::{TreeEntry, is_reserved};
 use etcd_server::api::v1::json;
 use serde::Deserialize;
@@ -54,7 +54,9 @@ pub(crate) struct ListQuery {
 struct ListedKey {
     #[serde(deserialize_with = "KeyPath::deserialize_escaped")]
     key: KeyPath,
+    /// Absent for a directory, and if it is erased.
     value: Option<String>,
+    erased: Option<Erased>,
     #[serde(default)]
     index: u64,
 }
@@ -89,7 +91,8 @@ pub(crate) async fn get(
 ///
 /// # Errors
 ///
-/// As [`get`]; a prefix may have no keys.
+/// As [`get`]; a prefix may have no keys. Any text in the place of an erased value would pass for the value,
+/// so such keys are left out, and the command fails after it has printed the others.
 pub(crate) async fn get_all(
     client: &mut Client,
     scope: &Scope,
@@ -97,8 +100,9 @@ pub(crate) async fn get_all(
     format: Format,
     out: &mut dyn Write,
 ) -> Result<(), KeyError> {
+    let mut left_out = 0;
     each_key(client, scope, at, |line| {
-        let ListedKey { key, value, .. } =
+        let ListedKey { key, value, erased, .. } =
             serde_json::from_slice(line).map_err(|error| ending(line, error))?;
         if is_hidden(scope.key(), &key) {
             return Ok(());
@@ -106,10 +110,16 @@ pub(crate) async fn get_all(
         if format == Format::Json {
             return Ok(write_json_lines(out, line)?);
         }
+        if let Some(erased) = erased {
+            tracing::warn!("the value of {} was {erased}", Printable(key));
+            left_out += 1;
+            return Ok(());
+        }
         writeln!(out, "{}", Printable(key))?;
         Ok(write_value(value, format, out)?)
     })
-    .await
+    .await?;
+    if left_out == 0 { Ok(()) } else { Err(KeyError::ErasedValues(left_out)) }
 }
 
 /// Writes a value of a response.
@@ -270,23 +280,26 @@ async fn write_children(
 
 /// Writes a key of a listing.
 fn write_node(json: &[u8], query: &ListQuery, out: &mut dyn Write) -> Result<(), KeyError> {
-    let ListedKey { key, value, .. } =
+    let ListedKey { key, value, erased, .. } =
         serde_json::from_slice(json).map_err(|error| ending(json, error))?;
+    let is_directory = value.is_none() && erased.is_none();
     // The children of the root are listed in its place.
-    if is_hidden(query.scope.key(), &key) || (key.is_root() && value.is_none()) {
+    if is_hidden(query.scope.key(), &key) || (key.is_root() && is_directory) {
         return Ok(());
     }
     if query.json {
         return Ok(write_json_lines(out, json)?);
     }
     let key = Printable(key);
-    match value {
-        None => writeln!(out, "{key}/")?,
-        Some(value) if query.values => {
+    match (value, erased) {
+        _ if is_directory => writeln!(out, "{key}/")?,
+        // Only a value follows a tab.
+        (_, Some(erased)) if query.values => writeln!(out, "{key} ({erased})")?,
+        (Some(value), None) if query.values => {
             let value = decode_value(&value);
             writeln!(out, "{key}\t{}", Printable(String::from_utf8_lossy(&value)))?;
         }
-        Some(_) => writeln!(out, "{key}")?,
+        _ => writeln!(out, "{key}")?,
     }
     Ok(())
 }

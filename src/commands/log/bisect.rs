@@ -12,7 +12,7 @@ use std::fmt::Display;
 use std::io::Write;
 
 use etcd_base::util::printable::Printable;
-use etcd_log::{KeyPath, Payload};
+use etcd_log::{KeyPath, Payload, Value};
 use etcd_projections::{KeyTree, Position, TreeChange, TreeEvent, unknown_variant};
 use serde::Serialize;
 
@@ -166,7 +166,7 @@ impl<'a> ConditionState<'a> {
     fn of(condition: &'a Condition, tree: &KeyTree) -> Self {
         let count = match condition {
             Condition::Holds { key, value } => {
-                usize::from(tree.value(key).is_some_and(|found| found.encoded() == **value))
+                usize::from(tree.value(key).is_some_and(|found| has_text(found, value)))
             }
             Condition::Exists(key) => usize::from(tree.entry(key).is_some()),
             Condition::Over { directory, .. } => tree.files_below(directory).count(),
@@ -189,7 +189,7 @@ impl<'a> ConditionState<'a> {
             (Condition::Holds { key, value: expected }, TreeChange::Set { value, .. })
                 if is_at(key) =>
             {
-                self.count = usize::from(value.encoded() == **expected);
+                self.count = usize::from(has_text(value, expected));
             }
             // Setting a key creates its parent directories.
             (Condition::Exists(key), TreeChange::Set { .. }) if key.covers(&event.key) => {
@@ -214,6 +214,11 @@ impl<'a> ConditionState<'a> {
             _ => {}
         }
     }
+}
+
+/// Returns whether a value has this text. An erased one has none.
+fn has_text(value: &Value, text: &str) -> bool {
+    !value.is_erased() && value.encoded() == text
 }
 
 impl Display for Condition {

@@ -21,7 +21,7 @@ use etcd_cluster::peers::GapStatus;
 use etcd_follow::{Client, ClientError, FollowError, Lines, Method, Request, Start, read_event};
 use etcd_log::{ClusterId, Erased, EventNumber, Index, KeyPath, Value};
 use etcd_machine::past::NetChange;
-use etcd_projections::{TreeChange, TreeEvent};
+use etcd_projections::TreeEvent;
 use etcd_storage::events::Origin;
 use serde::Deserialize;
 use tokio_stream::StreamExt as _;
@@ -77,9 +77,8 @@ pub(crate) async fn show(
         }
     };
     out.flush()?;
-    let mut events = follower.events();
+    let mut events = follower.tree_events();
     while let Some(event) = events.next().await.transpose()? {
-        let event = TreeEvent::from(&*event);
         if shows(selection, &event) {
             // Streams do not tell what made a change.
             query.write(&event, &Origin::default(), out)?;
@@ -223,9 +222,11 @@ pub(crate) fn write_net_change(
     query: &DiffQuery,
     out: &mut dyn Write,
 ) -> Result<(), ToolError> {
-    let DiffLine { key, mut from, mut to } =
+    let DiffLine { key, from, to, from_erased, to_erased } =
         serde_json::from_slice(line).map_err(|_| broken(line))?;
-    mark_erased(line, from.as_mut(), to.as_mut())?;
+    let placeholder = |erased| Value::from("").erase(&erased);
+    let from = from_erased.map(placeholder).or(from);
+    let to = to_erased.map(placeholder).or(to);
     let change = NetChange { key, from, to };
     if change.differs() { write_change(&change, query, out) } else { Ok(()) }
 }
@@ -281,11 +282,14 @@ struct Numbered {
 
 /// A line of a diff.
 #[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
 struct DiffLine {
     #[serde(deserialize_with = "KeyPath::deserialize_escaped")]
     key: KeyPath,
     from: Option<Value>,
     to: Option<Value>,
+    from_erased: Option<Erased>,
+    to_erased: Option<Erased>,
 }
 
 fn history_request(query: &HistoryQuery) -> Request {
@@ -305,35 +309,7 @@ fn history_request(query: &HistoryQuery) -> Request {
 }
 
 fn read(line: &[u8]) -> Result<TreeEvent, ToolError> {
-    let mut event = TreeEvent::from(&read_event(line).map_err(|_| broken(line))?);
-    match &mut event.change {
-        TreeChange::Set { value, prev, .. } => mark_erased(line, prev.as_mut(), Some(value))?,
-        TreeChange::Delete { prev, .. } | TreeChange::Expire { prev, .. } => {
-            mark_erased(line, Some(prev), None)?;
-        }
-        _ => {}
-    }
-    Ok(event)
-}
-
-/// Replaces the old and the new value of a line by placeholders, where it says that they are erased.
-fn mark_erased(
-    line: &[u8],
-    old: Option<&mut Value>,
-    new: Option<&mut Value>,
-) -> Result<(), ToolError> {
-    #[derive(Deserialize)]
-    struct Marks {
-        #[serde(rename = "prevErased", alias = "fromErased")]
-        old: Option<Erased>,
-        #[serde(rename = "erased", alias = "toErased")]
-        new: Option<Erased>,
-    }
-    let marks: Marks = serde_json::from_slice(line).map_err(|_| broken(line))?;
-    for (value, erased) in old.zip(marks.old).into_iter().chain(new.zip(marks.new)) {
-        *value = value.erase(&erased);
-    }
-    Ok(())
+    read_event(line).map_err(|_| broken(line))
 }
 
 /// Reads what made an event from its line.

@@ -109,9 +109,15 @@ export function restart(view) {
   return view.stop.signal;
 }
 
+/** Parses a line of JSON. A set of an erased value is a set like any other here; its field `erased` tells it apart. */
+function parsed(text) {
+  const line = JSON.parse(text);
+  return line.action === "ERASED" && line.event ? { ...line, action: "SET" } : line;
+}
+
 export async function lines(answer) {
   const text = await answer.text();
-  return text.split("\n").filter((line) => line !== "").map((line) => JSON.parse(line));
+  return text.split("\n").filter((line) => line !== "").map(parsed);
 }
 
 /** Yields the JSON lines of a streamed response as they arrive. */
@@ -124,7 +130,7 @@ export async function* streamed(answer) {
       if (done) return;
       const parts = (rest + value).split("\n");
       rest = parts.pop();
-      for (const part of parts) if (part !== "") yield JSON.parse(part);
+      for (const part of parts) if (part !== "") yield parsed(part);
     }
   } finally {
     // The caller may need only the first lines.

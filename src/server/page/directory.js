@@ -47,12 +47,12 @@ export class Directory {
     ];
   }
 
-  row({ key, dir, value }, cells) {
+  row({ key, dir, value, erased }, cells) {
     const cell = el("td");
     cells.set(key, cell);
     const label = this.key === ALL ? key : name(key) || key;
     return el("tr", { "data-row": key },
       el("td.key", button({ className: "plain key", onclick: () => this.go({ key }) }, shown(label, 200), dir ? "/" : "")),
-      el("td.value.key", value === undefined ? faint("span", "directory") : peek(value, PEEK)), cell);
+      el("td.value.key", dir ? faint("span", "directory") : peek({ value, erased }, PEEK)), cell);
   }
 }

@@ -122,8 +122,9 @@ export function shown(text, most = 100_000) {
 /** Returns whether a value is shown only decoded: it is in protobuf or encrypted ("azhz" is "k8s" in Base64), or may be a Secret. */
 export const isKubernetes = (value) => /^(data:;base64,azhz|k8s\0|k8s:enc:)|kind["'\s]*:["'\s]*Secret(List)?\b/.test(value);
 
-/** Renders the beginning of a value: nothing if there is none, which differs from an empty one. */
-export function peek(value, most = 200) {
+/** Renders the beginning of a value, or the command that has `erased` it. Nothing stands for no value, which differs from an empty one. */
+export function peek({ value = undefined, erased = undefined }, most = 200) {
+  if (erased) return faint("span", `(erased in #${erased.index})`);
   if (value === undefined) return "";
   return value === "" || isKubernetes(value) ? faint("span", value ? "(Kubernetes object)" : "(empty)") : shown(value.slice(0, most));
 }

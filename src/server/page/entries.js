@@ -10,7 +10,7 @@ import { isGap } from "./mirror.js";
 /**
  * A line of /v1/history.
  * @typedef {{action: string, key: string, index: number, event: number, time: string, dir?: boolean, value?: string,
- *   restored?: number, by?: string, machine?: string, client?: string, error?: string}} Change
+ *   erased?: {index: number}, restored?: number, by?: string, machine?: string, client?: string, error?: string}} Change
  */
 
 /**

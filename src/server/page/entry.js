@@ -26,7 +26,7 @@ export function renderEntry(entry, go) {
   if (actions.size <= 1 && !entry.isCut) {
     return el("li", attributes,
       el("div.line", keyLink(change.key, go), index),
-      el("div.value.key", what(change), " ", peek(change.value, PEEK)),
+      el("div.value.key", what(change), " ", peek(change, PEEK)),
       footer(entry));
   }
 

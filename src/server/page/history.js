@@ -47,7 +47,7 @@ export function table(recorded, { at, from }, go) {
   const alone = from === null ? `Changed by #${pick.to.index}` : `New since #${Math.min(from, at ?? from)}`;
   const draw = () => fill(differences,
     el("h2", pick.from === null ? alone : `Compare #${pick.from.index} with #${pick.to.index}`),
-    difference(pick.from?.value, pick.to.value));
+    pick.from?.erased || pick.to.erased ? faint("p", "An erased value cannot be compared.") : difference(pick.from?.value, pick.to.value));
   // The buttons have no `name`: in a group, Tab would skip all but the checked one.
   const radios = { from: [], to: [] };
   const radio = (side, change) => {
@@ -66,7 +66,7 @@ export function table(recorded, { at, from }, go) {
   const row = (change) => el("tr", { "data-row": change.event, ...(at !== null && change === current ? marked : {}) },
     el("td", changes.length > 1 ? [radio("from", change), radio("to", change)] : null),
     el("td", link(change.index)),
-    el("td.value.key", what(change), " ", change.erased ? `(erased in #${change.erased.index})` : peek(change.value)),
+    el("td.value.key", what(change), " ", peek(change)),
     el("td", when(change)));
   draw();
   const wide = (content) => el("tr", el("td", { colSpan: 4 }, content));

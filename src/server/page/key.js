@@ -199,8 +199,8 @@ export class Key {
     if (!was && account.readable.includes(key)) return el("div", this.directoryOf(key, at, { found: [], next: null }, false, signal));
     return el("div", faint("p", at === null ? "This key does not exist." : "This key did not exist."),
       at === null ? el("p.actions",
-        was ? button({ className: "main", onclick: () => this.go({ at: before(was) }) }, "Show the last value") : null,
-        account.writes && button({ onclick: () => this.writes.create(key, was?.prevValue) }, was ? "Create it again" : "Create it")) : null);
+        was && !was.prevErased ? button({ className: "main", onclick: () => this.go({ at: before(was) }) }, "Show the last value") : null,
+        account.writes && button({ onclick: () => this.writes.create(key, was?.prevValue) }, was && !was.prevErased ? "Create it again" : "Create it")) : null);
   }
 
   /** Renders the differences in a subtree between two points in time. */

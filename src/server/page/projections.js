@@ -146,7 +146,7 @@ function side(kind, sign, text, isErased) {
 function value(text, isErased, length) {
   if (isErased) return ["(erased)"];
   if (text === undefined) return [];
-  const beginning = peek(text, length);
+  const beginning = peek({ value: text }, length);
   // An element says what the value is, instead of showing it.
   if (beginning instanceof Element) return [beginning];
   return binary(text) ? ["(binary)"] : [beginning, text.length > length ? "…" : ""];

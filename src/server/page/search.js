@@ -7,7 +7,7 @@ import {
 import { isSystem } from "./events.js";
 import { matches } from "./keys.js";
 
-/** @typedef {{key: string, value?: string}} Match */
+/** @typedef {{key: string, value?: string, erased?: {index: number}}} Match */
 /** The text, point in time and directory. @typedef {{match: string, at: number | null, scope: string}} Query */
 
 /** The number of results that are listed at first, and added at a time. */
@@ -82,10 +82,10 @@ export class Results {
   }
 
   /** @param {Match} found */
-  row({ key, value }) {
+  row({ key, value, erased }) {
     const name = marked(key.slice(0, MAX_KEY), this.match);
     const link = button({ className: "plain key", onclick: () => this.go({ key }) }, name);
-    return el("tr", { "data-row": key }, el("td.key", link), el("td.key", excerpt(value, this.match)));
+    return el("tr", { "data-row": key }, el("td.key", link), el("td.key", erased ? peek({ erased }) : excerpt(value, this.match)));
   }
 }
 
@@ -118,7 +118,7 @@ async function read({ match, at, scope }, count, signal) {
  * @param {string} match
  */
 function excerpt(value, match) {
-  if (!value || isKubernetes(value)) return peek(value);
+  if (!value || isKubernetes(value)) return peek({ value });
   const start = value.length <= EXCERPT ? 0 : Math.max(0, value.search(patternOf(match)) - LEAD);
   const end = start + EXCERPT;
   return el("span", start > 0 && "…", marked(value.slice(start, end), match), end < value.length && "…");

@@ -14,7 +14,7 @@ const FRESH = 2000;
 /** The number of characters of a value that are shown beside its key. */
 const PEEK = 120;
 
-const nodeOf = ({ key, dir = false, value = undefined }, level) => ({ key, dir, value, level, open: false, children: [], next: "" });
+const nodeOf = ({ key, dir = false, value = undefined, erased = undefined }, level) => ({ key, dir, value, erased, level, open: false, children: [], next: "" });
 const root = () => ({ ...nodeOf({ key: ALL, dir: true }, 0), open: true });
 
 export class Tree {
@@ -139,7 +139,7 @@ export class Tree {
       const known = new Map(node.children.map((child) => [child.key, child]));
       node.children = listed.found.map((child) => {
         const before = known.get(child.key);
-        return before?.dir === child.dir ? Object.assign(before, { value: child.value }) : nodeOf(child, node.level + 1);
+        return before?.dir === child.dir ? Object.assign(before, { value: child.value, erased: child.erased }) : nodeOf(child, node.level + 1);
       });
       node.next = listed.next;
     }
@@ -200,7 +200,7 @@ export class Tree {
     },
     el("span.mark", { ariaHidden: "true" }, node.dir ? (node.open ? "▾" : "▸") : "·"),
     el("span", { className: `name key${hasSlash ? " slash" : ""}` }, el("span", { dir: "ltr" }, shown(label, 200))),
-    node.value === undefined ? null : el("span.value.key", node.value && peek(node.value, PEEK)));
+    node.dir ? null : el("span.value.key", node.value === "" ? "" : peek(node, PEEK)));
     if (node.dir) row.setAttribute("aria-expanded", String(node.open));
     return place(row, at, node.level);
   }

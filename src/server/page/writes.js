@@ -18,9 +18,9 @@ export function command(method, path, fields) {
 
 /** Renders changed keys with their values before and after. */
 export function changeTable(changes, most, name = (key) => shown(key, 200)) {
-  const row = ({ key, from, to }) => el("tr", { "data-row": key }, el("td.key", name(key)),
-    el("td.value.key", from === undefined ? "" : el("span.del", peek(from))),
-    el("td.value.key", to === undefined ? "" : el("span.add", peek(to))));
+  const side = (kind, value, erased) => el("td.value.key", value === undefined && !erased ? "" : el(`span.${kind}`, peek({ value, erased })));
+  const row = ({ key, from, to, fromErased, toErased }) => el("tr", { "data-row": key }, el("td.key", name(key)),
+    side("del", from, fromErased), side("add", to, toErased));
   const rest = changes.length > most ? el("tr", el("td", { colSpan: 3, className: "faint" }, `and ${(changes.length - most).toLocaleString()} more`)) : "";
   return el("table.list", grid("changed", "Changed keys"), head("Key", "Before", "After"),
     el("tbody", changes.slice(0, most).map(row), rest));

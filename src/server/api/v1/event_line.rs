@@ -1,4 +1,7 @@
 //! The JSON line of an event, or of the value of a key.
+//!
+//! An erased value has no text. A line that would have it as its `value` has the action `ERASED`, because a `SET`
+//! without a value is how the etcd of 2013 shows an empty one.
 
 use std::borrow::Cow;
 use std::net::IpAddr;
@@ -59,10 +62,12 @@ impl<'a> EventLine<'a> {
     pub(super) fn write(&self, out: &mut Vec<u8>) {
         let values = [self.prev_value, self.value].into_iter().flatten().map(Value::encoded_len);
         out.reserve(FRAME_BYTES + self.key.len() + values.sum::<usize>());
-        let mut line = JsonObject::of_action(out, self.action);
+        let erased = self.value.and_then(Value::erased);
+        let action = if erased.is_some() { "ERASED" } else { self.action };
+        let mut line = JsonObject::of_action(out, action);
         line.text(b"key", &*self.key);
-        line.text(b"prevValue", self.prev_value.map(Value::encoded).as_deref());
-        line.text(b"value", self.value.map(Value::encoded).as_deref());
+        line.text(b"prevValue", self.prev_value.and_then(text_of).as_deref());
+        line.text(b"value", self.value.and_then(text_of).as_deref());
         line.flag(b"newKey", self.new_key);
         line.flag(b"dir", self.dir);
         line.text(b"expiration", self.expiration.as_deref());
@@ -75,11 +80,17 @@ impl<'a> EventLine<'a> {
         line.number(b"restored", self.restored);
         line.text(b"machine", self.machine);
         line.object(b"prevErased", self.prev_value.and_then(Value::erased));
-        line.object(b"erased", self.value.and_then(Value::erased));
+        line.object(b"erased", erased);
         if let Some(EventDetail { revision, manager }) = self.detail {
             line.number(b"revision", revision.map(|revision| revision.0));
             line.text(b"manager", manager.as_deref());
         }
         line.end();
     }
+}
+
+/// Returns the text of a value in a response; `None` if it is erased.
+#[inline]
+pub(super) fn text_of(value: &Value) -> Option<Cow<'_, str>> {
+    if value.is_erased() { None } else { Some(value.encoded()) }
 }

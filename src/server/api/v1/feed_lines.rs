@@ -3,6 +3,7 @@
 //! ```text
 //! {"action":"RESET","index":40,"time":"…"}                         a first state begins
 //! {"action":"GET","key":"/app/port","value":"80","index":40}       each of its keys
+//! {"action":"ERASED","key":"/app/pw","index":40,"erased":{…}}      a key or a set whose value is erased
 //! {"action":"BOOKMARK","bookmark":"40-38-…"}
 //! {"action":"SET","key":"/app/port","prevValue":"80","value":…}    each change of a commit
 //! {"action":"COMMIT","index":41,…,"bookmark":"41-39-…"}

@@ -1,5 +1,5 @@
 //! The JSON lines of the v1 API. The order of the fields is part of the API; zero and absent
-//! fields are omitted, but an empty value is shown.
+//! fields are omitted, but an empty value is shown. An erased one is omitted.
 //!
 //! Times are in UTC, except `expiration` in the responses of the first etcd, which is in the local
 //! time zone as it was there.
@@ -17,7 +17,7 @@ use serde::Serialize;
 use super::escapes::to_vec;
 
 pub use super::event_line::EventDetail;
-use super::event_line::EventLine;
+use super::event_line::{EventLine, text_of};
 use super::pulse::Summary;
 
 /// A machine of the cluster with its status.
@@ -184,21 +184,17 @@ pub(crate) fn child(name: &str, node: &TreeEntry) -> Vec<u8> {
     #[serde(rename_all = "PascalCase")]
     struct Child<'a> {
         key: &'a str,
-        value: &'a str,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        value: Option<Cow<'a, str>>,
         r#type: &'a str,
         #[serde(skip_serializing_if = "Option::is_none")]
         erased: Option<&'a Erased>,
     }
     let (value, r#type) = match node {
-        TreeEntry::File { value, .. } => (value.encoded(), "f"),
-        TreeEntry::Directory => (".".into(), "d"),
+        TreeEntry::File { value, .. } => (text_of(value), "f"),
+        TreeEntry::Directory => (Some(".".into()), "d"),
     };
-    to_vec(&Child {
-        key: name,
-        value: &value,
-        r#type,
-        erased: node.value().and_then(Value::erased),
-    })
+    to_vec(&Child { key: name, value, r#type, erased: node.value().and_then(Value::erased) })
 }
 
 /// A position in a stream, from which a client can continue.
@@ -264,7 +260,7 @@ pub fn net_change(key: &KeyPath, from: Option<&Value>, to: Option<&Value>) -> Ve
         to_erased: Option<&'a Erased>,
     }
     let [from_erased, to_erased] = [from, to].map(|value| value.and_then(Value::erased));
-    let [from, to] = [from, to].map(|value| value.map(Value::encoded));
+    let [from, to] = [from, to].map(|value| value.and_then(text_of));
     to_vec(&NetChange { key: &key.escaped(), from, to, from_erased, to_erased })
 }
 

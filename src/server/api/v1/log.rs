@@ -220,8 +220,8 @@ impl<'e> EventLine<'e> {
             index: event.index.0,
             action,
             key: beginning_of_key(&event.key),
-            value: change.value().map(beginning_of),
-            prev_value: change.prev().map(beginning_of),
+            value: change.value().and_then(beginning_of),
+            prev_value: change.prev().and_then(beginning_of),
             expiration: change.deadline(),
             dir: matches!(change, TreeChange::DeleteDir),
             erased: change.value().is_some_and(Value::is_erased),
@@ -237,15 +237,18 @@ fn beginning_of_key(key: &KeyPath) -> String {
     text[..text.floor_char_boundary(MAX_SHOWN_BYTES)].to_owned()
 }
 
-/// Returns the beginning of a value, in the form of the API.
-fn beginning_of(value: &Value) -> Cow<'_, str> {
+/// Returns the beginning of a value, in the form of the API; `None` if it is erased.
+fn beginning_of(value: &Value) -> Option<Cow<'_, str>> {
+    if value.is_erased() {
+        return None;
+    }
     let bytes = value.as_bytes();
     if may_be_secret(bytes) {
-        return LogRow::MASKED.into();
+        return Some(LogRow::MASKED.into());
     }
     let length = match value.as_str() {
         Some(text) => text.floor_char_boundary(MAX_SHOWN_BYTES),
         None => bytes.len().min(MAX_SHOWN_BYTES),
     };
-    encode_value(&bytes[..length])
+    Some(encode_value(&bytes[..length]))
 }

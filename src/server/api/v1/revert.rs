@@ -14,7 +14,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_log::{KeyPath, RequestId, UserName, Value};
+use etcd_log::{KeyPath, RequestId, UserName};
 use etcd_machine::operations::{
     Client, Conflict, ConflictReason, NetChange, PastError, PointInTime, Preview, RevertQuery,
     RevertTarget as _, Reverted, Review, SourceWrite, Undone, WriteError,
@@ -26,6 +26,7 @@ use serde::Serialize;
 
 use super::api_request::ApiRequest;
 use super::escapes::to_vec;
+use super::event_line::text_of;
 use super::idempotency::idempotency_key;
 use super::mirror::not_a_mirror;
 use super::past::{change_line, send_lines};
@@ -260,7 +261,7 @@ pub(super) fn subject(undone: &Undone, error: &PastError) -> &'static str {
 }
 
 fn write_line(NetChange { key, from, to }: &NetChange, write: SourceWrite) -> Vec<u8> {
-    let [from, to] = [from, to].map(|value| value.as_ref().map(Value::encoded));
+    let [from, to] = [from, to].map(|value| value.as_ref().and_then(text_of));
     to_vec(&WriteLine { key: key.escaped(), from, to, write })
 }
 
