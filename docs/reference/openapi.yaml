@@ -18,7 +18,8 @@ info:
 
     **Fields.** `POST`, `PUT` and `DELETE` take their fields in a URL-encoded body or in the query; this file shows
     the usual place. The body takes precedence. A write refuses an unknown or repeated field. A read ignores it,
-    and names it in `X-Etcd-Ignored`. Booleans may have any letter case, or be `1` and `0`.
+    and names it in `X-Etcd-Ignored`, unless it names a position, such as `index` or `at`: that is refused.
+    Booleans may have any letter case, or be `1` and `0`.
 
     **JSON lines.** A response of the type `application/x-ndjson` has one JSON object on each line. `x-itemSchema`
     describes one line. It has this type only if the header `Accept` begins with `application/x-ndjson`.
@@ -142,7 +143,7 @@ paths:
         '404': {$ref: '#/components/responses/NotFound'}
         '410':
           $ref: '#/components/responses/Gone'
-          description: The state of `at` is no longer kept or is erased, or a stream cannot resume there, as for a watch.
+          description: The state of `at` or `start` is no longer kept or is erased, or a stream cannot resume there, as for a watch.
         '412': {$ref: '#/components/responses/PreconditionFailed'}
         default: {$ref: '#/components/responses/Error'}
     put:
@@ -1831,7 +1832,9 @@ components:
     start:
       name: start
       in: query
-      description: The first entry of a page, relative to the directory.
+      description: >-
+        The `X-Etcd-Next` of the page before, which keeps the state of the first page. Or the first entry, relative to
+        the directory.
       schema: {type: string}
     at: {name: at, in: query, schema: {$ref: '#/components/schemas/PointInTime'}, description: Read an earlier state.}
     to:

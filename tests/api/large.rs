@@ -14,7 +14,7 @@ use crate::support::{Server, WAIT_TIMEOUT, eventually};
 const KEYS: usize = 200;
 
 /// The path of the directory.
-const NOW: &str = "/v1/keys/d";
+pub(super) const NOW: &str = "/v1/keys/d";
 
 /// The size of a value apart from its number. All values together have 10 MiB, more than the socket
 /// buffers hold.
@@ -30,7 +30,7 @@ fn set(server: &Server, number: usize) {
 }
 
 /// Creates a directory in which write N sets key N modulo [`KEYS`] and has index N + 3.
-fn large() -> (TempDir, Server) {
+pub(crate) fn large() -> (TempDir, Server) {
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
     (0..KEYS).for_each(|number| set(&server, number));
@@ -64,7 +64,7 @@ fn list(index: u64) -> String {
 }
 
 /// Sends a request on a connection with a small receive buffer.
-fn ask(server: &Server, path: &str, version: &str) -> TcpStream {
+pub(super) fn ask(server: &Server, path: &str, version: &str) -> TcpStream {
     let address: SocketAddr = server.url.trim_start_matches("http://").parse().unwrap();
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
     socket.set_recv_buffer_size(1 << 16).unwrap();
@@ -117,7 +117,7 @@ fn large_response_shows_one_state_during_writes() {
     let lines = server.get("/v1/keys/d?recursive=true").body;
     assert_eq!(lines.lines().count(), KEYS);
     let part = server.get("/v1/keys/d?recursive=true&limit=150");
-    assert_eq!((part.body.lines().count(), part.header("x-etcd-next")), (150, "150"));
+    assert_eq!((part.body.lines().count(), part.next_entry()), (150, "150"));
     let mut followed = server.lines("/v1/keys/d?recursive=true&stream=true", &[]);
     assert!(followed.by_ref().take(KEYS).eq(lines.lines()));
     assert!(followed.next().unwrap().starts_with(r#"{"action":"STATE","key":"/d","#));

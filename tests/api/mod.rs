@@ -1,7 +1,9 @@
 //! The client API against real processes: the transcript of the first etcd, errors, HTTP, watches,
 //! subtrees, the past, idempotent writes, TLS and users.
 
+mod caches;
 mod concurrent_restores;
+mod cut_bodies;
 pub(crate) mod erased;
 mod errors;
 mod exact_keys;
@@ -9,11 +11,14 @@ mod health;
 mod http;
 mod ignored_fields;
 mod json_lines;
-mod large;
+pub(crate) mod large;
 mod limits;
 mod log_view;
+mod misplaced_positions;
 mod monitoring;
 mod openapi;
+mod overdue_keys;
+mod pages;
 pub(crate) mod past;
 mod past_kept;
 mod permissions;

@@ -101,10 +101,10 @@ fn read_of_the_past_has_the_exact_response() {
         assert_eq!((reply.status, &*reply.body), (status, body), "{path}");
     }
     let part = server.get("/v1/keys/p?at=4&limit=1");
-    assert_eq!((part.header("x-etcd-next"), part.number("x-etcd-index")), ("b", 4));
+    assert_eq!((part.next_entry(), part.number("x-etcd-index")), ("b", 4));
     assert!(part.number("x-raft-term") > 0 && part.number("x-raft-index") > 0);
     let subtree = server.get("/v1/keys/?at=7&recursive=true&limit=2");
-    assert_eq!(subtree.header("x-etcd-next"), "p/a", "{}", subtree.body);
+    assert_eq!(subtree.next_entry(), "p/a", "{}", subtree.body);
 }
 
 #[test]

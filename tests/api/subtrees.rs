@@ -278,9 +278,9 @@ fn pages_of_a_listing_together_are_complete() {
     }
     // For a subtree, the next start is relative to the directory.
     let part = server.get("/v1/keys/d?recursive=true&limit=5&start=a");
-    assert_eq!(part.header("x-etcd-next"), "a/y/z");
+    assert_eq!(part.next_entry(), "a/y/z");
     let all = server.get("/v1/keys/d?limit=7");
-    assert_eq!(all.header("x-etcd-next"), "%C3%9F");
+    assert_eq!(all.next_entry(), "%C3%9F");
     assert_eq!(server.get("/v1/keys/d?limit=8&start=a").header("x-etcd-next"), "");
     assert_eq!(server.get("/v1/keys/d/a-b?recursive=true&limit=1").header("x-etcd-next"), "");
 }

@@ -99,7 +99,7 @@ fn compare_reads_with(released: &Path) {
             (0..12).flat_map(|_| reads_at(1 + choices.below(last - 1), last)).collect();
         let ask = |server: &Server, (method, path): &(&str, String)| {
             let reply = server.ask(method, path, &[]);
-            (reply.status, reply.header("x-etcd-next").to_owned(), reply.body)
+            (reply.status, reply.next_entry().to_owned(), reply.body)
         };
         let expected: Vec<_> = reads.iter().map(|read| ask(&old, read)).collect();
         assert!(expected.iter().filter(|it| it.0 == 200).count() > reads.len() / 2);

@@ -17,11 +17,12 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
+use crate::api::large::large;
 use crate::clients::etcdctl::Etcdctl;
 use crate::clients::http2::{KEY, RANGE, connect, framed, request, status};
 use crate::support::port::kept_port;
 use crate::support::require::{CURL, ETCD_3_4, Tool, provide, require};
-use crate::support::{KillOnDrop, Server, etcd, eventually, timeout};
+use crate::support::{KillOnDrop, Reply, Server, WAIT_TIMEOUT, agent, etcd, eventually, timeout};
 
 fn http(method: Method, url: &str, body: &str) -> Request<Full<Bytes>> {
     Request::builder().method(method).uri(url).body(Full::from(body.to_owned())).unwrap()
@@ -81,6 +82,27 @@ fn stream_passes_nginx_without_further_settings() {
     assert!(lines.next().unwrap().unwrap().contains("passed"));
     server.post("/v1/keys/a", &[("value", "later")]);
     assert!(lines.next().unwrap().unwrap().contains("later"));
+}
+
+/// nginx forwards a request in HTTP/1.0, and ends its response regularly if the machine's connection does.
+#[test]
+#[ignore = "slow_clients: needs nginx"]
+fn listing_behind_nginx_is_complete_or_an_error() {
+    let (_data, server) = large();
+    let dir = TempDir::new().unwrap();
+    // Otherwise nginx would read the whole listing at once.
+    let location =
+        format!("proxy_pass {}; proxy_http_version 1.0; proxy_max_temp_file_size 0", server.url);
+    let (_nginx, port) = nginx(dir.path(), &server, "", &location);
+    let path = "/v1/keys/d?recursive=true";
+    let get = || agent(WAIT_TIMEOUT).get(format!("http://127.0.0.1:{port}{path}")).call();
+    let whole = server.get(path).body;
+    assert!(Reply::read(get()).unwrap().body == whole);
+
+    let begun = get();
+    server.kill();
+    let cut = Reply::read(begun).ok().filter(|reply| reply.body != whole);
+    assert_eq!(cut.map(|reply| reply.body.len()), None, "of {} bytes", whole.len());
 }
 
 /// Traefik offers both versions, as curl does, and can forward gRPC only over HTTP/2.

@@ -36,19 +36,19 @@ fn key(number: usize) -> String {
     format!("/k/{number}")
 }
 
-/// Creates the directory of a machine with very many keys that have the same TTL.
-fn with_keys(dir: &Path) {
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap();
-    let now = u64::try_from(now.as_nanos()).unwrap();
+/// Creates the directory of a machine with keys that were set at a time, with the same TTL.
+pub(crate) fn with_keys(dir: &Path, keys: usize, time: SystemTime) {
+    let time = time.duration_since(SystemTime::UNIX_EPOCH).unwrap();
+    let time = u64::try_from(time.as_nanos()).unwrap();
     let set = |number: usize| Command::Set {
         key: KeyPath::clean(&key(number)).unwrap(),
         value: Arc::from("x"),
         ttl: Ttl::new(TTL),
     };
     let mut lines = String::new();
-    for first in (0..KEYS).step_by(BATCH) {
-        let commands = (first..KEYS.min(first + BATCH)).map(set).collect();
-        let batch = Batch::new(LogTime(now + first as u64), commands);
+    for first in (0..keys).step_by(BATCH) {
+        let commands = (first..keys.min(first + BATCH)).map(set).collect();
+        let batch = Batch::new(LogTime(time + first as u64), commands);
         let recorded = RecordedBatch::new(Index(first as u64 + 1), &batch);
         lines += &serde_json::to_string(&recorded).unwrap();
         lines.push('\n');
@@ -108,7 +108,7 @@ fn expiries(dir: &Path) -> (Vec<usize>, usize) {
 fn expiring_many_keys_at_once_delays_no_other_request() {
     let dir = TempDir::new().unwrap();
     let path = |name: &str| dir.path().join(name);
-    with_keys(dir.path());
+    with_keys(dir.path(), KEYS, SystemTime::now());
     let one = Server::start_with(&path("one"), &[&ANY_PORTS[..], &LONG_ELECTION].concat());
     let through = ["-C", one.peer_url.trim_start_matches("http://")];
     let term = || one.get("/version").number("x-raft-term");

@@ -11,7 +11,7 @@ mod copies;
 mod damage;
 pub(crate) mod erasing;
 mod erasing_without_effect;
-mod expiry;
+pub(crate) mod expiry;
 mod feeds;
 mod following;
 mod forged_messages;

@@ -13,6 +13,7 @@ mod keyboard;
 mod leases;
 mod loading;
 mod log;
+mod long_directories;
 mod machines;
 mod mirror;
 mod points_in_time;

@@ -217,7 +217,8 @@ fn replay_serves_a_past_state_read_only() {
         let mut reply = ask(path);
         let header = |name| reply.headers().get(name).map(|it| it.to_str().unwrap().to_owned());
         assert_eq!(header("x-etcd-index").as_deref(), Some("4"), "{path}");
-        assert_eq!(header("x-etcd-next").unwrap_or_default(), then.header("x-etcd-next"));
+        let next = header("x-etcd-next").unwrap_or_default();
+        assert_eq!(next.rsplit('~').next(), Some(then.next_entry()), "{path}");
         assert_eq!(reply.status(), then.status, "{path}");
         assert_eq!(reply.body_mut().read_to_string().unwrap(), then.body, "{path}");
     }

@@ -37,6 +37,14 @@ impl Reply {
         self.headers.get(name).map_or("", |value| value.to_str().unwrap())
     }
 
+    /// The entry with which the next page begins, without the state before it in `X-Etcd-Next`.
+    pub fn next_entry(&self) -> &str {
+        let next = self.header("x-etcd-next");
+        next.strip_prefix('~')
+            .and_then(|rest| rest.split_once('~'))
+            .map_or(next, |(_, entry)| entry)
+    }
+
     /// The value of a header as a number.
     pub fn number(&self, name: &str) -> u64 {
         self.header(name).parse().unwrap_or_else(|_| panic!("{name}: {:?}", self.header(name)))

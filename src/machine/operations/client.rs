@@ -254,10 +254,41 @@ impl Client {
     ) -> Result<(TreeView, T), PastError> {
         let (now, left) = self.wait_for_state(&[Some(moment)], freshness, timeout).await?;
         let scope = self.readable(scope);
-        let of_key = || Permission::Read(scope.key().clone());
-        self.permit(scope.range().map_or_else(of_key, Permission::ReadRange))?;
+        self.permit_search(&scope)?;
         let (view, read) = self.node.inner.past.view_at((moment, now), &scope, left, first).await?;
         Ok((self.permit_view(view)?, read))
+    }
+
+    /// As [`Self::scope_at`], at the position of an earlier response. This machine must have reached it.
+    pub async fn scope_at_position<T>(
+        &self,
+        position: Position,
+        scope: &Scope,
+        timeout: Duration,
+        first: impl Fn(&TreeView) -> Result<T, PastError>,
+    ) -> Result<(TreeView, T), PastError> {
+        let scope = self.readable(scope);
+        self.permit_search(&scope)?;
+        let past = &self.node.inner.past;
+        let (view, read) = past.view_at_position(position, &scope, timeout, first).await?;
+        Ok((self.permit_view(view)?, read))
+    }
+
+    /// Checks that the client may search the past of a scope. What is found there is checked again.
+    fn permit_search(&self, scope: &Scope) -> Result<(), Denied> {
+        let of_key = || Permission::Read(scope.key().clone());
+        self.permit(scope.range().map_or_else(of_key, Permission::ReadRange)).map(drop)
+    }
+
+    /// Waits until this machine has reached a position, up to `timeout`.
+    pub async fn until_position(
+        &self,
+        position: Position,
+        timeout: Duration,
+    ) -> Result<(), Unavailable> {
+        let reached = self.node.inner.published.wait_for(|now| now.state.position() >= position);
+        let reached = tokio::time::timeout(timeout, reached).await;
+        reached.ok().flatten().map(drop).ok_or(Unavailable::NotReached)
     }
 
     /// Returns the whole state at a point in time or now, if the client is `root`.

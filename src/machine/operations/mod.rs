@@ -27,6 +27,7 @@ mod members;
 mod mirror;
 mod mirror_status;
 mod operator;
+mod overdue_keys;
 mod plans;
 mod readings;
 mod reads;

@@ -14,6 +14,7 @@ use etcd_log::{Index, LogTime};
 use tokio::time::Instant;
 
 use super::leader_clock::{self, LeaderClock};
+use super::overdue_keys::OverdueKeys;
 use super::startup_gate::StartupGate;
 
 /// How fresh a read must be.
@@ -34,6 +35,7 @@ pub(super) struct Reads {
     pub(super) barrier: Barrier,
     pub(super) views: Views,
     pub(super) startup_gate: StartupGate,
+    overdue_keys: OverdueKeys,
     consensus: Consensus,
     pub(super) leader_clock: LeaderClock,
     log_clock: LogClock,
@@ -47,17 +49,19 @@ impl Reads {
     pub(super) fn start(context: ProposerContext, is_replay: bool) -> Self {
         let ProposerContext { consensus, peers, published, clock: log_clock, .. } = context.clone();
         let barrier = Barrier::start(consensus.clone(), peers, published.clone());
+        let leader_clock = leader_clock::start(context.clone());
+        let overdue_keys = OverdueKeys::start(context, leader_clock.clone());
         let startup_gate = if is_replay {
             StartupGate::open()
         } else {
-            StartupGate::start(consensus.clone(), barrier.clone())
+            StartupGate::start(consensus.clone(), barrier.clone(), overdue_keys.clone())
         };
         let views = Views::new(published.clone(), log_clock.clone());
-        let leader_clock = leader_clock::start(context);
         Self {
             barrier,
             views,
             startup_gate,
+            overdue_keys,
             consensus,
             leader_clock,
             log_clock,
@@ -73,18 +77,30 @@ impl Reads {
         timeout: Duration,
     ) -> Result<StateGuard, Unavailable> {
         match freshness {
-            Freshness::Linearizable if self.is_replay || self.barrier.is_state_current() => {}
+            Freshness::Linearizable if self.is_replay => return Ok(self.published.now()),
+            Freshness::Linearizable if self.barrier.is_state_current() => {}
             Freshness::Linearizable if self.consensus.lacks_space_to_catch_up() => {
                 return Err(Unavailable::NoSpace);
             }
             Freshness::Linearizable => self.barrier.pass_to_read(timeout).await?,
-            Freshness::Stale => self.startup_gate.wait_until_open(timeout).await?,
+            Freshness::Stale => {
+                self.startup_gate.wait_until_open(timeout).await?;
+                return Ok(self.published.now());
+            }
             // Waiting would not help.
             Freshness::AtLeast(index) if self.is_replay && index > self.published.index() => {
                 return Err(Unavailable::NotReached);
             }
             Freshness::AtLeast(index) => return self.state_at_least(index, timeout).await,
         }
+        {
+            let now = self.published.now();
+            if self.overdue_keys.have_expired(&now) {
+                return Ok(now);
+            }
+        }
+        // Boxed, since every read would carry the space for it.
+        Box::pin(self.overdue_keys.until_expired(timeout)).await?;
         Ok(self.published.now())
     }
 

@@ -5,7 +5,7 @@
 //! until it has been confirmed once:
 //!
 //! ```text
-//! start ─▶ closed ─┬─ a linearizable read succeeds ─▶ open
+//! start ─▶ closed ─┬─ a linearizable read succeeds ─▶ overdue keys expire ─▶ open
 //!                  └─ there are other machines, but none answers for a few seconds ─▶ open, stale
 //! ```
 //!
@@ -21,6 +21,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::Unavailable;
+use super::overdue_keys::OverdueKeys;
 
 /// How long a machine waits for others before it serves its state.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -42,7 +43,7 @@ impl StartupGate {
     }
 
     /// Closes the gate, and opens it once the state may be served.
-    pub(super) fn start(consensus: Consensus, barrier: Barrier) -> Self {
+    pub(super) fn start(consensus: Consensus, barrier: Barrier, overdue_keys: OverdueKeys) -> Self {
         let (is_open, _) = watch::channel(false);
         let gate = Self { is_open: is_open.clone() };
         task::spawn(async move {
@@ -50,9 +51,11 @@ impl StartupGate {
             while barrier.confirm(TRY).await.is_err() {
                 if begun.elapsed() >= TIMEOUT && !consensus.is_alone() {
                     tracing::debug!("serving stale reads: no leader has confirmed the state");
-                    break;
+                    is_open.send_replace(true);
+                    return;
                 }
             }
+            overdue_keys.while_expiring().await;
             is_open.send_replace(true);
         });
         gate

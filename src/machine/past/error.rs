@@ -37,6 +37,9 @@ pub enum PastError {
         /// The oldest command that is kept.
         oldest: Index,
     },
+    /// The state of the earlier pages of a listing is one that a restore has lost, or one of another cluster.
+    #[error("the earlier pages show a state that is not in the history of this cluster")]
+    OtherHistory,
     /// A mirror does not know the keys of its source at the point in time.
     #[error("{moment} is within a gap of the mirror")]
     InGap {

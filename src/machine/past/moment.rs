@@ -90,6 +90,33 @@ impl Past {
         self.known(events, moment, found.map(|found| found.min(reached.newest)), false)
     }
 
+    /// Returns a position that a client has from an earlier response, if it is in this history and still kept.
+    pub(super) fn checked_position(
+        &self,
+        events: &EventStore,
+        position: Position,
+        reached: &Reached,
+    ) -> Result<Position, PastError> {
+        let newest = reached.newest;
+        if position > newest {
+            return Err(PastError::OtherHistory);
+        }
+        let command = PointInTime::Index(position.index);
+        reached.gaps.check_outside(command, reached.now, position)?;
+        // Only time has passed, so the keys need no history.
+        if position.index == newest.index && position.event == newest.event {
+            return Ok(newest);
+        }
+
+        // Only expiries and ticks lie between these two.
+        let first = self.bound_at(events, command, reached)?;
+        let last = self.position_after(events, command, reached)?;
+        let is_between = first.index == position.index
+            && (first.event..=last.event).contains(&position.event)
+            && (first.time..=last.time).contains(&position.time);
+        if is_between { Ok(position) } else { Err(PastError::OtherHistory) }
+    }
+
     /// Returns the position after every event up to a point in time. For an index, this includes
     /// the expiries that follow the command.
     pub(super) fn position_after(

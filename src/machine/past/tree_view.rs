@@ -9,7 +9,9 @@ use etcd_base::util::scope::Scope;
 use etcd_cluster::reads_and_writes::View;
 use etcd_log::{EventNumber, KeyPath, KeyRange, LeaseId, LogId, LogTime};
 use etcd_projections::{KeyTree, KeyedEntry, LeaseOffset, Position, TreeEntry, lease_key};
-use etcd_storage::events::{ChangedKey, ChangedKeys, Effect, EventSpan, KeyEvent, Subject};
+use etcd_storage::events::{
+    ChangedKey, ChangedKeys, Effect, EventSpan, EventStore, KeyEvent, Subject,
+};
 use itertools::{Either, Itertools as _};
 
 use super::deadline::Deadline;
@@ -85,11 +87,42 @@ impl Past {
         timeout: Duration,
         first: impl Fn(&TreeView) -> Result<T, PastError>,
     ) -> Result<(TreeView, T), PastError> {
+        let locate = move |past: &Self, events: &EventStore, view: &View| {
+            past.position_at(events, moment, &Reached::of(view, now))
+        };
+        self.located_view(locate, scope, timeout, first).await
+    }
+
+    /// As [`Self::view_at`], at the position of an earlier response.
+    pub async fn view_at_position<T>(
+        &self,
+        position: Position,
+        scope: &Scope,
+        timeout: Duration,
+        first: impl Fn(&TreeView) -> Result<T, PastError>,
+    ) -> Result<(TreeView, T), PastError> {
+        let locate = move |past: &Self, events: &EventStore, view: &View| {
+            past.checked_position(events, position, &Reached::of(view, view.time))
+        };
+        self.located_view(locate, scope, timeout, first).await
+    }
+
+    /// Returns the keys of a scope at the position that `locate` finds, which may block on disk reads.
+    async fn located_view<T>(
+        &self,
+        locate: impl Fn(&Self, &EventStore, &View) -> Result<Position, PastError>
+        + Copy
+        + Send
+        + 'static,
+        scope: &Scope,
+        timeout: Duration,
+        first: impl Fn(&TreeView) -> Result<T, PastError>,
+    ) -> Result<(TreeView, T), PastError> {
         let (deadline, first) = (Deadline::after(timeout), &first);
         self.once_stored(deadline, |reader, view| async move {
             let (past, key) = (self.clone(), scope.directory());
             let looking = deadline.within(move || {
-                let then = past.position_at(&reader.events, moment, &Reached::of(&view, now))?;
+                let then = locate(&past, &reader.events, &view)?;
                 TreeView::at(reader, view, key, then)
             });
             let view = looking.await?.within(scope);

@@ -19,6 +19,7 @@ use super::transport::http1::HandlerResult;
 use super::transport::response::{Body, Response};
 use super::v1::api_request::ApiRequest;
 use super::v1::problem::Problem;
+use super::v1::request::Fields;
 use super::v1::{self, Reply};
 use super::v3::{self, GatewayError, Metadata};
 use super::{openapi, page, served_replay};
@@ -118,6 +119,8 @@ async fn call_gateway(
         if client.is_of_replay() {
             served_replay::permit_call(method)?;
         }
+        // A call has all its fields in the body.
+        Fields::of_query(request).refuse_misplaced(|_| false)?;
         entry.may_wait = v3::may_wait(method);
         let config = &clients.port.config;
         let settings = (config.watch_progress_interval, config.request_limits.of_method(method));

@@ -39,7 +39,7 @@ export const scopeOf = (key) => (isLimited() ? account.readable.find((directory)
 /** Returns the first directory below a key that the user may read, or else the key. */
 export const entryOf = (key) => (isReadable(key) ? key : account.readable.find((directory) => contains(key, directory)) ?? key);
 
-/** Returns the start of the next part of a listing; null after the last one. */
+/** Returns the start of the next part of a listing, which keeps to the state of the first; null after the last one. */
 export function nextPart(answer) {
   const next = answer.headers.get("x-etcd-next");
   return next === null ? null : decodeURIComponent(next);

@@ -77,7 +77,9 @@ async function all({ start = "" }, { go, set, signal }) {
 
 async function one({ lease, start = "" }, { go, set, signal }) {
   const read = (fields) => listed(`${LEASES}/${lease}`, fields, signal);
-  const [describe, { found: [own] }, { found, next }] = await Promise.all([describer(signal), read({ limit: 1 }), read({ start, limit: KEYS })]);
+  const [describe, { found: [own] }, { found }] = await Promise.all([describer(signal), read({ limit: 1 }), read({ start, limit: KEYS + 1 })]);
+  // The address names only a key. With `X-Etcd-Next`, it would show this state whenever it is opened.
+  const next = found.splice(KEYS)[0]?.name ?? null;
   const back = el("p", plain(() => set({ lease: null, start: null }), "All leases"));
   if (!own?.expiration) return [back, el("p", `The lease ${lease} does not exist. It may have expired, or been revoked.`)];
   const { ttl, left } = describe(own);

@@ -66,9 +66,12 @@ export class Tree {
       this.problem = null;
     } catch (error) {
       if (error.name === "AbortError") return;
-      node.next = null;
+      // The state of the loaded children is no longer kept, so the directory is read again.
+      const isOutdated = error.status === 410 && this.at === null && node.children.length > 0;
+      if (isOutdated) node.children = [];
+      node.next = isOutdated ? "" : null;
       // Before the first key was set, there is no root.
-      this.problem = error.status === 404 ? null : error.message;
+      this.problem = error.status === 404 || isOutdated ? null : error.message;
     } finally {
       node.loading = false;
     }

@@ -12,6 +12,9 @@
 //!
 //! hyper does not tell when it has written a response. So a watch that follows other requests stays with
 //! hyper, and nothing else writes to the socket, but for the timeout of a connection that has long been quiet.
+//!
+//! HTTP/1.0, in which nginx 1.22 forwards requests, has no chunks: a streamed body ends with its connection. That
+//! connection is reset unless hyper has written the whole body.
 
 use std::cell::Cell;
 use std::convert::Infallible;
@@ -25,11 +28,11 @@ use etcd_base::tls::{HandshakeAddresses, PortKind, RefusalCause};
 use etcd_machine::operations::Shutdown;
 use futures_util::{FutureExt as _, StreamExt as _};
 use http_body_util::{Either, StreamBody};
-use hyper::Request;
 use hyper::body::Incoming;
 use hyper::header::{self, HeaderValue};
 use hyper::server::conn::http1::Builder;
 use hyper::service::service_fn;
+use hyper::{Method, Request, Version};
 use hyper_util::rt::TokioIo;
 use tokio::sync::oneshot;
 
@@ -122,13 +125,12 @@ impl Http1 {
             () = self.state.aborted() => End::Reset,
             () = expired => End::Reset,
         };
-        let last_bytes = match if self.state.is_aborted() { End::Reset } else { end } {
+        let is_cut = self.state.is_aborted() || self.socket.state().has_open_body();
+        let last_bytes = match if is_cut { End::Reset } else { end } {
             End::Http2 => return Some(self.socket),
             End::Reset => {
-                // Where only the end of the connection marks the end of a body, a truncated one must not
-                // look complete. This fails only if the connection is already closed.
-                let _set = self.socket.state().raw().set_linger(Some(Duration::ZERO));
-                tracing::debug!("connection reset: unread response or expired certificate");
+                self.socket.state().reset_on_close();
+                tracing::debug!("connection reset: incomplete response or expired certificate");
                 return None;
             }
             End::Unused(CloseReason::Evicted) => {
@@ -246,8 +248,9 @@ impl Http1 {
             tokio::select! {
                 biased;
                 ended = served.as_mut() => {
-                    if let Err(error) = ended {
-                        tracing::debug!("connection closed: {error}");
+                    match ended {
+                        Ok(()) => self.socket.state().complete_body(),
+                        Err(error) => tracing::debug!("connection closed: {error}"),
                     }
                     return Err(End::Served);
                 }
@@ -281,6 +284,8 @@ impl Http1 {
             (guard.check(&request), guard.is_last)
         };
         let park = park.filter(|_| !is_last && can_park(&request));
+        let lacks_chunks =
+            request.version() == Version::HTTP_10 && request.method() != Method::HEAD;
         async move {
             let result = match checked {
                 Ok(()) => handler(request).await,
@@ -301,9 +306,18 @@ impl Http1 {
                     .headers_mut()
                     .insert(header::CONNECTION, HeaderValue::from_static("close"));
             }
+            if lacks_chunks && !has_length(&response) {
+                self.socket.state().open_body();
+            }
             Ok(response.map(|body| until_end(body, in_progress)))
         }
     }
+}
+
+/// Returns whether the length of a body is known before it is sent.
+fn has_length(response: &hyper::Response<Body>) -> bool {
+    matches!(response.body(), Either::Left(_))
+        || response.headers().contains_key(header::CONTENT_LENGTH)
 }
 
 /// Counts a request as in progress until the end of its body, if that is streamed.

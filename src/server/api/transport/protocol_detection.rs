@@ -44,7 +44,8 @@ pub(in crate::api) fn raw_error(code: ErrorCode, line: &str) -> Vec<u8> {
     let retry = if code == ErrorCode::Overloaded { "retry-after: 1\r\n" } else { "" };
     let text = format!(
         "HTTP/1.1 {status}\r\ncontent-type: text/plain; charset=utf-8\r\n{retry}\
-         x-etcd-error: {name}\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n{line}\n"
+         cache-control: no-store\r\nx-etcd-error: {name}\r\nconnection: close\r\n\
+         content-length: {length}\r\n\r\n{line}\n"
     );
     text.into_bytes()
 }

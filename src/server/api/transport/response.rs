@@ -190,7 +190,6 @@ impl Response {
         let body = Either::Right(StreamBody::new(pieces));
         let response = Self::new(StatusCode::OK, Some(content_type), body);
         Self { lasts: true, is_json_lines: !server_sent_events, ..response }
-            .with(header::CACHE_CONTROL, HeaderValue::from_static("no-cache"))
             .with(X_ACCEL_BUFFERING, HeaderValue::from_static("no"))
     }
 

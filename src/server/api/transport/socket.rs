@@ -46,6 +46,8 @@ pub(super) struct SocketState {
     pub(super) is_writing: bool,
     /// The response to oversized headers, until hyper has ended.
     withheld: Vec<u8>,
+    /// Whether a body that ends with the connection has begun, and is not completely written.
+    has_open_body: bool,
 }
 
 #[derive(Debug)]
@@ -64,6 +66,7 @@ impl Socket {
             guard: RequestGuard::default(),
             is_writing: false,
             withheld: vec![],
+            has_open_body: false,
         };
         // If the connection is already closed, the first read fails as well.
         let _prepared = state.tcp().map(prepare);
@@ -96,6 +99,31 @@ impl SocketState {
 
     pub(super) fn is_plain(&self) -> bool {
         matches!(self.wire, Wire::Plain(_) | Wire::Unix(_))
+    }
+
+    /// Makes closing the socket reset the connection. The system then does so for a killed process too.
+    pub(super) fn reset_on_close(&self) {
+        // This fails only if the connection is already closed.
+        let _set = self.raw().set_linger(Some(Duration::ZERO));
+    }
+
+    /// Notes the beginning of a body that only the end of the connection delimits. Until
+    /// [`Self::complete_body`], any end is a reset, so that a part does not look like the whole.
+    pub(super) fn open_body(&mut self) {
+        self.has_open_body = true;
+        self.reset_on_close();
+    }
+
+    /// Notes that all responses are written, so that closing the socket still delivers them.
+    pub(super) fn complete_body(&mut self) {
+        if std::mem::take(&mut self.has_open_body) {
+            // This fails only if the connection is already closed.
+            let _set = self.raw().set_linger(None);
+        }
+    }
+
+    pub(super) fn has_open_body(&self) -> bool {
+        self.has_open_body
     }
 
     /// Reads ahead. Returns `false` if the client has closed its sending side.

@@ -1,5 +1,5 @@
-//! The headers of every response: the protection against browsers, the type of the body, and the
-//! state from which the response was read.
+//! The headers of every response: the protection against browsers and caches, the type of the body, and
+//! the state from which the response was read.
 
 use std::cell::RefCell;
 
@@ -34,6 +34,8 @@ pub(super) fn stateless(content_type: Option<&'static str>) -> HeaderMap {
     // Browsers must neither interpret a value as a page nor load it into pages of other origins.
     headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     headers.insert(RESOURCE_POLICY, HeaderValue::from_static("same-origin"));
+    // Without it, Varnish keeps a value or a 404 for two minutes, and Chromium a 410 for ever.
+    headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     if let Some(content_type) = content_type {
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
     }

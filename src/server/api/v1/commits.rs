@@ -27,6 +27,7 @@ pub(super) async fn commits(
     format: Format,
 ) -> Result<Response, Problem> {
     let fields = Fields::of_request(request).await?;
+    fields.refuse_misplaced(|name| matches!(name, "after" | "start"))?;
     let timeout = fields.timeout()?.unwrap_or(REQUEST_TIMEOUT);
     let after = fields.text("after")?.map_or(Ok(Bookmark::default()), |text| text.parse());
     let after = after.map_err(|_| Problem::invalid("After: Expected INDEX-EVENT-TIME-DIGEST"))?;

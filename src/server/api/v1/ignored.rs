@@ -5,18 +5,26 @@
 //! ```
 //!
 //! A write refuses such fields. A read cannot, since clients of the first etcd send them. But one
-//! that looks like a filter must not go unnoticed.
+//! that looks like a filter must not go unnoticed, and one that names a position is refused.
+//!
+//! A position that the client resumes from replaces the one that it began with. That one is only ignored, since
+//! `EventSource` repeats its first URL.
 
 use etcd_base::util::scope::Scope;
 use hyper::Request;
 use hyper::header::HeaderValue;
 
+use super::api_request::ApiRequest;
+use super::problem::Problem;
 use super::request::{Fields, key};
 use super::split;
 use super::stream::StreamFormat;
 
-/// Returns the ignored fields of a GET or HEAD, other than a watch. These do not read a body.
-pub(super) fn of_read<B>(request: &Request<B>, has_body: bool) -> Option<HeaderValue> {
+/// Returns the ignored fields of a GET or HEAD, other than a watch. These do not use a body.
+pub(super) fn of_read<B>(
+    request: &Request<B>,
+    has_body: bool,
+) -> Result<Option<HeaderValue>, Problem> {
     let (route, path) = split(request.uri().path());
     let query = request.uri().query().unwrap_or_default();
     // Most queries have one field at most, and need not be parsed again.
@@ -24,7 +32,7 @@ pub(super) fn of_read<B>(request: &Request<B>, has_body: bool) -> Option<HeaderV
     let is_used =
         query.is_empty() || only.is_some_and(|(name, _)| fields_of(route).contains(&name));
     if is_used && !has_body {
-        return None;
+        return Ok(None);
     }
     let fields = Fields::of_query(request);
     let is_prefix = matches!(route, "/v1/keys" | "/v1/history" | "/v1/diff")
@@ -45,11 +53,20 @@ pub(super) fn of_read<B>(request: &Request<B>, has_body: bool) -> Option<HeaderV
         "bookmarks" => streams && !is_sse,
         "after" if route == "/v1/keys" => streams && !has_last_event_id,
         "cluster" | "caught_up" => resumes,
-        "stale" if resumes => false,
-        "min_index" if resumes || is_set(&fields, "stale") => false,
+        "stale" | "min_index" if resumes => false,
         name => fields_of(route).contains(&name),
     };
-    fields.ignored(has_effect, has_body)
+    fields.refuse_misplaced(|name| {
+        fields_of(route).contains(&name) || (name == "after" && streams)
+    })?;
+    Ok(fields.ignored(has_effect, has_body))
+}
+
+/// Refuses a GET or HEAD that names a position in its unused body.
+pub(super) async fn check_body(request: &mut ApiRequest) -> Result<(), Problem> {
+    let fields = Fields::of_body(request).await?;
+    let Some(name) = fields.positions().next() else { return Ok(()) };
+    Err(Problem::invalid(format!("a read takes no {name}= in its body; send it in the query")))
 }
 
 /// Returns the ignored fields of a watch of a scope.
@@ -57,7 +74,8 @@ pub(super) fn of_watch<B>(
     request: &Request<B>,
     fields: &Fields,
     scope: &Scope,
-) -> Option<HeaderValue> {
+) -> Result<Option<HeaderValue>, Problem> {
+    fields.refuse_misplaced(|name| matches!(name, "index" | "after"))?;
     let has_last_event_id = || request.headers().contains_key("last-event-id");
     let has_effect = |name: &str| match name {
         "exact" | "children" | "action" | "stream" | "timeout" | "cluster" => true,
@@ -68,7 +86,7 @@ pub(super) fn of_watch<B>(
         "bookmarks" => is_set(fields, "stream") && !StreamFormat::is_requested_by(request),
         _ => false,
     };
-    fields.ignored(has_effect, false)
+    Ok(fields.ignored(has_effect, false))
 }
 
 /// Returns the fields that have an effect on a route without any other field.

@@ -78,6 +78,9 @@ async fn read(
     fields: &Fields,
     kind: ListingKind,
 ) -> Result<Response, Problem> {
+    if let Some(state) = fields.page_state()? {
+        return Box::pin(past::next_page(client, scope, state, request, fields, kind)).await;
+    }
     if let Some(at) = fields.point_in_time("at", "At")? {
         return Box::pin(past::get(client, scope, at, request, fields, kind)).await;
     }

@@ -11,10 +11,11 @@
 //! ones are written directly, others are streamed (`slow_readers`).
 //!
 //! `limit=` and `start=` select a part. `X-Etcd-Next` is the `start=` of the next part, already
-//! encoded for a query. It is relative to the directory: a name, or a path for a subtree.
+//! encoded for a query. It names the state of the first part (`page_state`), and an entry relative to the
+//! directory: a name, or a path for a subtree.
 //!
-//! A client may choose `start=` itself. It is then normalized, unless it begins with `./` or the request has
-//! `exact=`.
+//! A client may choose the entry in `start=` itself. It is then normalized, unless it begins with `./` or the
+//! request has `exact=`.
 //!
 //! A key of etcd v3 can have both a value and children. A read then returns the value, `/v1/list` the children, and
 //! `recursive=true` both. Its parent lists it twice.
@@ -33,6 +34,7 @@ use percent_encoding::utf8_percent_encode;
 
 use super::api_request::ApiRequest;
 use super::json;
+use super::page_state::PageState;
 use super::problem::Problem;
 use super::request::{Fields, start_field};
 use super::search::Search;
@@ -51,7 +53,7 @@ const STEPS_AT_ONCE: usize = 4096;
 const SEARCHED_AT_ONCE: usize = 32;
 
 /// A complete listing, and the start of the next part.
-type Complete = (Vec<u8>, Option<String>);
+pub(super) type Complete = (Vec<u8>, Option<String>);
 
 /// What is listed, and in which format.
 #[derive(Clone, Debug)]
@@ -141,6 +143,8 @@ pub(super) struct Selection {
     limit: Option<usize>,
     /// The first entry, relative to the directory; empty for the beginning.
     start: String,
+    /// The state of the earlier parts, if this one continues them.
+    state: Option<PageState>,
     /// Whether the request names its key with `exact`.
     has_exact: bool,
     /// The text that a key or its value must contain; only for subtrees.
@@ -158,7 +162,8 @@ impl Selection {
         let (limit, start) = (fields.limit()?, fields.start(is_deep)?);
         let search = if is_deep { Search::of(fields)? } else { None };
         let shows_leases = is_deep && fields.flag("leases")?;
-        Ok(Self { limit, start, has_exact: fields.has("exact"), search, shows_leases })
+        let state = fields.page_state()?;
+        Ok(Self { limit, start, state, has_exact: fields.has("exact"), search, shows_leases })
     }
 
     /// Returns whether the listing is complete.
@@ -176,12 +181,8 @@ impl Listing {
         request: &ApiRequest,
         timeout: Duration,
     ) -> Result<Response, Problem> {
-        if let Some(response) = self.kind.unlisted_in(&brief) {
+        if let Some(response) = self.respond_if_short(client, &brief)? {
             return Ok(response);
-        }
-        client.permit_listing(&brief)?;
-        if let Some(complete) = self.short(&brief).map_err(unread)? {
-            return Ok(self.whole(complete, &brief));
         }
         // Waiting for a lasting view must not keep the old state in memory.
         drop(brief);
@@ -192,6 +193,20 @@ impl Listing {
         }
         client.permit_listing(&view)?;
         self.streamed(client, view, request).await
+    }
+
+    /// Responds from a brief view, unless the listing is too long for that.
+    pub(super) fn respond_if_short(
+        &self,
+        client: &Client,
+        brief: &TreeView,
+    ) -> Result<Option<Response>, Problem> {
+        if let Some(response) = self.kind.unlisted_in(brief) {
+            return Ok(Some(response));
+        }
+        client.permit_listing(brief)?;
+        let complete = self.short(brief).map_err(unread)?;
+        Ok(complete.map(|complete| self.whole(client, complete, brief)))
     }
 
     /// Streams the listing of an existing directory from a lasting view.
@@ -207,6 +222,7 @@ impl Listing {
                 Err(error) => client.recover_view(&mut view, error).await.map_err(unread)?,
             }
         };
+        let next = next.map(|entry| self.next_header(client, &view, entry));
         let (kind, position) = (self.kind, view.position());
         let response = Response::pieces(self.pieces(client, view, Arc::clone(&request.connection)));
         Ok(kind.described(response, position, next.as_deref()))
@@ -262,11 +278,32 @@ impl Listing {
     }
 
     /// Responds with a complete listing.
-    pub(super) fn whole(&self, (lines, next): Complete, view: &TreeView) -> Response {
+    pub(super) fn whole(
+        &self,
+        client: &Client,
+        (lines, next): Complete,
+        view: &TreeView,
+    ) -> Response {
+        let next = next.map(|entry| self.next_header(client, view, entry));
         self.kind.described(Response::json_lines(lines), view.position(), next.as_deref())
     }
 
-    /// Returns the start of the next part, if there is one.
+    /// Returns `X-Etcd-Next` for the first entry of the next part.
+    fn next_header(&self, client: &Client, view: &TreeView, entry: String) -> String {
+        let looks_like_state = PageState::split(entry.as_bytes()).is_some();
+        if client.log_format() < PageState::FORMAT && !looks_like_state {
+            return entry;
+        }
+        format!("{}{entry}", self.state(view))
+    }
+
+    /// Returns the state of the first part.
+    fn state(&self, view: &TreeView) -> PageState {
+        let (position, _) = view.position();
+        self.selection.state.unwrap_or(PageState { position, time: view.time() })
+    }
+
+    /// Returns the first entry of the next part, if there is one.
     async fn next(&self, view: &TreeView) -> Result<Option<String>, PastError> {
         if self.selection.limit.is_none() {
             return Ok(None);
@@ -412,7 +449,7 @@ impl ListingWriter<'_> {
     /// Writes the next entries, up to about this size. Returns whether it has written the end.
     fn write(&mut self, out: &mut Vec<u8>, max_bytes: usize) -> Result<bool, PastError> {
         let (kind, mut has_begun) = (self.listing.kind, self.progress.has_begun);
-        let (index, time) = (self.view.position().0.index, self.view.time());
+        let PageState { position: Position { index, .. }, time } = self.listing.state(self.view);
         let advanced = self.advance(|key, node| {
             out.extend_from_slice(match (kind, std::mem::replace(&mut has_begun, true)) {
                 (ListingKind::Children { .. }, false) => b"[",

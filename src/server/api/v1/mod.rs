@@ -26,6 +26,7 @@ mod listing;
 mod log;
 mod machines;
 mod mirror;
+mod page_state;
 mod past;
 mod precondition;
 pub(crate) mod problem;
@@ -77,12 +78,14 @@ pub(super) async fn route(client: &Client, request: &mut ApiRequest) -> Result<R
     let Some(path) = below(request.uri().path(), "/v1/watch") else {
         let mut response = respond(client, request).await?;
         response.label_json_lines(request.headers());
-        let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
-        return Ok(Reply::Response(if is_read {
-            finish_read(response, request)
-        } else {
-            response
-        }));
+        if !matches!(*request.method(), Method::GET | Method::HEAD) {
+            return Ok(Reply::Response(response));
+        }
+        let response = finish_read(response, request)?;
+        if !request.body().is_end_stream() {
+            Box::pin(ignored::check_body(request)).await?;
+        }
+        return Ok(Reply::Response(response));
     };
     let prefix = request::key(path)?;
     match *request.method() {
@@ -93,12 +96,11 @@ pub(super) async fn route(client: &Client, request: &mut ApiRequest) -> Result<R
     }
 }
 
-/// Applies the preconditions of a read, and names the fields that had no effect.
-fn finish_read(response: Response, request: &ApiRequest) -> Response {
-    let ignored = ignored::of_read(request, !request.body().is_end_stream());
-    conditional_response(response, request.headers())
-        .with_ignored(ignored)
-        .counted(&request.connection)
+/// Applies the preconditions of a read, and names the fields that had no effect. Fails if one is a position.
+fn finish_read(response: Response, request: &ApiRequest) -> Result<Response, Problem> {
+    let ignored = ignored::of_read(request, !request.body().is_end_stream())?;
+    let response = conditional_response(response, request.headers());
+    Ok(response.with_ignored(ignored).counted(&request.connection))
 }
 
 /// Responds to requests that do not wait for events. Rare routes are boxed, because all others

@@ -8,6 +8,7 @@
 //! ```
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use etcd_base::decode::field_manager;
 use etcd_base::util::blocking::busy;
@@ -15,8 +16,8 @@ use etcd_base::util::key_pattern::KeyPattern;
 use etcd_base::util::scope::Scope;
 use etcd_log::{KeyPath, UserName, Value};
 use etcd_machine::operations::{
-    Client, Diff, HistoryQuery, NetChange, PastError, PastEvent, PastEvents, PointInTime,
-    Unavailable,
+    Client, Diff, Freshness, HistoryQuery, NetChange, PastError, PastEvent, PastEvents,
+    PointInTime, TreeView, Unavailable,
 };
 use etcd_projections::TreeEntry;
 use hyper::Request;
@@ -24,8 +25,9 @@ use tokio::time::Instant;
 
 use super::api_request::ApiRequest;
 use super::json::{self, EventDetail};
-use super::listing::{Listing, ListingKind, Selection};
+use super::listing::{Complete, Listing, ListingKind, Selection};
 use super::mirror::GapLines;
+use super::page_state::PageState;
 use super::problem::Problem;
 use super::request::{Fields, REQUEST_TIMEOUT};
 use crate::api::transport::response::{Response, TruncatedBody};
@@ -48,16 +50,61 @@ pub(super) async fn get(
     let listing = Listing { kind, selection };
     let found =
         client.scope_at(at, scope, fields.freshness()?, timeout, |view| listing.short(view)).await;
-    let (view, short) = found.map_err(|error| Problem::past("At", error))?;
+    let found = found.map_err(|error| Problem::past("At", error))?;
+    respond(client, listing, found, request, timeout).await
+}
+
+/// Returns a later page of a listing, from the state of its first one.
+pub(super) async fn next_page(
+    client: &Client,
+    scope: &Scope,
+    state: PageState,
+    request: &ApiRequest,
+    fields: &Fields,
+    kind: ListingKind,
+) -> Result<Response, Problem> {
+    let selection = Selection::of(fields, matches!(kind, ListingKind::Subtree { .. }))?;
+    let listing = Listing { kind, selection };
+    let timeout = fields.timeout()?.unwrap_or(REQUEST_TIMEOUT);
+    let freshness = fields.freshness()?;
+    // The first page may be from a machine that is ahead.
+    if freshness != Freshness::Linearizable {
+        client.until_position(state.position, timeout).await?;
+    }
+
+    // Without a change since then, the page need not wait for a turn to read the past.
+    let brief = client.brief_tree(scope, freshness, timeout).await?;
+    if state.has_keys_of(brief.position().0)
+        && brief.is_directory()
+        && let Some(response) = listing.respond_if_short(client, &brief)?
+    {
+        return Ok(response);
+    }
+    drop(brief);
+
+    let found =
+        client.scope_at_position(state.position, scope, timeout, |view| listing.short(view));
+    let found = found.await.map_err(|error| Problem::past("Start", error))?;
+    respond(client, listing, found, request, timeout).await
+}
+
+/// Responds from a view of the past, which comes with its listing if that is short.
+async fn respond(
+    client: &Client,
+    listing: Listing,
+    (view, short): (TreeView, Option<Complete>),
+    request: &ApiRequest,
+    timeout: Duration,
+) -> Result<Response, Problem> {
     request
         .until_room(view.entry().and_then(TreeEntry::value).map_or(0, Value::len), timeout)
         .await?;
-    if let Some(response) = kind.unlisted_in(&view) {
+    if let Some(response) = listing.kind.unlisted_in(&view) {
         return Ok(response);
     }
     client.permit_listing(&view)?;
     match short {
-        Some(complete) => Ok(listing.whole(complete, &view)),
+        Some(complete) => Ok(listing.whole(client, complete, &view)),
         None => listing.streamed(client, view, request).await,
     }
 }

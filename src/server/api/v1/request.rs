@@ -183,6 +183,15 @@ impl Fields {
         Ok(fields)
     }
 
+    /// Parses only the body of a request. One that is not a form has no fields.
+    pub(in crate::api) async fn of_body(request: &mut ApiRequest) -> Result<Self, Problem> {
+        let (text, memory) = request.read_body(MAX_BODY_BYTES).await?;
+        let mut fields = Self { text, _memory: memory, ..Self::default() };
+        let is_long = fields.text.len() > LONG_BYTES;
+        let _is_form = busy_limited(is_long, || fields.parse_form()).await.is_ok();
+        Ok(fields)
+    }
+
     fn parse_form(&mut self) -> Result<(), Problem> {
         let is_known = |name: &[u8]| NAMES.iter().any(|known| known.as_bytes() == name);
         check_form(&self.text, is_known)?;
@@ -405,11 +414,12 @@ impl Fields {
 
     /// Returns how fresh the read must be.
     pub(in crate::api) fn freshness(&self) -> Result<Freshness, Problem> {
-        if self.flag("stale")? {
-            return Ok(Freshness::Stale);
-        }
-        let index = self.number("min_index", "min_index: Valid Index Required")?;
-        Ok(index.map_or(Freshness::Linearizable, |index| Freshness::AtLeast(Index(index))))
+        let is_stale = self.flag("stale")?;
+        Ok(match self.number("min_index", "min_index: Valid Index Required")? {
+            Some(index) => Freshness::AtLeast(Index(index)),
+            None if is_stale => Freshness::Stale,
+            None => Freshness::Linearizable,
+        })
     }
 
     pub(in crate::api) fn number(

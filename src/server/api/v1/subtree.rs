@@ -45,13 +45,17 @@ pub(super) async fn subtree(
     let (given, selection) = (fields.timeout()?, Selection::of(fields, true)?);
     let kind = ListingKind::Subtree { children: filter.children, format };
     let listing = Listing { kind, selection };
+    let streams = format == StreamFormat::ServerSentEvents || fields.flag("stream")?;
+    if !streams && let Some(state) = fields.page_state()? {
+        return past::next_page(client, scope, state, request, fields, kind).await;
+    }
     if let Some(at) = fields.point_in_time("at", "At")? {
-        if format == StreamFormat::ServerSentEvents || fields.flag("stream")? {
+        if streams {
             return Err(Problem::invalid("At And Stream Cannot Be Combined"));
         }
         return past::get(client, scope, at, request, fields, kind).await;
     }
-    if format == StreamFormat::ServerSentEvents || fields.flag("stream")? {
+    if streams {
         return follow(client, listing, (scope, filter), format, request, fields).await;
     }
     let timeout = given.unwrap_or(REQUEST_TIMEOUT);

@@ -52,7 +52,7 @@ pub(super) async fn watch(
     let format = format(&fields, server_sent_events)?;
     let scope = fields.scope(path)?;
     let (filter, is_prefix) = (filter(&fields, &scope)?, scope.is_prefix());
-    let ignored = ignored::of_watch(request, &fields, &scope);
+    let ignored = ignored::of_watch(request, &fields, &scope)?;
     let timeout = timeout.unwrap_or(REQUEST_TIMEOUT);
     let mut watch = begin(client, (&scope, filter), start, &fields, timeout).await?;
     let connection = Arc::clone(&request.connection);

@@ -259,7 +259,10 @@ impl From<Refusal> for Failure {
 impl From<PastError> for Failure {
     fn from(error: PastError) -> Self {
         match error {
-            PastError::Gone { .. } | PastError::InGap { .. } | PastError::Erased(_) => COMPACTED,
+            PastError::Gone { .. }
+            | PastError::OtherHistory
+            | PastError::InGap { .. }
+            | PastError::Erased(_) => COMPACTED,
             PastError::NotReached { .. } => FUTURE_REVISION,
             PastError::Refused(refusal) => refusal.into(),
             PastError::Unavailable(unavailable) => unavailable.into(),

@@ -41,6 +41,9 @@ impl Problem {
                 let text = format!("{subject}: {moment} Is No Longer Kept; The Oldest Is {oldest}");
                 Self::new(ErrorCode::HistoryExpired, text)
             }
+            PastError::OtherHistory => {
+                Self::new(ErrorCode::HistoryExpired, format!("{error}; list again without start="))
+            }
             PastError::InGap { moment, gap } => Self::in_gap(subject, moment, &gap),
             PastError::NoUsers => Self::invalid("By: A Mirror Knows No Users"),
             PastError::Erased(erased) => Self::new(

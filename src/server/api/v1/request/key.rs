@@ -7,6 +7,7 @@ use etcd_log::KeyPath;
 use percent_encoding::percent_decode_str;
 
 use super::Fields;
+use crate::api::v1::page_state::PageState;
 use crate::api::v1::problem::Problem;
 
 /// The beginning of a `start=` whose rest is not normalized.
@@ -88,12 +89,22 @@ impl Fields {
         }
     }
 
+    /// Returns the state of the earlier pages of a listing, unless `at=` names another one.
+    pub(in crate::api) fn page_state(&self) -> Result<Option<PageState>, Problem> {
+        let Some((state, _)) = self.get("start").and_then(PageState::split) else {
+            return Ok(None);
+        };
+        let is_meant = self.point_in_time("at", "At")?.is_none_or(|at| state.is_meant_by(at));
+        Ok(is_meant.then_some(state))
+    }
+
     /// Returns the key from which a listing starts, relative to the directory: a name, or for an
     /// `is_deep` listing, a path.
     pub(in crate::api) fn start(&self, is_deep: bool) -> Result<String, Problem> {
         let Some(bytes) = self.get("start").filter(|bytes| !bytes.is_empty()) else {
             return Ok(String::new());
         };
+        let bytes = PageState::split(bytes).map_or(bytes, |(_, entry)| entry);
         let outside = "Start Must Be A Key Below The Directory";
         let written =
             if self.has("exact") { Some(bytes) } else { bytes.strip_prefix(AS_WRITTEN.as_bytes()) };
