@@ -27,6 +27,7 @@ mod linearizability;
 mod lost_majority;
 mod old_history;
 mod other_history;
+mod outdated;
 mod past;
 mod probes;
 mod production;

@@ -6,8 +6,8 @@ use std::net::TcpListener;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::copies::{copy, put_back};
 use super::erasing::{run, set};
+use super::outdated::with_founder_on_a_copy;
 use crate::support::cluster::Cluster;
 use crate::support::conditions::{until_condition, until_healthy};
 use crate::support::metrics::Metrics;
@@ -33,25 +33,7 @@ fn until_status_of_all_has(cluster: &Cluster, code: &str) -> Value {
     found
 }
 
-/// Grows a cluster to three, and restarts its first machine on a copy from when it was alone.
-fn set_founder_back(cluster: &mut Cluster) {
-    let aside = TempDir::new().unwrap();
-    cluster.kill(0);
-    copy(&cluster.dir(0), &aside.path().join("copy"));
-    cluster.launch(0, &[]);
-    cluster.wait(0);
-    cluster.add();
-    cluster.add();
-    cluster.make_leader(1, 1);
-
-    cluster.kill(0);
-    put_back(&aside.path().join("copy"), &cluster.dir(0));
-    cluster.listed = vec![0, 1, 2];
-    cluster.launch(0, &[]);
-    cluster.wait(0);
-}
-
-/// Nothing is written, so its log is only shorter than that of the others.
+/// The others no longer list it, so it does not stop.
 #[test]
 #[ignore = "slow_cluster"]
 fn founder_on_a_copy_from_when_it_was_alone_is_reported_on_both_sides() {
@@ -66,8 +48,14 @@ fn founder_on_a_copy_is_also_reported_over_tls() {
 }
 
 fn assert_founder_on_a_copy_is_reported(args: &[&str]) {
-    let mut cluster = Cluster::start(1, args);
-    set_founder_back(&mut cluster);
+    let mut cluster = with_founder_on_a_copy(Cluster::start(1, args));
+    cluster.machine("remove", 0, 1).unwrap();
+    cluster.listed = vec![0, 1, 2];
+    // The leader would go on notifying it of its removal.
+    cluster.restart(1);
+    cluster.restart(2);
+    cluster.launch(0, &[]);
+    cluster.wait(0);
     let condition = until_condition(cluster.server(0), "node1", "cluster-split");
     assert!(condition["facts"].as_str().unwrap().contains(&cluster.peer_address(1)), "{condition}");
     let metrics = Metrics::of(cluster.server(0));
@@ -75,7 +63,6 @@ fn assert_founder_on_a_copy_is_reported(args: &[&str]) {
     until_condition(cluster.server(1), "node3", "cluster-split");
 
     cluster.kill(0);
-    cluster.machine("remove", 0, 1).unwrap();
     fs::remove_dir_all(cluster.dir(0)).unwrap();
     cluster.launch(0, &[]);
     cluster.wait(0);
@@ -90,7 +77,10 @@ fn status_of_several_addresses_finds_a_split_of_release_0_8() {
     let mut cluster = Cluster::start_programs(&[released], &[]);
     cluster.set_program(1, released);
     cluster.set_program(2, released);
-    set_founder_back(&mut cluster);
+    let mut cluster = with_founder_on_a_copy(cluster);
+    cluster.listed = vec![0, 1, 2];
+    cluster.launch(0, &[]);
+    cluster.wait(0);
     until_status_of_all_has(&cluster, "cluster-split");
 }
 

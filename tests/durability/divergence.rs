@@ -4,6 +4,7 @@
     reason = "these items also lose the revisions, so that the next write diverges"
 )]
 
+use std::io::{BufRead as _, BufReader};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -15,7 +16,7 @@ use etcd_projections::{SnapshotItem, State};
 use etcd_storage::checkpoint::{Checkpoint, CheckpointStore};
 
 use crate::support::cluster::Cluster;
-use crate::support::{WAIT_TIMEOUT, eventually};
+use crate::support::{Server, WAIT_TIMEOUT, agent, eventually};
 
 /// The capacity of a machine's event ring.
 const RING: usize = 1000;
@@ -91,11 +92,11 @@ fn diverged_machine_stops_and_the_others_continue() {
 fn diverged_machine_sends_no_events_to_other_machines() {
     let mut cluster = Cluster::start(3, &["--checkpoint-bytes", "20000"]);
     let (follower, _) = restart_without_a_key(&mut cluster);
-    let newest = cluster.server(follower).ask("HEAD", "/v1/watch/?timeout=0", &[]);
+    let (asking, intact) = ((follower + 1) % 3, (follower + 2) % 3);
+    let newest = cluster.server(intact).ask("HEAD", "/v1/watch/?timeout=0", &[]);
     let upto = EventNumber(newest.number("x-etcd-event"));
     let prefix = KeyPath::clean("/none").unwrap();
     let request = Request::History(HistoryRequest { prefix, number: None, index: Index(1), upto });
-    let (asking, intact) = ((follower + 1) % 3, (follower + 2) % 3);
     let of = cluster.server(0).cluster().parse().unwrap();
     let peers = Peers::new(NodeId(cluster.id(asking)), of, Arc::new(Sockets::Plain));
     let runtime = tokio::runtime::Runtime::new().unwrap();
@@ -109,6 +110,59 @@ fn diverged_machine_sends_no_events_to_other_machines() {
     let is_refused =
         matches!(response, Err(CallError::Refused { refusal: PeerRefusal::NotReady, .. }));
     assert!(is_refused, "{response:?}");
+}
+
+/// Returns the responses to a watch of etcd v3.
+fn watch_of_v3(server: &Server) -> impl Iterator<Item = String> + use<> {
+    let request = agent(WAIT_TIMEOUT).post(format!("{}/v3/watch", server.url));
+    let response = request.send(r#"{"create_request":{"key":"YQ=="}}"#).unwrap();
+    BufReader::new(response.into_body().into_reader()).lines().map(Result::unwrap)
+}
+
+/// Its next probe finds the difference.
+#[test]
+#[ignore = "slow_machine"]
+fn diverged_machine_refuses_watches_although_no_client_reads() {
+    let mut cluster = Cluster::start(3, &["--checkpoint-bytes", "20000"]);
+    let (follower, _) = restart_without_a_key(&mut cluster);
+    until_watches_get(cluster.server(follower), 503);
+}
+
+/// With two machines, neither stops. The one that follows cannot know which state is damaged.
+#[test]
+#[ignore = "slow_machine"]
+fn watches_end_while_a_machine_refuses_reads_for_its_history() {
+    let mut cluster = Cluster::start(2, &["--checkpoint-bytes", "20000"]);
+    let (diverged, _) = restart_without_a_key(&mut cluster);
+    let intact = 1 - diverged;
+    let server = cluster.server(intact);
+    cluster.make_leader(intact, cluster.leader());
+    until_watches_get(server, 200);
+    let stream = server.lines("/v1/watch/a?stream=true", &[]);
+    let feed = server.lines("/v1/feed?start=now", &[]);
+    let mut of_v3 = watch_of_v3(server);
+    assert!(of_v3.next().unwrap().contains("created"));
+
+    cluster.make_leader(diverged, intact);
+    assert_eq!(server.get("/v1/keys/k/0?timeout=5").status, 503);
+    assert_eq!(stream.count(), 0);
+    let end = feed.last().unwrap();
+    assert!(end.contains("another history than its leader"), "{end}");
+    for watch in [of_v3.last(), watch_of_v3(server).next()] {
+        assert!(watch.as_ref().unwrap().contains("server stopped"), "{watch:?}");
+    }
+    for path in ["/v1/watch/a?timeout=1", "/v1/watch/a?stream=true"] {
+        assert_eq!(server.get(path).status, 503, "{path}");
+    }
+
+    cluster.make_leader(intact, diverged);
+    until_watches_get(server, 200);
+}
+
+fn until_watches_get(server: &Server, status: u16) {
+    eventually(&format!("a watch gets {status}"), || {
+        server.get("/v1/watch/k?index=1").status == status
+    });
 }
 
 /// With two machines, no majority can tell which state is correct. If the log decided, one machine

@@ -78,6 +78,7 @@ pub(crate) async fn run(world: World, name: String, through: Vec<String>) -> Res
         failure = consensus.failure() => return fail(&world, &name, failure),
         () = consensus.until_removed() => {}
         exclusion = consensus.until_excluded() => return stay_out(&world, &name, exclusion),
+        outdated = node.until_outdated() => return Ok(world.excluded(&name, &outdated)?),
         () = serving => {}
     }
     world.note(format_args!("{name} was removed"));

@@ -199,6 +199,13 @@ impl Consensus {
         (is_alone && leads).then_some((term, since))
     }
 
+    /// Returns the entry that made this machine the only member; `None` if there are others.
+    pub fn sole_member_since(&self) -> Option<LogId> {
+        let metrics = self.server_metrics.borrow_watched();
+        let config = &metrics.membership_config;
+        config.log_id().filter(|_| is_only_member(self.me, config.membership())).map(to_log_id)
+    }
+
     /// Returns the latest term that this machine knows.
     pub fn term(&self) -> Term {
         Term(self.server_metrics.borrow_watched().vote.leader_id.term)
@@ -222,7 +229,7 @@ impl Consensus {
     }
 
     /// Returns the entry of the last committed change of the members.
-    pub(super) fn last_committed_change(&self) -> Option<LogId> {
+    pub(crate) fn last_committed_change(&self) -> Option<LogId> {
         self.server_metrics.borrow_watched().committed_membership_config.log_id().map(to_log_id)
     }
 

@@ -23,6 +23,7 @@
 //! | this machine has several URLs for a port | `advertise` |
 //! | two processes run on copies of one directory | `duplicates` |
 //! | followers cannot reach each other, or a second history runs at a known address | `probes` |
+//! | a sole member runs in the place of a member of a larger cluster | `outdated` |
 //! | a machine that may be no member sends a message | `admission` |
 //! | the Raft group differs from the log | `reconcile` |
 //! | all members can read a later log format | `upgrade` |
@@ -39,6 +40,7 @@ mod history_comparison;
 mod join;
 mod join_policy;
 mod open_metrics;
+mod outdated;
 pub mod peer_urls;
 mod probed_addresses;
 mod probed_links;
@@ -80,6 +82,7 @@ pub use join::JoinError;
 pub use join::taken_name;
 pub use join_policy::JoinPolicy;
 pub use open_metrics::MetricsPolicy;
+pub use outdated::ListedElsewhere;
 pub use removal::LeaveError;
 pub use stability::Reconfiguration;
 
@@ -139,6 +142,10 @@ struct Inner {
     is_change_in_flight: AtomicBool,
     /// Held while this machine checks whether it was removed.
     checking_removal: AsyncMutex<()>,
+    /// Held while this machine asks the sender of a notice whether that lists it.
+    checking_notice: AsyncMutex<()>,
+    /// The cluster that lists this sole member, once one is found.
+    listed_elsewhere: watch::Sender<Option<ListedElsewhere>>,
     /// Limits the log lines about a learner whose data limit is too low.
     low_limit_warning: RateLimit,
 }
@@ -181,6 +188,8 @@ impl Members {
             changing: AsyncMutex::default(),
             is_change_in_flight: AtomicBool::default(),
             checking_removal: AsyncMutex::default(),
+            checking_notice: AsyncMutex::default(),
+            listed_elsewhere: watch::Sender::default(),
             low_limit_warning: RateLimit::default(),
         };
         let members = Self { inner: Arc::new(inner) };
@@ -188,6 +197,7 @@ impl Members {
         task::spawn(members.clone().reconcile());
         task::spawn(members.clone().upgrade());
         task::spawn(members.clone().run_probes());
+        task::spawn(members.clone().notify_strangers());
         members
     }
 

@@ -5,9 +5,10 @@
 //! | the other voters, if it is one | a voter that only the leader reaches | `probed_links` |
 //! | those, and the addresses of `-C` | another history or a second group with the id of this cluster | `probed_addresses`, `history_comparison` |
 //! | the same | the cluster that this one was restored from | `probed_addresses` |
+//! | the addresses of `-C`, if it is a sole member | a cluster that lists it | `outdated` |
 //!
-//! Rounds are more frequent after a start, and while there is a finding, so that it ends soon after its fault. A finding
-//! is only reported. No machine stops for it, since neither side can know which history the operator wants to keep.
+//! Rounds are more frequent after a start, and while there is a finding, so that it ends soon after its fault. Only the
+//! last one stops a machine. The others are reported, since neither side can know which history the operator wants to keep.
 //!
 //! *Limits*: machines that do not accept each other's certificates learn nothing of each other. Release 0.8.0 names
 //! its cluster, but not its history. Only a restored cluster knows of the restore, and not the one that it replaces.
@@ -81,8 +82,11 @@ impl Members {
             tokio::time::sleep(pause).await;
 
             let voters = self.probed_voters();
-            let (silent, answers) =
-                tokio::join!(self.probe_links(&voters), self.ask_addresses(&voters));
+            let (silent, answers, ()) = tokio::join!(
+                self.probe_links(&voters),
+                self.ask_addresses(&voters),
+                self.ask_listed_addresses()
+            );
             misses.count(&silent);
             self.log_ignored(&answers, &mut ignored);
             let found = ProbeFacts {
@@ -90,6 +94,11 @@ impl Members {
                 split_from: answers.split_from(),
                 replaced_at: answers.replaced_at(),
             };
+
+            if !found.split_from.is_empty() {
+                // If this machine differs from its leader, its watches must end, even if no client reads.
+                let _may_fail = self.barrier.pass_to_read(TIMEOUT).await;
+            }
 
             let has_finding = !misses.is_empty() || found != ProbeFacts::default();
             lock(&self.inner.probes).found = found;

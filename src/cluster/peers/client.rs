@@ -5,16 +5,19 @@
 //! make no progress. Otherwise, on a long link, no request would succeed on a new connection, and none would ever
 //! reach the pool.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use etcd_base::metrics::Metrics;
 use etcd_base::util::blocking::{LARGE_BYTES, busy};
+use etcd_base::util::lock::lock;
 use etcd_base::util::task;
 use etcd_log::{ClusterId, NodeId};
 use futures_util::FutureExt as _;
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::address_book::{AddressBook, Route};
@@ -60,6 +63,10 @@ struct Inner {
     network: Arc<dyn Connect>,
     book: AddressBook,
     hints: UnconfirmedHints,
+    /// The addresses of members at which a machine has responded that does not know this one.
+    unknown_at: Mutex<BTreeSet<Arc<str>>>,
+    /// Notified when one is added.
+    found_unknown: Notify,
     metrics: Metrics,
 }
 
@@ -87,6 +94,8 @@ impl Peers {
                 network,
                 book: AddressBook::default(),
                 hints: UnconfirmedHints::default(),
+                unknown_at: Mutex::default(),
+                found_unknown: Notify::new(),
                 metrics,
             }),
             min_timeout: Duration::ZERO,
@@ -190,9 +199,19 @@ impl Peers {
         match &response {
             Ok(_) => self.inner.book.put_back(&route, conversation.stream),
             Err(error) if error.has_stalled() => self.inner.book.drop_idle(node),
+            Err(error) if error.is_from_stranger() => {
+                lock(&self.inner.unknown_at).insert(route.to);
+                self.inner.found_unknown.notify_one();
+            }
             Err(_) => {}
         }
         response
+    }
+
+    /// Waits until machines at the addresses of members refuse this one as unknown. Returns those addresses.
+    pub(crate) async fn until_unknown_at(&self) -> BTreeSet<Arc<str>> {
+        self.inner.found_unknown.notified().await;
+        std::mem::take(&mut lock(&self.inner.unknown_at))
     }
 
     /// Sends a request, and waits for its response. Only an append may get keep-alives before that.
@@ -273,6 +292,19 @@ impl Peers {
         timeout: Duration,
     ) -> Result<(NodeId, Response), CallError> {
         self.ask_of(NodeId::NONE, address, request, &[], timeout).await
+    }
+
+    /// Sends a request to an address at which a machine of any cluster may respond.
+    pub(crate) async fn ask_any_cluster(
+        &self,
+        address: &str,
+        request: &Request,
+        timeout: Duration,
+    ) -> Result<Response, CallError> {
+        let without_cluster =
+            Self::new(self.inner.me, ClusterId(0), Arc::clone(&self.inner.network));
+        let timeout = timeout.max(self.min_timeout);
+        without_cluster.ask_at(address, request, timeout).await.map(|(_, response)| response)
     }
 
     /// Sends a request to the leader at the address that another machine reports. The address is

@@ -3,6 +3,8 @@
 use std::io;
 use std::sync::Arc;
 
+use etcd_log::ClusterId;
+
 use super::frame::FrameError;
 use super::network::is_other_protocol;
 use super::refusal::{PeerRefusal, ProposalError};
@@ -45,6 +47,18 @@ impl CallError {
                 !matches!(refusal, PeerRefusal::Proposal(ProposalError::Unknown))
             }
             Self::Lost { .. } => false,
+        }
+    }
+
+    /// Returns whether the other machine belongs to another cluster, or to a group without this machine.
+    pub(super) fn is_from_stranger(&self) -> bool {
+        match self {
+            // A new machine has no cluster yet.
+            Self::Refused { refusal: PeerRefusal::OtherCluster(id), .. } => *id != ClusterId(0),
+            Self::Refused { refusal, .. } => {
+                matches!(refusal, PeerRefusal::UnknownMachine | PeerRefusal::OtherMachine(_))
+            }
+            Self::NotSent { .. } | Self::Lost { .. } => false,
         }
     }
 

@@ -161,6 +161,18 @@ pub enum Request {
         /// The machine.
         node: NodeId,
     },
+    /// Inform a machine that the sender's cluster has a member at its address. Earlier versions refuse this request.
+    Expected {
+        /// The sender's current address.
+        address: Arc<str>,
+    },
+    /// Ask whether the receiver's cluster lists a sole member, of whichever cluster. Earlier versions refuse this request.
+    Lists {
+        /// The sole member.
+        machine: Machine,
+        /// The entry that has made it the only member.
+        alone_since: LogId,
+    },
     /// Ask for the number of the process that responds.
     Process,
     /// Ask for the newest log format that the receiver can read. The first version refuses this
@@ -302,6 +314,8 @@ impl Request {
                 | Self::JoinAsReplica { .. }
                 | Self::KnownAuthorities
                 | Self::Admit { .. }
+                | Self::Expected { .. }
+                | Self::Lists { .. }
         )
     }
 

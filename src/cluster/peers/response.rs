@@ -132,6 +132,15 @@ pub enum Response {
         /// itself.
         address: Option<Arc<str>>,
     },
+    /// Whether the responder's cluster lists a sole member.
+    Lists {
+        /// That cluster.
+        cluster: ClusterId,
+        /// Whether it has a member with that id, or with that name and peer address.
+        is_member: bool,
+        /// Whether its history has the entry in the request, and a later change of the members.
+        has_later_members: bool,
+    },
     /// The process that responds.
     Process {
         /// The random number that identifies the process.

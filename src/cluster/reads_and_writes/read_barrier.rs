@@ -22,7 +22,7 @@ use etcd_base::util::lock::lock;
 use etcd_base::util::rate_limit::RateLimit;
 use etcd_base::util::task;
 use etcd_log::{Check, LogId, RaftIndex, Term, Vote};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use super::error::{Unavailable, unavailable};
@@ -104,6 +104,8 @@ pub struct Barrier {
     comparisons: Rounds<Vote>,
     /// The last leader with which the state has agreed.
     agreed: Arc<Mutex<Option<Vote>>>,
+    /// Changes whenever the history is found to differ from that of the leader.
+    differs: watch::Sender<()>,
     consensus: Consensus,
     published: StateReader,
 }
@@ -112,8 +114,10 @@ impl Barrier {
     /// Starts the barrier's task.
     pub fn start(consensus: Consensus, peers: Peers, published: StateReader) -> Self {
         let agreed = Arc::new(Mutex::new(None));
+        let differs = watch::Sender::default();
         let comparison = Comparison {
             agreed: Arc::clone(&agreed),
+            differs: differs.clone(),
             consensus: consensus.clone(),
             peers: peers.clone(),
             published: published.clone(),
@@ -122,7 +126,12 @@ impl Barrier {
         let comparisons = Rounds::start(consensus.clone(), move || comparison.clone().run());
         let asked = consensus.clone();
         let rounds = Rounds::start(consensus.clone(), move || round(asked.clone(), peers.clone()));
-        Self { rounds, comparisons, agreed, consensus, published }
+        Self { rounds, comparisons, agreed, differs, consensus, published }
+    }
+
+    /// Returns a receiver that changes whenever a read is refused because the history differs from that of the leader.
+    pub fn refusals_for_history(&self) -> watch::Receiver<()> {
+        self.differs.subscribe()
     }
 
     /// Waits until the published state contains every write that was answered before this call.
@@ -199,11 +208,20 @@ impl Barrier {
     async fn applied(&self, index: ReadIndex, deadline: Instant) -> Result<bool, Unavailable> {
         let applied = self.published.now().applied;
         if index.is_reached(applied) {
-            return Ok(index.is_of_history(applied));
+            return Ok(self.is_of_history(index, applied));
         }
         let reached = self.published.wait_for(|now: &Published| index.is_reached(now.applied));
         let now = tokio::time::timeout_at(deadline, reached).await.ok().flatten();
-        now.map(|now| index.is_of_history(now.applied)).ok_or_else(|| unavailable(&self.consensus))
+        let now = now.ok_or_else(|| unavailable(&self.consensus))?;
+        Ok(self.is_of_history(index, now.applied))
+    }
+
+    fn is_of_history(&self, index: ReadIndex, applied: Option<LogId>) -> bool {
+        let is_of_history = index.is_of_history(applied);
+        if !is_of_history {
+            self.differs.send_replace(());
+        }
+        is_of_history
     }
 }
 
@@ -212,6 +230,7 @@ impl Barrier {
 struct Comparison {
     /// Noted here, since the reads that have asked for the comparison may have given up.
     agreed: Arc<Mutex<Option<Vote>>>,
+    differs: watch::Sender<()>,
     consensus: Consensus,
     peers: Peers,
     published: StateReader,
@@ -279,6 +298,7 @@ impl Comparison {
         // Without a record of that entry, any state would agree.
         check.entry.and_then(|entry| now.state.check_after(entry)).ok_or(Unavailable::NoLeader)?;
         if let Err(diverged) = now.state.compare(check) {
+            self.differs.send_replace(());
             if self.log_limit.is_due() {
                 tracing::error!(
                     "refusing linearizable reads, as the state differs from the leader's: {}",

@@ -16,11 +16,14 @@ use std::io;
 use std::path::Path;
 
 use etcd_base::health::remedy::REPLACE;
+use etcd_base::util::printable::Printable;
 use etcd_cluster::consensus::Exclusion;
 use etcd_cluster::members::taken_name;
 use etcd_log::LogError;
 use etcd_machine::join::JoinRefused;
+use etcd_machine::operations::Outdated;
 use etcd_server::process::ServeError;
+use etcd_storage::backup::LaterBackup;
 use etcd_storage::checkpoint::CheckpointError;
 use etcd_storage::directory::data_dir::DataDirError;
 use etcd_storage::directory::recovery::RecoveryError;
@@ -36,6 +39,22 @@ const KEEP_INTACT_PART: &str = "if this is all that is left, keep what precedes 
 
 /// The remedy for a member without which the others cannot remove it.
 const RECOVER: &str = "if the others are no majority without it, run etcd recover --force-new-cluster -d DIR on the one with the newest data";
+
+/// How a sole member continues with an empty or an old store.
+const KEEP_DATA: &str = "to keep this data instead, as a new cluster, run etcd recover --force-new-cluster -d DIR, and start it as before";
+
+/// Returns both ways on for a sole member that has such a store.
+fn join_or_keep(outdated: &Outdated) -> String {
+    match outdated {
+        Outdated::Listed(listed) => {
+            let address = Printable(listed.address());
+            format!("to join the cluster at {address}, {REPLACE}; {RECOVER}; {KEEP_DATA}")
+        }
+        Outdated::Backup(LaterBackup(url)) => format!(
+            "to get those writes, move this directory away, and restore the backup (etcd restore {url} -d DIR); to join a cluster that has them, {REPLACE}; {KEEP_DATA}"
+        ),
+    }
+}
 
 /// Returns the remedy for a machine that has another history than its cluster.
 fn save_writes() -> String {
@@ -93,6 +112,7 @@ pub(crate) fn advice(error: &ServeError) -> Option<String> {
         ServeError::Excluded(_) | ServeError::WasExcluded { .. } => Some(format!(
             "if this machine runs on its current directory elsewhere, delete this copy; otherwise, {REPLACE}; {RECOVER}"
         )),
+        ServeError::Outdated(outdated) => Some(join_or_keep(outdated)),
         ServeError::Ownerless(_) => Some(format!(
             "restore node.json from a copy; to start anew, move the data away; otherwise, {}",
             replace_machine()

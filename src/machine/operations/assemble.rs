@@ -191,6 +191,7 @@ fn start_tasks<L: LogStorage>(
         })
     });
     task::spawn(node.clone().log_cluster_events());
+    task::spawn(node.clone().guard_watches());
     task::spawn(node.clone().enforce_retention());
     task::spawn(node.clone().measure_leader_lag());
     node

@@ -16,13 +16,15 @@ use tokio::time::Instant;
 use super::handle::Node;
 
 impl Node {
-    fn continuous_backup(&self) -> Option<&BackupTask> {
+    pub(super) fn continuous_backup(&self) -> Option<&BackupTask> {
         self.inner.backup_task.as_ref().filter(|backup| backup.continuous.is_some())
     }
 
-    /// Starts the upkeep of the continuous backup, if there is one.
+    /// Starts the continuous backup and its upkeep, if there is one.
     pub(super) fn maintain_backup(&self, reached: LogTime) {
         let Some(backup) = self.continuous_backup() else { return };
+        let is_sole_member = self.inner.consensus.sole_member_since().is_some();
+        task::spawn(backup.clone().run(self.inner.metrics.clone(), is_sole_member));
         let published = self.inner.published.clone();
         let woken = backup.clone();
         // A series is cleaned only once it has the erasure.

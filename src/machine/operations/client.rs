@@ -221,6 +221,7 @@ impl Client {
         timeout: Duration,
     ) -> Result<Watch, ReadError> {
         self.node.inner.reads.startup_gate.wait_until_open(timeout).await?;
+        self.node.admit_watch()?;
         let filter = Filter { prefix: scope.directory(), ..filter };
         let permit = self.permit_scope(scope)?;
         let inner = &self.node.inner;

@@ -76,6 +76,8 @@ pub(super) struct Inner {
     pub(super) logged_conditions: Mutex<LoggedConditions>,
     pub(super) metrics: Metrics,
     pub(super) shutdown: latest::Sender<bool>,
+    /// Set at a shutdown, and while the history differs from that of the leader.
+    pub(super) ends_watches: latest::Sender<bool>,
     pub(super) is_replay: bool,
 }
 
@@ -102,6 +104,7 @@ impl Node {
         let Foundation { disk, log, consensus, peers, published, log_clock, is_replay, .. } = parts;
         let Environment { hints, metrics, .. } = parts.environment;
         let (shutdown, closes) = latest::channel(false);
+        let ends_watches = latest::Sender::new(false);
         let data_limits = DataLimits::new(parts.limits, consensus.clone(), published.clone());
         task::spawn(data_limits.clone().run(peers.clone(), closes.clone().into()));
         let context = ProposerContext {
@@ -124,6 +127,7 @@ impl Node {
             consensus: consensus.clone(),
             peers: peers.clone(),
             shutdown: closes.clone().into(),
+            end_of_watches: ends_watches.subscribe().into(),
             is_replay,
         });
         let members = Members::start(MembersContext {
@@ -160,6 +164,7 @@ impl Node {
             logged_conditions: Mutex::default(),
             metrics,
             shutdown,
+            ends_watches,
             is_replay,
         };
         Self { inner: Arc::new(inner) }
@@ -273,6 +278,7 @@ impl Node {
     /// Ends all watches, with an error that names the reason.
     pub fn close(&self) {
         self.inner.shutdown.send_replace(true);
+        self.inner.ends_watches.send_replace(true);
     }
 
     /// Returns the signal that the machine is shutting down.

@@ -79,6 +79,8 @@ impl Handler for Node {
             Request::Move { machine } => members.handle_move(sender, machine).await,
             Request::Removed => members.handle_removal_notice().await,
             Request::Knows { node } => Ok(members.handle_knows(sender, node).await),
+            Request::Expected { address } => members.handle_expected(&address).await,
+            Request::Lists { machine, alone_since } => Ok(members.lists(&machine, alone_since)),
             Request::Process => Ok(Response::Process { number: self.inner.peers.process() }),
             Request::LogFormat => Ok(Response::LogFormat(members.reported_format())),
             Request::LogTime => consensus.check_leads().map(|()| self.log_time()),

@@ -112,6 +112,11 @@ impl Client {
         self.node.shutdown()
     }
 
+    /// Returns a signal of when watches have to end.
+    pub fn end_of_watches(&self) -> Shutdown {
+        self.node.end_of_watches()
+    }
+
     /// Returns the Raft status of this machine. Requires no permission.
     pub fn raft_status(&self) -> RaftStatus {
         let inner = &self.node.inner;

@@ -39,6 +39,9 @@ pub enum CommitsError {
     /// The machine is shutting down.
     #[error("the machine is shutting down")]
     Shutdown,
+    /// The machine has another history than its leader.
+    #[error("this machine has another history than its leader; continue on another machine")]
+    OtherHistory,
     /// The log has another history.
     #[error("the bookmark {0} is not in the history of this cluster")]
     UnknownBookmark(Bookmark),
@@ -274,10 +277,16 @@ impl CommitStream {
     ///
     /// If they cannot be read, or the client has lost its permission.
     pub async fn next(&mut self) -> Next {
-        let mut shutdown = self.past.shutdown.clone();
+        let mut end = self.past.end_of_watches.clone();
         let commits = tokio::select! {
-            commits = self.read() => commits?,
-            () = shutdown.begun() => return Err(CommitsError::Shutdown),
+            biased;
+            () = end.begun() => None,
+            commits = self.read() => Some(commits?),
+        };
+        let commits = match commits {
+            Some(commits) => commits,
+            None if self.past.shutdown.has_begun() => return Err(CommitsError::Shutdown),
+            None => return Err(CommitsError::OtherHistory),
         };
         self.permit.check(&self.past.published)?;
         self.after = match &commits {

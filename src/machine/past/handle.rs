@@ -47,6 +47,8 @@ pub struct PastOptions {
     pub peers: Peers,
     /// The signal that the machine is shutting down.
     pub shutdown: Shutdown,
+    /// The signal that watches have to end: then, or because the machine has another history than its leader.
+    pub end_of_watches: Shutdown,
     /// Whether the machine is a served replay, to whose log nothing is added.
     pub is_replay: bool,
 }
@@ -71,6 +73,7 @@ pub struct PastParts {
     pub(super) consensus: Consensus,
     pub(super) others: OtherMachines,
     pub(super) shutdown: Shutdown,
+    pub(super) end_of_watches: Shutdown,
     pub(super) is_replay: bool,
     pub(super) readable: Mutex<Option<Readable>>,
 }
@@ -99,6 +102,7 @@ impl Past {
             published,
             consensus,
             shutdown,
+            end_of_watches: options.end_of_watches,
             is_replay: options.is_replay,
             readable: Mutex::default(),
         };

@@ -148,7 +148,7 @@ impl RangeWatch {
     ///
     /// As [`Watch::next`](super::Watch::next).
     pub async fn next(&mut self) -> Result<Vec<KeyChange>, WatchError> {
-        let mut shutdown = self.past.shutdown.clone();
+        let mut shutdown = self.past.end_of_watches.clone();
         let next = async {
             loop {
                 let found = poll_fn(|cx| match self.look(cx.waker()) {

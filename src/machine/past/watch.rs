@@ -160,7 +160,7 @@ impl Watch {
             }
             Start::After(_) | Start::Index(_) | Start::Now => None,
         };
-        let shutdown = past.shutdown.clone();
+        let shutdown = past.end_of_watches.clone();
         Self {
             past,
             filter,

@@ -10,7 +10,7 @@ use etcd_projections::{Denied, Gap, Skipped};
 /// Why a watch ended.
 #[derive(Debug, thiserror::Error)]
 pub enum WatchError {
-    /// The machine is shutting down.
+    /// The machine is shutting down, or has another history than its leader. The client continues on another one.
     #[error("the machine is shutting down")]
     Shutdown,
     /// The watch has returned all events of a served replay.

@@ -275,9 +275,9 @@ impl Handler for CertifiedMachine {
         incoming: Incoming<'_>,
     ) -> Result<Response, PeerRefusal> {
         let is_its_own = match &request {
-            Request::Join { machine, .. } | Request::JoinAsReplica { machine, .. } => {
-                self.may_join_as(machine)
-            }
+            Request::Join { machine, .. }
+            | Request::JoinAsReplica { machine, .. }
+            | Request::Lists { machine, .. } => self.may_join_as(machine),
             Request::Move { machine } => {
                 self.session.is_valid_for(&machine.name) && self.is_valid_for(incoming.from)
             }

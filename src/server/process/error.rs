@@ -16,6 +16,7 @@ use etcd_base::util::stderr;
 use etcd_cluster::consensus::{Consensus, ConsensusError, Exclusion};
 use etcd_log::LogError;
 use etcd_machine::join::JoinRefused;
+use etcd_machine::operations::Outdated;
 use etcd_storage::directory::data_dir::{DataDir, DataDirError};
 use etcd_storage::directory::marker;
 use etcd_storage::directory::recovery::RecoveryError;
@@ -148,6 +149,9 @@ pub enum ServeError {
         /// The recorded finding.
         reason: String,
     },
+    /// A sole member has an empty or an old store.
+    #[error(transparent)]
+    Outdated(#[from] Outdated),
     /// The machine was removed from its cluster before this start.
     #[error("{}: this machine was removed from its cluster; to join again, {START_EMPTY}", .0.display())]
     WasRemoved(PathBuf),

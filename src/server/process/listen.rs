@@ -142,6 +142,8 @@ pub(super) struct Listeners {
     pub(super) client_port: ClientPort,
     /// The configuration of the peer port.
     pub(super) peer_port: PeerPort,
+    /// Whether the settings name the peer port, so that other machines can know it from an earlier start.
+    pub(super) has_fixed_peer_port: bool,
 }
 
 impl Listeners {
@@ -162,7 +164,8 @@ impl Listeners {
                 None => listen_address(clients)?.url(has_tls && !clients.role().is_plain).into(),
             },
         };
-        Ok(Self { ports, addresses, client_port, peer_port })
+        let has_fixed_peer_port = options.listen.peers[0].port() != 0;
+        Ok(Self { ports, addresses, client_port, peer_port, has_fixed_peer_port })
     }
 
     /// Returns the URL of the web page, if it is served.

@@ -40,7 +40,7 @@ mod stop;
 use std::convert::Infallible;
 use std::future::Future;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use etcd_base::memory::{Memory, MemoryPlan};
@@ -240,7 +240,6 @@ impl Server {
         let disk = DiskSpace::watch(data_dir.path().to_owned(), options.reserve);
         let checkpoints = checkpoints.with_disk(disk.clone());
         let backup = backup_task(data_dir, &identity, &wal, &checkpoints, &options);
-        task::spawn(backup.clone().run(metrics.clone()));
         let starting = assemble::start(NodeParts {
             identity: NodeIdentity {
                 cluster: identity.cluster,
@@ -295,9 +294,8 @@ impl Server {
     ) -> Result<(), ServeError> {
         let Self { node, consensus, wal, listeners, identity, recovery, logs_ready_line, mirror } =
             self;
-        let Listeners { ports, client_port, peer_port, .. } = listeners;
+        let Listeners { ports, client_port, peer_port, has_fixed_peer_port, .. } = listeners;
         let Ports { clients, peers, monitoring, page, files: _files } = ports;
-        let _owner = AdminSocket::open(data_dir.path(), node.clone(), client_port.request_id_use);
         let (close_peers, peers_close) = watch::channel(false);
         let peers = api::serve_peers(peers, node.clone(), peer_port, peers_close.into());
         let peers = task::spawn(peers);
@@ -308,13 +306,15 @@ impl Server {
             let tls = client_port.tls.clone();
             task::spawn_in(&mut serving, api::serve_monitoring(monitoring, node.clone(), tls));
         }
-        if let Some(listener) = page {
-            task::spawn_in(
-                &mut serving,
-                api::serve_page(listener, node.clone(), client_port.clone()),
-            );
-        }
+        let admin_socket = OnceLock::new();
         let serve = async {
+            node.check_not_outdated(has_fixed_peer_port).await?;
+            let id_use = client_port.request_id_use;
+            admin_socket.get_or_init(|| AdminSocket::open(data_dir.path(), node.clone(), id_use));
+            if let Some(listener) = page {
+                let page = api::serve_page(listener, node.clone(), client_port.clone());
+                task::spawn_in(&mut serving, page);
+            }
             let is_new = prepare_new(&node, mirror, data_dir).await?;
             startup.reach(Stage::Serving(node.clone()));
             task::spawn_in(&mut serving, api::serve_clients(clients, node.clone(), client_port));
@@ -338,6 +338,7 @@ impl Server {
             failure = consensus.failure() => return Err(failure.into()),
             () = consensus.until_removed() => Err(ServeError::Removed),
             found = consensus.until_excluded() => Err(exclude_running(data_dir, &consensus, found).await),
+            outdated = node.until_outdated() => Err(outdated.into()),
             Err(error) = serve => Err(error),
         };
         if matches!(ended, Err(ServeError::Removed)) {

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use etcd_log::{Index, IoError, LogError, RaftIndex};
 use rustix::io::Errno;
 
+use super::rollback::LaterBackup;
 use super::store::BackupUrl;
 use crate::checkpoint::CheckpointError;
 use crate::erasure_pass::EraseError;
@@ -54,6 +55,9 @@ pub enum BackupError {
     /// The series is no longer as its writer has left it.
     #[error("{0} was emptied or replaced, or another process writes to it")]
     Replaced(String),
+    /// The series has commands that a sole member lacks.
+    #[error(transparent)]
+    Later(LaterBackup),
     /// A file of the backup is damaged or missing.
     #[error("{0}")]
     Damaged(String),

@@ -27,6 +27,7 @@
 //! | `source`, `task`, `shared` | the machine that is backed up, its settings, and its status |
 //! | `reach_file`, `mount` | what the machine remembers of its destination |
 //! | `writer` | copying new commands |
+//! | `rollback` | a sole member that is older than its backup |
 //! | `upkeep` | checks, repairs, bases, retention and erasures of a continuous backup |
 //!
 //! | invariant | enforced by |
@@ -61,6 +62,7 @@ mod mount;
 mod part;
 mod reach_file;
 mod record;
+mod rollback;
 mod series;
 mod shared;
 mod source;
@@ -80,6 +82,7 @@ pub use layout::{Series, commands_of};
 pub use listing::{Base, Listing, Run};
 pub use part::{LocalPart, PartWriter};
 pub use record::Mark;
+pub use rollback::LaterBackup;
 pub use series::StoredSeries;
 pub use source::BackupSource;
 pub use store::{BackupStore, BackupUrl, InvalidUrl, Sink, StoredFile};

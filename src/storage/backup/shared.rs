@@ -8,6 +8,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use super::layout::Series;
+use super::rollback::Comparison;
 
 /// How far a continuous backup is with the erasures.
 #[derive(Clone, Debug, Default)]
@@ -85,6 +86,8 @@ pub(super) struct BackupState {
     pub(super) wake: Notify,
     /// When the last round of the writer that has ended began.
     pub(super) rounds: watch::Sender<Option<Instant>>,
+    /// How far a sole member is with comparing its log with the backup.
+    pub(super) comparison: watch::Sender<Comparison>,
     /// Allows one backup on demand at a time.
     pub(super) turn: Mutex<()>,
 }

@@ -90,6 +90,7 @@ fn series_from_before_a_rollback_is_cleaned_and_keeps_the_rest() {
         let oldest = home.stored("archive").remove(0);
         let original = fs::read(&oldest).unwrap();
 
+        home.begin_series("place");
         let server = home.start("");
         set(&server, "db/password", "rotated");
         home.erase("/db/ --prefix");
@@ -119,6 +120,7 @@ fn erasure_from_before_a_rollback_costs_the_kept_series_nothing() {
     };
     rotate(&home.start(""), "shared");
     home.rolled_back(|server| rotate(server, "lost"));
+    home.begin_series("place");
     let _server = home.start("");
     home.until("status -d data", "done, backup clean");
     home.run(&format!("restore {} -d earlier", home.series().display()));
@@ -134,6 +136,7 @@ fn abandoned_history_is_cleaned_although_its_clock_was_ahead() {
     home.back_up(&home.start(""), "lost", "x");
     fs::remove_dir_all(home.path("data")).unwrap();
     home.copy("copy", "data");
+    home.begin_series("place");
     let server = home.start("");
     set(&server, "password", "rotated");
     home.erase("/password");

@@ -1,10 +1,11 @@
-//! A series is one history: after a rollback, the machine begins another one, and a restore asks which.
+//! A series is one history: after a rollback, another one begins, and a restore asks which.
 
 use std::fs;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use super::home::{Home, files, flip_bit, random_value, set};
+use crate::support::port::kept_port;
 use crate::support::{Server, eventually};
 
 fn keys_below(server: &Server, directory: &str) -> usize {
@@ -25,7 +26,8 @@ fn write_other_keys(home: &Home, count: usize, place: &str) {
     for key in 0..count {
         set(&server, &format!("new/{key}"), "x");
     }
-    server.kill();
+    server.stop("-TERM");
+    home.begin_series(place);
     let server = home.start_with(&format!("--backup-to {place} --backup-interval 50ms"));
     let last = format!(" to {} ", set(&server, "last", "x"));
     eventually("it is backed up, and verified", || {
@@ -123,18 +125,27 @@ fn files_without_records_are_not_trusted_with_the_newest_state() {
 #[test]
 fn two_running_copies_of_a_directory_do_not_mix_their_histories() {
     let home = Home::new(false);
-    home.start("").stop("-TERM");
+    let start = |dir: &str, ports: &str| {
+        let flags = format!("{ports} -d {dir} --backup-to place --backup-interval 50ms");
+        Server::start_command(&mut home.command(&flags))
+    };
+    // With other ports, the first would log a command, for which the second would stop.
+    let ports = format!("-c {} -s {}", kept_port(), kept_port());
+    start("data", &ports).stop("-TERM");
     home.copy("data", "copy");
-    let one = home.start("");
-    let flags = "-c 0 -s 0 -d copy --backup-to place --backup-interval 50ms";
-    let other = Server::start_command(&mut home.command(flags));
-    let mut last = 0;
+    let one = start("data", &ports);
+    // The second would also stop if it found the first at their address.
+    one.signal("-STOP");
+    let other = start("copy", "-c 0 -s 0");
+    one.signal("-CONT");
+    let mut last = [0; 2];
     for key in 0..20 {
-        last = set(&one, &format!("lost/{key}"), "x");
-        set(&other, &format!("new/{key}"), "x");
+        last[0] = set(&one, &format!("lost/{key}"), "x");
+        last[1] = set(&other, &format!("new/{key}"), "x");
     }
     eventually("both are backed up", || {
-        home.run("backup list place").matches(&format!(" to {last} ")).count() >= 2
+        let listed = home.run("backup list place");
+        last.iter().all(|last| listed.contains(&format!(" to {last} ")))
             && home.try_run("backup verify place").is_ok()
     });
     drop((one, other));

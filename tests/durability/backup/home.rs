@@ -173,6 +173,12 @@ impl Home {
         written
     }
 
+    /// Begins another series for the stopped machine after a rollback. A lone machine would not start otherwise.
+    pub(super) fn begin_series(&self, place: &str) {
+        let encryption = self.encryption.replace("--backup-recipient", "--recipient");
+        self.run(&format!("backup make {place} -d data {encryption}"));
+    }
+
     pub(super) fn restored(&self, name: &str, flags: &str) -> Server {
         self.run(&format!("restore place -i key -d {name} {flags}"));
         self.run(&format!("log verify -d {name}"));

@@ -86,9 +86,9 @@ impl Host {
         let identity = self.identify(&dir, &environment.hints).await?;
         let parts = self.parts(&dir, &identity, environment)?;
         let backup = parts.backup_task.clone().unwrap();
-        tokio::spawn(backup.clone().run(parts.environment.metrics.clone()));
         let (node, consensus) = Box::pin(assemble::start(parts)).await?;
         tokio::spawn(listen(self.links.clone(), address(&self.name), node.clone()));
+        let checked = node.clone();
         tokio::spawn(async move {
             node.introduce().await;
             node.until_in_role().await;
@@ -96,6 +96,7 @@ impl Host {
         });
         tokio::select! {
             failure = consensus.failure() => Err(failure.into()),
+            outdated = checked.until_outdated() => Err(outdated.into()),
             () = consensus.until_removed() => Ok(()),
         }
     }

@@ -15,7 +15,7 @@
 //! A leader of release 0.8.0 neither compares before a checkpoint, nor confirms anything. The member asks it for an entry.
 //!
 //! Not here: equal ids with other contents, if the leader never sends those entries. Reads are refused then
-//! (`read_barrier`), and the next digest in the log stops the member. That does not exclude it, since a digest
+//! (`read_barrier`), watches end, and the next digest in the log stops the member. That does not exclude it, since a digest
 //! also differs if only the state in memory is damaged.
 //!
 //! *Limits*: release 0.8.0 keeps no table of terms. So a checkpoint is installed unchecked if the leader has deleted the

@@ -43,6 +43,8 @@ pub(super) fn request(request: &Request, payload: &[u8]) -> Option<String> {
         | Request::Founding
         | Request::Move { .. }
         | Request::Knows { .. }
+        | Request::Expected { .. }
+        | Request::Lists { .. }
         | Request::OnlyHears { .. }
         | Request::LogFormat
         | Request::LogTime

@@ -48,8 +48,22 @@ pub(super) fn count_watch(client: &Client) -> Result<Reservation, Failure> {
     client.memory().try_reserve(Pool::Watches, WATCH_BYTES).ok_or(error::TOO_MANY_REQUESTS)
 }
 
-/// Serves a stream of watches until the client ends it.
+/// Serves a stream of watches until the client ends it, or has to continue on another machine.
 pub(super) async fn watch(
+    client: Client,
+    requests: Requests<WatchRequest>,
+    responses: ResponseSender<WatchResponse>,
+    notify_interval: Duration,
+) -> Result<(), Failure> {
+    let mut end = client.end_of_watches();
+    tokio::select! {
+        biased;
+        () = end.begun() => Err(error::STOPPED),
+        served = serve_stream(client, requests, responses, notify_interval) => served,
+    }
+}
+
+async fn serve_stream(
     client: Client,
     mut requests: Requests<WatchRequest>,
     responses: ResponseSender<WatchResponse>,

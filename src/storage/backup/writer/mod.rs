@@ -44,7 +44,8 @@ pub(super) struct Writer {
 }
 
 impl Writer {
-    /// Continues the machine's newest series at a destination if that has its history, or else begins one.
+    /// Continues the machine's newest series at a destination if that has its history, or else begins one. A sole
+    /// member that has started without the commands of that series changes nothing there.
     pub(super) fn open(
         task: &BackupTask,
         url: &BackupUrl,
@@ -56,14 +57,17 @@ impl Writer {
         let place = task.place(url, &task.drafts)?;
         let newest = place.own()?.pop().unwrap_or(Series::first_of(task.source.node));
         let series = place.open(newest)?;
-        let why = match (resume::examine(task, &series)?, action) {
+        let found = resume::examine(task, &series)?;
+        task.note_comparison(url, matches!(found, Found::Ended(Ending::OtherHistory)))?;
+        let why = match (found, action) {
             (Found::Nothing, _) => {
                 forget_series(task);
                 return Self::begin(task, newest, series, action);
             }
             (Found::Ended(why), _) => {
                 forget_series(task);
-                doubt_erasures(&place, newest, why == Ending::OtherHistory)?;
+                let is_rollback = matches!(why, Ending::OtherHistory | Ending::DoubtfulHistory);
+                doubt_erasures(&place, newest, is_rollback)?;
                 why
             }
             (Found::Prefix(_), WriterAction::NewSeries) => Ending::Damaged,

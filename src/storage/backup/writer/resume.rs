@@ -28,6 +28,8 @@ const TIME_RESOLUTION: Duration = Duration::from_secs(2);
 pub(super) enum Ending {
     #[error("it has commands that this machine lacks, as after a rollback")]
     OtherHistory,
+    #[error("it may have entries that this machine lacks, as after a rollback")]
+    DoubtfulHistory,
     #[error("the log no longer has its last command")]
     Gap,
     #[error("its newest files are missing, damaged or unreadable")]
@@ -76,11 +78,11 @@ pub(super) fn examine(task: &BackupTask, series: &StoredSeries) -> Result<Found,
         (None, Some(_)) => return Ok(Found::Ended(Ending::LostKey)),
         _ => {}
     }
-    if is_closed {
-        return Ok(Found::Ended(Ending::Closed));
-    }
     if listing.last() > source.log.last_command() {
         return Ok(Found::Ended(Ending::OtherHistory));
+    }
+    if is_closed {
+        return Ok(Found::Ended(Ending::Closed));
     }
 
     let end = match (newest_intact(source, series, &listing)?, &listing.bases[..]) {
@@ -137,16 +139,19 @@ fn end_of(
         // A release before 0.8.0 has encrypted it. At least, it cannot have a command that was logged later.
         let is_later = SystemTime::from(own.time.to_utc()) > part.file.written + TIME_RESOLUTION;
         return Ok(if is_later {
-            Err(Ending::OtherHistory)
+            Err(Ending::DoubtfulHistory)
         } else {
             Ok(Boundary { last, next: after_command })
         });
     };
 
+    if extent.last != own {
+        return Ok(Err(Ending::OtherHistory));
+    }
     // A plain part of such a release may end with entries without commands.
     let (next_command, _) = source.log.find(last.next())?;
-    if extent.last != own || extent.entries.end > next_command {
-        return Ok(Err(Ending::OtherHistory));
+    if extent.entries.end > next_command {
+        return Ok(Err(Ending::DoubtfulHistory));
     }
     Ok(Ok(Boundary { last, next: extent.entries.end }))
 }

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use super::Writer;
 use crate::backup::BackupError;
+use crate::backup::rollback::Comparison;
 use crate::backup::shared::WriterAction;
 use crate::backup::store::BackupUrl;
 use crate::backup::task::{BackupStatus, BackupTask, Continuous};
@@ -59,9 +60,13 @@ impl BackupTask {
         status
     }
 
-    /// Backs up continuously while the process runs.
-    pub async fn run(self, metrics: Metrics) {
+    /// Backs up continuously while the process runs, or until a machine that has started as a sole member is found to be
+    /// older than its backup.
+    pub async fn run(self, metrics: Metrics, is_sole_member: bool) {
         let Some(Continuous { url, interval, .. }) = self.continuous.clone() else { return };
+        if is_sole_member {
+            self.shared.comparison.send_replace(Comparison::Due);
+        }
         metrics.begin_backups();
         let warning_limit = RateLimit::every(WARNING_INTERVAL);
         let found_at_start = self.source.log.last_command();
@@ -82,9 +87,11 @@ impl BackupTask {
                         tracing::info!("backup to {url} is up to date again, at command {last}");
                     }
                 }
+                Err(BackupError::Later(_)) => return,
                 Err(error @ (BackupError::OtherRecipient(..) | BackupError::Setting(_))) => {
                     tracing::error!("backup to {url} stopped: {error}");
                     self.shared.facts().checked.unusable = Some(error.to_string());
+                    self.shared.comparison.send_replace(Comparison::Done);
                     return;
                 }
                 Err(error) => {
