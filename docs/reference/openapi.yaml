@@ -1672,6 +1672,7 @@ paths:
               properties:
                 to: {type: string, description: 'A directory, or an `s3://` URL.'}
                 recipient: {type: string, description: Encrypt for this public key of age.}
+                stale: {type: boolean, description: 'Copy what this machine has, even without a majority. It may lack acknowledged writes.'}
                 timeout: {$ref: '#/components/schemas/Timeout'}
       responses:
         '200':
@@ -2873,7 +2874,7 @@ components:
       properties:
         folder: {type: string, description: Its directory at the destination.}
         index: {$ref: '#/components/schemas/Count', description: Its last command.}
-        all: {type: boolean, description: It has all committed commands.}
+        all: {type: boolean, description: 'It has every write that was acknowledged before the request, or with `stale` all that this machine has.'}
     Damage:
       type: object
       required: [file, lastIndex, lastTime]

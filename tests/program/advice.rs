@@ -8,6 +8,7 @@ use tempfile::TempDir;
 
 use crate::support::advised::arguments;
 use crate::support::cluster::Cluster;
+use crate::support::port::kept_port;
 use crate::support::{Server, etcd, eventually};
 
 const FREE_PORTS: [&str; 4] = ["-c", "0", "-s", "0"];
@@ -18,7 +19,10 @@ fn text(path: &Path) -> &str {
 
 /// Runs a command in a directory. Returns its output, or its error.
 fn run(dir: &Path, args: &[&str]) -> Result<String, String> {
-    let output = etcd(args).current_dir(dir).output().unwrap();
+    let mut command = etcd(args);
+    // A machine at the default port would be of another cluster than the default directory.
+    command.current_dir(dir).env("ETCD_CLIENT_PORT", kept_port().to_string());
+    let output = command.output().unwrap();
     let [out, error] = [output.stdout, output.stderr].map(|it| String::from_utf8(it).unwrap());
     if output.status.success() { Ok(out) } else { Err(error) }
 }

@@ -10,6 +10,7 @@ use flate2::bufread::GzEncoder;
 use tempfile::TempDir;
 
 use crate::support::etcd;
+use crate::support::port::kept_port;
 
 const LOG: &str = include_str!("../../examples/logs/first-etcd.jsonl");
 
@@ -31,7 +32,8 @@ impl Home {
 
     fn command(&self, line: &str) -> Command {
         let mut command = etcd(&line.split(' ').collect::<Vec<_>>());
-        command.current_dir(self.0.path());
+        // A machine at the default port would be of another cluster than the default directory.
+        command.current_dir(self.0.path()).env("ETCD_CLIENT_PORT", kept_port().to_string());
         command
     }
 

@@ -33,6 +33,7 @@ mod log_scripts;
 mod log_tool;
 mod log_trimmed;
 mod log_watches;
+mod one_store;
 mod output;
 mod p521_certificates;
 mod points_in_time;

@@ -10,8 +10,9 @@ use etcd_base::util::text_file;
 use etcd_log::{IoError, Retain};
 use etcd_storage::backup::{BackupUrl, Identities, Recipient};
 
-use super::BackupCommandError;
+use super::{BackupCommandError, Make};
 use crate::backup;
+use crate::flags::store::DirArg;
 use crate::flags::values::{parse_interval, parse_life, secret};
 use crate::shared::output::{is_closed_pipe, wait};
 
@@ -24,19 +25,25 @@ Let a machine keep its backup up to date, or back it up once:
 Each machine has its own directory there, which all log commands can read:
   etcd log show -d /mnt/backups/CLUSTER/MACHINE")]
 pub(crate) enum BackupCommand {
-    /// Back up a machine, whether it runs or not
+    /// Back up a machine, with every acknowledged write
     Make {
         /// Write the backup to this path, file:// URL or s3://
         /// URL
         #[arg(verbatim_doc_comment)]
         #[arg(value_name = "PATH|URL")]
         to: BackupUrl,
-        /// Data directory of the machine
-        #[arg(short = 'd', long, value_name = "DIR", default_value = "default.etcd")]
-        data_dir: PathBuf,
+        #[command(flatten)]
+        dir: DirArg,
         /// Encrypt the backup for this public key of age
+        /// [default: the machine's --backup-recipient]
         #[arg(long, value_name = "KEY", value_parser = secret::<Recipient>())]
+        #[arg(verbatim_doc_comment)]
         recipient: Option<Recipient>,
+        /// Back up what the machine has, even if it may
+        /// lack acknowledged writes: without a majority,
+        /// or as a stopped member of a cluster
+        #[arg(long, verbatim_doc_comment)]
+        stale: bool,
     },
     /// List backups
     List {
@@ -90,8 +97,9 @@ impl BackupCommand {
     pub(crate) fn run(self) -> Result<(), Box<dyn Error>> {
         let mut out = io::stdout().lock();
         let done = match self {
-            Self::Make { to, data_dir, recipient } => {
-                return wait(async |out| backup::back_up(&data_dir, &to, recipient, out).await);
+            Self::Make { to, dir, recipient, stale } => {
+                let make = Make { dir: dir.path()?, to, recipient, is_stale: stale };
+                return wait(async |out| make.run(out).await);
             }
             Self::List { from } => backup::list(&from, &mut out),
             Self::Verify { from, identity } => {

@@ -9,6 +9,7 @@ mod replay;
 mod verify;
 
 use std::io::{self, Write};
+use std::path::PathBuf;
 use std::time::SystemTime;
 
 use bytesize::ByteSize;
@@ -24,7 +25,7 @@ use crate::shared::table;
 pub use erase::erase_all;
 pub(super) use found::{Found, is_damage};
 pub(super) use histories::History;
-pub(crate) use make::back_up;
+pub(crate) use make::Make;
 pub(super) use replay::{IntactPart, Replay};
 pub(crate) use verify::verify_all;
 
@@ -43,6 +44,17 @@ pub enum BackupCommandError {
     /// There is no machine in the directory.
     #[error(transparent)]
     NoMachine(#[from] NotRunning),
+    /// The machine is stopped, and others can have acknowledged writes without it.
+    #[error(
+        "the stopped machine in {} may lack acknowledged writes, since its cluster has other voters; start a majority and back up a running machine, or add --stale to back up what this one has",
+        .0.display()
+    )]
+    StoppedMember(PathBuf),
+    /// The machine cannot confirm that it is up to date, for this reason.
+    #[error(
+        "the machine may lack acknowledged writes: {0}; start a majority, or add --stale to back up what this machine has"
+    )]
+    Unconfirmed(String),
     /// The request to the machine failed or was rejected.
     #[error(transparent)]
     Asked(#[from] AccountError),

@@ -35,6 +35,7 @@ use etcd_storage::directory::recovery::RecoveryError;
 use crate::erase::EraseError;
 use crate::etcdctl::{self, foreign_commands, foreign_flags};
 use crate::flags::home_dir::PathResolver;
+use crate::flags::store::StoreError;
 use crate::flags::{connection, environment, when};
 use crate::import::ImportError;
 use crate::import::args::ImportArgs;
@@ -92,7 +93,7 @@ const INFORMING_FLAGS: [&str; 5] = ["-h", "--help", "--help-all", "-V", "--versi
                   Flags can also be set in the environment (ETCD_CLIENT_PORT=4002), or in the file\n\
                   that --config names (client-port = 4002). ETCD_DATA_DIR is the default of\n\
                   --data-dir in all commands.\n\n\
-                  These variables configure the connection of all commands. Flags win over them,\n\
+                  These variables name the store of all commands. Flags win over them,\n\
                   and a machine ignores them:\n  \
                     ETCD_CLI_URL, ETCD_CLI_DATA_DIR\n  \
                     ETCD_CLI_CA_FILE, ETCD_CLI_CERT_FILE, ETCD_CLI_KEY_FILE\n  \
@@ -319,7 +320,8 @@ pub fn status(error: &(dyn Error + 'static)) -> u8 {
     if let Some(error) = error.downcast_ref::<Unhealthy>() {
         return error.status();
     }
-    let is_of_line = matches!(error.downcast_ref(), Some(ToolError::Trust(_)))
+    let is_of_line = matches!(error.downcast_ref(), Some(ToolError::Store(_)))
+        || error.is::<StoreError>()
         || error.is::<TrustError>()
         || error.is::<NoProxy>()
         || error.is::<SettingError>()

@@ -100,28 +100,15 @@ fn all_errors_are_reported_with_their_places() {
     assert!(error.contains("! FILE: unknown setting allowd-cn"), "{error}");
 }
 
-/// Every command with `-d` uses the data directory of the environment, unless its own arguments
-/// select another machine.
+/// `log fork` reads that directory, so it needs another one to create.
 #[test]
-fn data_dir_of_the_environment_is_a_default() {
+fn data_dir_of_the_environment_is_the_default_for_a_new_machine() {
     let command = || environment::with_data_dir(Cli::command(), OsStr::new("/data"));
     command().debug_assert();
     for (line, id, expected) in [
-        ("user list", "dir", "/data"),
-        ("user list -d other", "dir", "other"),
-        ("user list -u a:1", "dir", "/data"),
-        ("machine list -u a:1 --user alice", "dir", "/data"),
-        ("log show", "path", "/data"),
-        ("log show -u a:1", "path", "/data"),
-        ("log bisect one other", "path", "/data"),
         ("log import -", "data_dir", "/data"),
-        ("log fork --at 4 -d new", "log", "/data"),
-        ("log fork --at 4 -d new", "into", "new"),
-        ("backup make /mnt", "data_dir", "/data"),
+        ("log import - -d other", "data_dir", "other"),
         ("restore /mnt", "into", "/data"),
-        ("recover --force-new-cluster", "path", "/data"),
-        ("join-token", "path", "/data"),
-        ("ca rotate", "path", "/data"),
         ("cert init", "dir", "certs"),
     ] {
         let words = ["etcd"].into_iter().chain(line.split(' '));

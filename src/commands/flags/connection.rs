@@ -22,11 +22,11 @@ use clap::builder::ValueParser;
 use clap::parser::ValueSource;
 use clap::{Arg, Command};
 
-use super::environment::{DATA_DIR, Variable};
+use super::environment::{DATA_DIR, Variable, of_tools};
 use crate::serve::settings::SettingError;
 
 /// The long names of the flags that have a variable, besides that of the data directory.
-const FLAGS: [&str; 7] =
+pub(super) const FLAGS: [&str; 7] =
     ["url", "ca-file", "cert-file", "key-file", "user", "password-file", "token-file"];
 
 /// The flags that authenticate a user.
@@ -63,7 +63,7 @@ pub(crate) fn merge(
         variable.flag_of_tools().filter(|flag| FLAGS.contains(flag)).map(|flag| (flag, variable))
     });
     let mut used: Vec<_> = known.collect();
-    let directory = variables.iter().find(|it| it.flag_of_tools() == Some(DATA_DIR));
+    let directory = of_tools(variables, DATA_DIR);
     if used.is_empty() && directory.is_none() {
         return Ok(line);
     }
@@ -121,7 +121,8 @@ pub(crate) fn warnings(variables: &[Variable]) -> Vec<String> {
     unknown.map(warning).collect()
 }
 
-fn variable_of(flag: &str) -> String {
+/// Returns the name of the variable for a flag.
+pub(super) fn variable_of(flag: &str) -> String {
     format!("ETCD_CLI_{}", flag.to_uppercase().replace('-', "_"))
 }
 

@@ -3,7 +3,7 @@
 //! ```text
 //! ETCD_CLIENT_PORT=4002                 --client-port 4002
 //! ETCD_CLIENT_PORT=                     ignored
-//! ETCD_DATA_DIR=/data                   -d /data, for the server and for every other command
+//! ETCD_DATA_DIR=/data                   -d /data, for the server; for other commands, see `store.rs`
 //! ETCD_CLIENT_PORT=4002                 -u 127.0.0.1:4002, for commands without -u and -d
 //! ETCD_CLIENT_PORT=tcp://10.0.0.1:4001  a container link: ignored, with a warning
 //! ETCD_CLI_DATA_DIR=/data               -d /data, for all commands but the server
@@ -14,11 +14,8 @@
 //! name. For a service named `etcd`, these look like the variables of this program.
 
 use std::ffi::{OsStr, OsString};
-use std::path::Path;
 
 use clap::Command;
-
-use super::home_dir::PathResolver;
 
 /// The prefix of variables for flags.
 const PREFIX: &str = "ETCD_";
@@ -125,13 +122,18 @@ pub(crate) fn warnings_of_tool(variables: &[Variable]) -> Vec<String> {
 
 /// Returns the data directory of the tools, if a variable sets it: their own, or that of the server.
 pub(crate) fn data_dir(variables: &[Variable]) -> Option<&OsStr> {
-    let own = variables.iter().find(|variable| variable.flag_of_tools() == Some(DATA_DIR));
-    own.map(|variable| &*variable.value).or_else(|| data_dir_of_server(variables))
+    let named = of_tools(variables, DATA_DIR).or_else(|| data_dir_of_server(variables));
+    named.map(|variable| &*variable.value)
 }
 
-fn data_dir_of_server(variables: &[Variable]) -> Option<&OsStr> {
-    let named = variables.iter().find(|variable| variable.flag == DATA_DIR && !variable.is_link());
-    named.map(|variable| &*variable.value)
+/// Returns the variable that sets a flag only for the tools.
+pub(super) fn of_tools<'v>(variables: &'v [Variable], flag: &str) -> Option<&'v Variable> {
+    variables.iter().find(|variable| variable.flag_of_tools() == Some(flag))
+}
+
+/// Returns the variable that sets the data directory of the server.
+pub(super) fn data_dir_of_server(variables: &[Variable]) -> Option<&Variable> {
+    variables.iter().find(|variable| variable.flag == DATA_DIR && !variable.is_link())
 }
 
 /// Returns the client port, if a variable sets it.
@@ -141,34 +143,17 @@ pub(crate) fn client_port() -> Option<u16> {
     port.port().filter(|port| *port > 0)
 }
 
-/// Returns whether a data directory is the one that the variable of the server sets.
-pub(super) fn is_of_environment(dir: &Path) -> bool {
-    let variables = read(std::env::vars_os());
-    let set = data_dir_of_server(&variables)
-        .and_then(|set| PathResolver::default().resolve(set.into()).ok());
-    set.is_some_and(|set| set.as_os_str() == dir.as_os_str())
-}
-
-/// Makes a directory the default of `--data-dir` for a command and its subcommands.
-///
-/// `etcd log fork` reads one directory and creates another. The default applies to the one that it
-/// reads.
+/// Makes a directory the default of `--data-dir` for the commands that create a machine there. The others choose
+/// an existing store (`store.rs`).
 pub(crate) fn with_data_dir(command: Command, dir: &'static OsStr) -> Command {
-    let below: Vec<_> = command.get_subcommands().map(|one| one.get_name().to_owned()).collect();
-    let command = below
-        .into_iter()
-        .fold(command, |command, name| command.mut_subcommand(name, |one| with_data_dir(one, dir)));
-    let is_fork = command.get_name() == "fork";
-    let mut arguments = command.get_arguments();
-    let argument = arguments.find(|argument| {
-        if is_fork { argument.is_positional() } else { argument.get_long() == Some(DATA_DIR) }
-    });
-    let id = argument.map(|argument| argument.get_id().clone());
-    drop(arguments);
-    match id {
-        Some(id) => command.mut_arg(id, |argument| argument.required(false).default_value(dir)),
-        None => command,
-    }
+    let with_default = |creator: Command| {
+        creator.mut_args(|flag| {
+            if flag.get_long() == Some(DATA_DIR) { flag.default_value(dir) } else { flag }
+        })
+    };
+    command
+        .mut_subcommand("restore", with_default)
+        .mut_subcommand("log", |log| log.mut_subcommand("import", with_default))
 }
 
 #[cfg(test)]

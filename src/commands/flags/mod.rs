@@ -8,6 +8,7 @@ pub(crate) mod key_arg;
 pub(crate) mod scanner;
 pub(crate) mod secrets_arg;
 pub(crate) mod stale_arg;
+pub(crate) mod store;
 pub(crate) mod trust_args;
 pub(crate) mod values;
 pub(crate) mod when;

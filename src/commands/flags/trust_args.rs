@@ -15,7 +15,7 @@ use crate::shared::{TrustError, client_of};
 pub(crate) const CONNECTION: &str = "Connection";
 
 /// The credentials of requests.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub(crate) struct TrustArgs {
     /// Accept a machine's certificate from this CA
     #[arg(long = "ca-file", alias = "cacert", value_name = "FILE")]
@@ -79,16 +79,25 @@ impl TrustArgs {
         Ok(Some((percent_decode_str(user).decode_utf8_lossy().into_owned(), password)))
     }
 
+    /// Returns the user as it is written, and the file of its password, if both are given.
+    pub(super) fn user_with_password_file(&self) -> Option<(&str, &Path)> {
+        let user = self.login.as_ref()?.split(':').next()?;
+        Some((user, self.password_file.as_ref()?))
+    }
+
+    /// Gives a client the certificates, if there are any.
+    pub(super) fn with_tls(&self, client: Client) -> Result<Client, TrustError> {
+        let Some(authority) = &self.authority else { return Ok(client) };
+        let own = self.certificate.clone().zip(self.own_key.clone());
+        Ok(client.tls(ClientTls::open(authority, own)?.config()))
+    }
+
     /// Returns a client of these machines. Reads the files, and asks for a password if necessary.
     pub(crate) fn client(self, urls: Vec<String>) -> Result<Client, TrustError> {
         if urls.iter().any(|url| may_have_password(url)) {
             return Err(TrustError::Address);
         }
-        let mut client = client_of(urls);
-        if let Some(authority) = &self.authority {
-            let own = self.certificate.clone().zip(self.own_key.clone());
-            client = client.tls(ClientTls::open(authority, own)?.config());
-        }
+        let client = self.with_tls(client_of(urls))?;
         if let Some((user, password)) = self.password()? {
             return Ok(client.password(&user, &password));
         }

@@ -4,9 +4,9 @@ use std::error::Error;
 
 use clap::{Args, Subcommand};
 
+use crate::flags::store::DirArg;
 use crate::flags::values::parse_life;
 use crate::joining;
-use crate::recover::args::{DirArg, RunningDirArg};
 use crate::shared::output::wait;
 
 /// For how long a new machine is let in.
@@ -20,7 +20,7 @@ Anyone who has the token can add a machine to the cluster until it expires.
 etcd token list shows join tokens, etcd token remove removes them.")]
 pub(crate) struct JoinTokenArgs {
     #[command(flatten)]
-    dir: RunningDirArg,
+    dir: DirArg,
     /// Expire after this time: 90s, 15m, 8h, 30d
     #[arg(long, value_name = "TIME", default_value = "1d", value_parser = parse_life)]
     ttl: u64,
@@ -49,22 +49,29 @@ and the cluster stays available. All machines must be reachable; if one is not,
 run the command again later, and it continues where it stopped.")]
     Rotate {
         #[command(flatten)]
-        dir: RunningDirArg,
+        dir: DirArg,
     },
 }
 
 impl JoinTokenArgs {
     pub(crate) fn run(self) -> Result<(), Box<dyn Error>> {
-        wait(async |out| joining::add_token(&self.dir.path, self.ttl, out).await)
+        let dir = self.dir.path()?;
+        wait(async |out| joining::add_token(&dir, self.ttl, out).await)
     }
 }
 
 impl CaCommand {
     pub(crate) fn run(self) -> Result<(), Box<dyn Error>> {
-        wait(async |out| match &self {
-            Self::Create => joining::create_secret(out),
-            Self::Export { dir } => joining::export_secret(&dir.path, out),
-            Self::Rotate { dir } => joining::rotate(&dir.path, out).await,
-        })
+        match self {
+            Self::Create => wait(async |out| joining::create_secret(out)),
+            Self::Export { dir } => {
+                let dir = dir.path()?;
+                wait(async |out| joining::export_secret(&dir, out))
+            }
+            Self::Rotate { dir } => {
+                let dir = dir.path()?;
+                wait(async |out| joining::rotate(&dir, out).await)
+            }
+        }
     }
 }

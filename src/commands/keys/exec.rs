@@ -34,6 +34,7 @@ use super::changes::{Changes, KeyChange};
 use super::error::KeyError;
 use super::process::{Running, Signals, command, status_after};
 use super::read::is_hidden;
+use crate::flags::store::Inherited;
 use crate::shared::client::{follower, lines, read_request};
 
 /// The maximum number of keys, and of bytes in their values, that a command is run for at the start.
@@ -72,6 +73,7 @@ pub(crate) async fn exec(
     client: &mut Client,
     scope: &Scope,
     words: &[OsString],
+    store: &Inherited,
 ) -> Result<u8, KeyError> {
     let mut signals = Signals::receive()?;
     let mut updates = Updates { client, scope, events: None, has_begun: false };
@@ -84,7 +86,7 @@ pub(crate) async fn exec(
             if let Some(end) = end.take() {
                 return end;
             }
-            running = changes.next().map(|change| start(words, &change)).transpose()?;
+            running = changes.next().map(|change| start(words, store, &change)).transpose()?;
         }
         tokio::select! {
             update = updates.next(), if end.is_none() && changes.have_room() => match update {
@@ -127,7 +129,7 @@ fn warn_of_failure(words: &[OsString], status: ExitStatus) {
 }
 
 /// Starts the command for a change.
-fn start(words: &[OsString], change: &KeyChange) -> Result<Running, KeyError> {
+fn start(words: &[OsString], store: &Inherited, change: &KeyChange) -> Result<Running, KeyError> {
     let mut command = command(words);
     let value = change.value.as_deref().map(decode_value);
     // A variable cannot contain a zero byte.
@@ -143,7 +145,7 @@ fn start(words: &[OsString], change: &KeyChange) -> Result<Running, KeyError> {
     };
     // An empty value is an empty file, so that the command can tell it from none.
     command.stdin(value.as_deref().map_or(Ok(Stdio::null()), input)?);
-    Running::start(command)
+    Running::start(command, store)
 }
 
 /// Returns a standard input with these bytes. It is a file, so that a command that does

@@ -46,12 +46,15 @@ use etcd_base::util::os::own_program;
 
 use super::error::KeyError;
 use super::process::{Signals, spawn};
+use crate::flags::store::Inherited;
 
 /// A command for a guard to run.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Guarded<'a> {
     /// The program and its arguments.
     pub(super) words: &'a [OsString],
+    /// Its variables for the store.
+    pub(super) store: &'a Inherited,
     /// Its additional variables.
     pub(super) variables: &'a [(&'a str, &'a str)],
     /// The time between TERM and KILL if the holder is killed.
@@ -83,7 +86,8 @@ pub(super) struct Guard {
 impl Guard {
     /// Starts a guard, and waits until it has started a command.
     pub(super) async fn start(guarded: Guarded<'_>) -> Result<Self, KeyError> {
-        let mut guard = Self::start_process(guarded.variables).map_err(KeyError::Guard)?;
+        let mut guard =
+            Self::start_process(guarded.store, guarded.variables).map_err(KeyError::Guard)?;
         // As arguments, the words would let `pkill -f` take the guard for the command.
         let start = Start {
             words: guarded.words.to_vec(),
@@ -159,10 +163,11 @@ impl Guard {
         }
     }
 
-    fn start_process(variables: &[(&str, &str)]) -> io::Result<Self> {
+    fn start_process(store: &Inherited, variables: &[(&str, &str)]) -> io::Result<Self> {
         let (channel, other_end) = Channel::open()?;
         let mut command = Command::new(own_program()?);
         command.arg0("etcd").arg(ARGUMENT).envs(variables.iter().copied()).stdin(other_end);
+        store.pass_to(&mut command);
         let (process, _) = spawn(&mut command)?;
         Ok(Self { process, channel, command: None, is_asked_to_end: false })
     }

@@ -40,6 +40,7 @@ use self::acquire::acquire;
 use super::error::KeyError;
 use super::guard::{Guard, Guarded, Outcome};
 use super::process::{Signals, status_after};
+use crate::flags::store::Inherited;
 
 /// The maximum TTL that is relied upon, in seconds: a year. A clock cannot count every number.
 const MAX_TTL: u64 = 365 * 24 * 3600;
@@ -63,6 +64,8 @@ pub(crate) struct Lock {
     pub wait: Option<Duration>,
     /// The program and its arguments.
     pub command: Vec<OsString>,
+    /// Its variables for the store.
+    pub store: Inherited,
 }
 
 impl Lock {
@@ -149,7 +152,13 @@ async fn run(client: &mut Client, held: &Held<'_>, signals: &mut Signals) -> Res
     let variables = [("ETCD_LOCK_KEY", lock.key.as_str()), ("ETCD_LOCK_TOKEN", token.as_str())];
     let grace = lock.grace();
     let deadline = Some(lock.deadline(*held.until.borrow()));
-    let guarded = Guarded { words: &lock.command, variables: &variables, grace, deadline };
+    let guarded = Guarded {
+        words: &lock.command,
+        store: &lock.store,
+        variables: &variables,
+        grace,
+        deadline,
+    };
     let mut guard = Guard::start(guarded).await?;
 
     let lost = |why| KeyError::LockLost { key: lock.key.clone(), why };
@@ -298,6 +307,7 @@ mod tests {
                 ttl,
                 wait: None,
                 command: Vec::new(),
+                store: Inherited::default(),
             };
             assert_eq!(lock.lifetime().as_secs(), lifetime);
             let now = Instant::now();

@@ -14,6 +14,7 @@ use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use tokio::signal::unix::{self, SignalKind, signal};
 
 use super::error::KeyError;
+use crate::flags::store::Inherited;
 
 /// A running command. Dropping it kills the command.
 #[derive(Debug)]
@@ -33,8 +34,9 @@ pub(super) struct Recipient {
 }
 
 impl Running {
-    /// Starts a command: a program and its arguments.
-    pub(super) fn start(mut command: Command) -> Result<Self, KeyError> {
+    /// Starts a command: a program and its arguments, with the variables for the store.
+    pub(super) fn start(mut command: Command, store: &Inherited) -> Result<Self, KeyError> {
+        store.pass_to(&mut command);
         let name = command.get_program().to_string_lossy().into_owned();
         let failed = |source| KeyError::Command { command: name, source };
         // Before the command starts, since it may end at once.

@@ -31,6 +31,7 @@ use super::error::KeyError;
 use super::guard::{Guard, Guarded, Outcome};
 use super::process::{Running, Signals, status_after};
 use super::write::{Condition, Report, delete, put, refresh_request};
+use crate::flags::store::Inherited;
 
 /// The longest interval between renewals, so that a key with a long TTL is soon set again, too.
 const MAX_INTERVAL: Duration = Duration::from_mins(1);
@@ -58,6 +59,8 @@ pub(crate) struct Registration {
     pub ready: Option<OsString>,
     /// The program and its arguments.
     pub command: Vec<OsString>,
+    /// Its variables for the store.
+    pub store: Inherited,
 }
 
 /// Sets a key, runs a command, and deletes the key when that has ended. Returns the status of the
@@ -113,7 +116,7 @@ impl Registration {
         let mut is_announced = false;
         let announcing = async {
             client.learn_machines().await;
-            while !succeeds(check).await {
+            while !succeeds(check, &self.store).await {
                 sleep(READY_INTERVAL).await;
             }
             is_announced = true;
@@ -143,7 +146,13 @@ impl Registration {
         signals: &mut Signals,
     ) -> Result<u8, KeyError> {
         let grace = self.interval();
-        let guarded = Guarded { words: &self.command, variables: &[], grace, deadline: None };
+        let guarded = Guarded {
+            words: &self.command,
+            store: &self.store,
+            variables: &[],
+            grace,
+            deadline: None,
+        };
         let mut guard = Guard::start(guarded).await?;
         let status = loop {
             tokio::select! {
@@ -226,10 +235,10 @@ impl Registration {
 }
 
 /// Returns whether a shell command succeeds in time. Only its errors are shown.
-async fn succeeds(check: &OsStr) -> bool {
+async fn succeeds(check: &OsStr, store: &Inherited) -> bool {
     let mut shell = Command::new("sh");
     shell.arg("-c").arg(check).stdin(Stdio::null()).stdout(Stdio::null());
-    match Running::start(shell) {
+    match Running::start(shell, store) {
         Ok(mut running) => {
             matches!(timeout(READY_TIMEOUT, running.wait()).await, Ok(Ok(status)) if status.success())
         }

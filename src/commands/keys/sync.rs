@@ -30,6 +30,7 @@ use super::error::KeyError;
 use super::exec::ended;
 use super::process::{Running, Signals, command, status_after};
 use super::read::is_hidden;
+use crate::flags::store::Inherited;
 use crate::shared::client::{follower, read_request};
 
 /// The time without a change after which a burst has ended.
@@ -58,6 +59,7 @@ pub(crate) async fn sync(
     client: &mut Client,
     scope: &Scope,
     words: &[OsString],
+    store: &Inherited,
 ) -> Result<u8, KeyError> {
     let mut signals = Signals::receive()?;
     let changed = Notify::new();
@@ -72,7 +74,7 @@ pub(crate) async fn sync(
                 return end;
             }
             if schedule.take_due_run(Instant::now()) {
-                running = Some(start(words)?);
+                running = Some(start(words, store)?);
             }
         }
 
@@ -101,10 +103,10 @@ pub(crate) async fn sync(
 }
 
 /// Starts the command, without an input.
-fn start(words: &[OsString]) -> Result<Running, KeyError> {
+fn start(words: &[OsString], store: &Inherited) -> Result<Running, KeyError> {
     let mut command = command(words);
     command.stdin(Stdio::null());
-    Running::start(command)
+    Running::start(command, store)
 }
 
 /// Waits until a time; for ever if there is none.

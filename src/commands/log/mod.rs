@@ -51,7 +51,8 @@ use etcd_storage::checkpoint::CheckpointError;
 use etcd_storage::directory::data_dir::DataDirError;
 use etcd_storage::directory::recovery::RecoveryError;
 
-use crate::shared::{RequestError, TrustError};
+use crate::flags::store::StoreError;
+use crate::shared::RequestError;
 
 pub(crate) use bisect::{Condition, bisect};
 pub(crate) use diff::{DiffQuery, diff};
@@ -98,9 +99,9 @@ pub enum ToolError {
         /// The last command.
         newest: Index,
     },
-    /// The credentials for a machine are invalid.
+    /// It is unclear which store is meant, or the credentials for it are invalid.
     #[error(transparent)]
-    Trust(#[from] TrustError),
+    Store(#[from] StoreError),
     /// The data directory cannot be used.
     #[error(transparent)]
     DataDir(#[from] DataDirError),

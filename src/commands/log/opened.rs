@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Once;
 use std::time::{Duration, Instant};
 
-use etcd_log::{IoError, LogError, LogId, LogReader, RaftIndex, Recovered};
+use etcd_log::{IoError, LogError, LogId, LogReader, NodeId, Payload, RaftIndex, Recovered};
 use etcd_projections::State;
 use etcd_storage::checkpoint::{self, Checkpoint, CheckpointFile, CheckpointStore};
 use etcd_storage::directory::data_dir::{DataDir, DataDirError, identity_of};
@@ -193,6 +193,22 @@ impl Opened {
             let entry = entry?;
             Ok(Read::Entry { id: Some(entry.id), payload: entry.payload.clone() })
         }))
+    }
+
+    /// Returns whether the last membership has no voter but this machine. Then no write is acknowledged without it.
+    pub(crate) fn is_only_voter(&self, node: NodeId) -> Result<bool, ToolError> {
+        let log = &self.log;
+        let mut membership = log.archived_membership();
+        let in_segments = log.end(log.last_archived()).max(log.first())..log.end(log.state().last);
+        for entry in log.iter(in_segments) {
+            if let Payload::Membership(changed) = &entry?.payload {
+                membership = Some(changed.clone());
+            }
+        }
+        if membership.is_none() {
+            membership = self.newest_checkpoint()?.map(|checkpoint| checkpoint.membership.1);
+        }
+        Ok(membership.is_some_and(|members| members.voters.iter().flatten().eq([&node])))
     }
 
     /// Returns whether the segments were read, not only sealed files.

@@ -75,7 +75,7 @@ impl MachineCommand {
     pub(crate) fn run(self) -> Result<(), Box<dyn Error>> {
         let (change, name, cluster) = match self {
             Self::List { cluster } => {
-                let mut client = cluster.endpoint()?;
+                let mut client = cluster.machines()?;
                 return wait(async |out| machines::list(&mut client, out).await);
             }
             Self::DropDamaged { up_to, cluster } => {
@@ -88,11 +88,11 @@ impl MachineCommand {
             Self::Lead { name, cluster } => (MachineChange::Lead, name, cluster),
             Self::Promote { name, cluster } => (MachineChange::Promote, name, cluster),
             Self::Remove { name, cluster } => {
-                let mut client = cluster.endpoint()?;
+                let mut client = cluster.machines()?;
                 return wait(async |out| machines::remove(&mut client, &name, out).await);
             }
         };
-        let mut client = cluster.endpoint()?;
+        let mut client = cluster.machines()?;
         wait(async |out| machines::change(&mut client, change, &name, out).await)
     }
 }

@@ -2,11 +2,11 @@
 
 use std::error::Error;
 use std::io;
-use std::path::PathBuf;
 
 use clap::Args;
 use etcd_storage::directory::release::Release;
 
+use crate::flags::store::DirArg;
 use crate::log::ToolError;
 use crate::recover;
 use crate::shared::output::is_closed_pipe;
@@ -38,32 +38,12 @@ pub(crate) struct CompatibleArg {
     pub release: Option<Release>,
 }
 
-/// The directory of a machine that need not run.
-#[derive(Debug, Args)]
-pub(crate) struct DirArg {
-    /// Data directory
-    #[arg(short = 'd', long = "data-dir", value_name = "DIR", default_value = "default.etcd")]
-    pub path: PathBuf,
-}
-
-/// The directory of a running machine.
-#[derive(Debug, Args)]
-pub(crate) struct RunningDirArg {
-    /// Data directory
-    #[arg(short = 'd', long = "data-dir", value_name = "DIR", default_value = "default.etcd")]
-    pub path: PathBuf,
-}
-
 impl RecoverArgs {
     pub(crate) fn run(&self) -> Result<(), Box<dyn Error>> {
         // Required by clap.
         assert!(self.force_new_cluster, "clap requires the flag");
-        match recover::run(
-            &self.dir.path,
-            self.intact_part,
-            self.compatible.release,
-            &mut io::stdout(),
-        ) {
+        let dir = self.dir.path()?;
+        match recover::run(&dir, self.intact_part, self.compatible.release, &mut io::stdout()) {
             Err(ToolError::Output(error)) if is_closed_pipe(&error) => Ok(()),
             done => Ok(done?),
         }

@@ -112,7 +112,7 @@ pub(crate) fn client_of(urls: Vec<String>) -> Client {
 }
 
 /// Returns the URL of the admin socket in a data directory.
-pub(crate) fn admin_socket_url(dir: &Path) -> String {
+fn admin_socket_url(dir: &Path) -> String {
     format!("unix:{}", admin_socket_path(dir).display())
 }
 

@@ -11,7 +11,7 @@ pub(super) mod starting;
 pub(super) mod table;
 
 pub(crate) use client::reached_no_machine;
-pub(crate) use client::{RequestError, TrustError, admin_client, admin_socket_url, client_of};
+pub(crate) use client::{RequestError, TrustError, admin_client, client_of};
 pub(crate) use clock_gap::warn_of_clock_gap;
 pub(crate) use key_name::{KeyName, warn_of_unknown_key};
 pub use sentence::sentence;

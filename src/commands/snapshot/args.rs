@@ -8,12 +8,14 @@ use clap::Args;
 use clap::error::ErrorKind;
 use etcd_base::util::point_in_time::PointInTime;
 use etcd_storage::backup::BackupUrl;
+use etcd_storage::directory::lock::is_in_use;
 
 use super::{AccountChoice, Snapshot, SnapshotSource};
 use crate::backup::args::IdentityArg;
 use crate::etcdctl::foreign_commands;
 use crate::flags::cluster_arg::ClusterArg;
 use crate::flags::stale_arg::StaleArg;
+use crate::flags::store::{Access, Store};
 use crate::flags::when::WhenParser;
 use crate::log::LogPath;
 use crate::shared::output::wait;
@@ -90,11 +92,15 @@ impl SnapshotArgs {
             wait(async |out| Snapshot { from, at, accounts, file }.run(out).await)
         };
         if let Some(url) = backup {
-            write(SnapshotSource::Backups(url, identity.read()?))
-        } else if let Some(dir) = cluster.stopped() {
-            write(SnapshotSource::Log(LogPath::new(dir).without_end(without_end)))
-        } else {
-            stale.run(cluster.machines()?, |client| write(SnapshotSource::Machine(client)))
+            return write(SnapshotSource::Backups(url, identity.read()?));
+        }
+        match cluster.choose(Access::Client)? {
+            (Store::Directory(dir), _) if !is_in_use(&dir) => {
+                write(SnapshotSource::Log(LogPath::new(dir).without_end(without_end)))
+            }
+            (store, trust) => {
+                stale.run(store.client(trust)?, |client| write(SnapshotSource::Machine(client)))
+            }
         }
     }
 }

@@ -5,7 +5,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, Read as _, Write as _};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::str::FromStr;
 use std::sync::Arc;
 use std::{fmt, iter};
@@ -41,12 +41,18 @@ impl Recipient {
         Self { text: key.to_string(), key: Arc::new(key) }
     }
 
-    /// Returns the file with the recipient of a stopped machine, if it had one.
-    pub fn file_in(data_dir: &Path) -> Option<PathBuf> {
-        Some(data_dir.join(OF_MACHINE)).filter(|path| path.exists())
+    /// Returns the recipient with which a machine was last started, if it had one.
+    ///
+    /// # Errors
+    ///
+    /// If its file is unreadable or damaged. A backup must then not be written in plain text.
+    pub fn recorded(data_dir: &Path) -> Result<Option<Self>, IoError> {
+        let path = data_dir.join(OF_MACHINE);
+        let read = fs::read_to_string(&path).and_then(|it| it.parse().map_err(io::Error::other));
+        if_found(read).map_err(IoError::at("read the public key for backups from", &path))
     }
 
-    /// Writes or removes that file.
+    /// Records the recipient of a start, or that it has none.
     pub fn record(recipient: Option<&Self>, data_dir: &Path) -> Result<(), IoError> {
         let path = data_dir.join(OF_MACHINE);
         match recipient {

@@ -87,6 +87,9 @@ pub enum BackupError {
     /// The series is encrypted otherwise than its next files would be.
     #[error("{0} is {1}; back up to another place")]
     OtherRecipient(String, &'static str),
+    /// A backup on demand would put plain text beside an encrypted series with the same values.
+    #[error("{0} is encrypted, and this backup would not be; give its public key with --recipient")]
+    BesideEncrypted(String),
     /// Erased values cannot be removed.
     #[error(transparent)]
     Erase(#[from] EraseError),

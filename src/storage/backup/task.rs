@@ -1,5 +1,6 @@
 //! The backup task of a machine: its settings, its status, and its series at a destination.
 
+use std::iter;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -164,6 +165,20 @@ impl Place {
         let mut own = self.all()?;
         own.retain(|series| series.node == self.source.node);
         Ok(own)
+    }
+
+    /// Fails if the destination has an encrypted series of this cluster, or of one that it replaces. A series that
+    /// cannot be read is skipped: it may belong to another user.
+    pub(super) fn refuse_plain_beside_encrypted(&self) -> Result<(), BackupError> {
+        for cluster in iter::once(&self.source.cluster).chain(&self.source.replaces) {
+            let place = self.of_cluster(*cluster);
+            let all = place.all().unwrap_or_default();
+            let mut opened = all.into_iter().filter_map(|series| place.open(series).ok());
+            if let Some(encrypted) = opened.find(|series| series.recipient.is_some()) {
+                return Err(BackupError::BesideEncrypted(encrypted.location));
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn open(&self, series: Series) -> Result<StoredSeries, BackupError> {

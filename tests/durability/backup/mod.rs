@@ -9,6 +9,7 @@ mod erasing;
 mod histories;
 mod home;
 mod mixtures;
+mod on_demand;
 mod outdated;
 mod privacy;
 mod restoring;

@@ -272,20 +272,6 @@ fn killed_command_leaves_no_decrypted_file() {
 }
 
 #[test]
-fn plain_backup_of_a_machine_that_encrypts_gets_a_warning() {
-    let mut home = Home::new(true);
-    let warns = |home: &Home, flags: &str| {
-        home.start_with("").stop("-TERM");
-        home.run(&format!("backup make -d data {flags}")).contains("is not encrypted")
-    };
-    assert!(warns(&home, "plain"));
-    let key = fs::read_to_string(home.path("data/backup-recipient")).unwrap();
-    assert!(!warns(&home, &format!("encrypted --recipient {key}")));
-    home.encryption.clear();
-    assert!(!warns(&home, "plain"));
-}
-
-#[test]
 fn read_only_directory_is_backed_up() {
     let mut home = Home::new(false);
     home.start("").stop("-TERM");

@@ -59,8 +59,8 @@ impl LockArgs {
     pub(crate) fn run(self) -> Result<(), Box<dyn Error>> {
         let Self { key: (key, name), ttl, timeout, no_wait, cluster, command } = self;
         let wait = if no_wait { Some(Duration::ZERO) } else { timeout };
-        let mut client = cluster.machines()?;
-        let lock = Lock { key, name, ttl, wait, command };
+        let (mut client, store) = cluster.machines_for_parent()?;
+        let lock = Lock { key, name, ttl, wait, command, store };
         let mut status = 0;
         run(async |_| {
             status = keys::lock(&mut client, &lock).await?;

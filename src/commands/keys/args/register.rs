@@ -53,9 +53,10 @@ pub(crate) struct RegisterArgs {
 impl RegisterArgs {
     pub(crate) fn run(self) -> Result<(), Box<dyn Error>> {
         let Self { key, value, ttl, ready, exact, cluster, command } = self;
-        let (name, mut client) = (exact.name(Some(&key))?, cluster.machines()?);
+        let name = exact.name(Some(&key))?;
+        let (mut client, store) = cluster.machines_for_parent()?;
         let (key, value) = (name.key().clone(), value.into_vec());
-        let registration = Registration { key, value, ttl, ready, command };
+        let registration = Registration { key, value, ttl, ready, command, store };
         let mut status = 0;
         run(async |_| {
             keys::check_write(&mut client, &name, None).await?;

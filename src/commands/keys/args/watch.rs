@@ -28,8 +28,8 @@ changes, unless that is deleted, empty or invalid:
 
 With --sync, the command reads the keys itself. It runs at once, even without a
 key, and once for each burst of changes. If it fails, it runs again after 1 s;
-the pause doubles up to 30 s. It does not inherit flags such as -u, so set
-ETCD_CLI_URL and the other variables instead.
+the pause doubles up to 30 s. It gets the address and the files of this
+connection in the variables ETCD_CLI_*, but no password: use --password-file.
 
 With --exec, the command gets each value at its standard input, at once and
 after each change. If a key is deleted or expires, the input is empty.
@@ -78,7 +78,8 @@ pub(crate) struct WatchArgs {
 impl WatchArgs {
     pub(crate) fn run(self) -> Result<(), Box<dyn Error>> {
         let Self { key, how, from, rev, json, cluster, exec, sync } = self;
-        let (name, mut client) = (how.name(key.as_deref())?, cluster.machines()?);
+        let name = how.name(key.as_deref())?;
+        let (mut client, store) = cluster.machines_for_parent()?;
         if exec.is_empty() && sync.is_empty() {
             let from = from.or(revision(rev));
             let following = from.map_or(Following::FromNow, |_| Following::AfterPast);
@@ -103,9 +104,9 @@ impl WatchArgs {
         run(async |_| {
             let scope = scope_to_watch(&mut client, &name, None).await?;
             status = if sync.is_empty() {
-                keys::exec(&mut client, &scope, &with_shell(exec)).await?
+                keys::exec(&mut client, &scope, &with_shell(exec), &store).await?
             } else {
-                keys::sync(&mut client, &scope, &with_shell(sync)).await?
+                keys::sync(&mut client, &scope, &with_shell(sync), &store).await?
             };
             Ok(())
         })?;

@@ -11,7 +11,8 @@ use etcd_base::util::point_in_time::StartPoint;
 use etcd_projections::Bookmark;
 
 use super::log_arg::{LOG_HELP, LogArg};
-use super::search::{SpanArgs, WhereArgs, running_machine, wait};
+use super::search::{Source, SpanArgs, WhereArgs, running_machine, wait};
+use crate::flags::store::Access;
 use crate::flags::when::start_point;
 use crate::log::{self, Export, FeedQuery, ToolError};
 
@@ -44,11 +45,12 @@ impl FeedArgs {
         let Self { log, place, start, after, prefix, follow } = self;
         let prefix = prefix.unwrap_or_default().into_vec();
         let query = FeedQuery { after: after.unwrap_or_default(), start, prefix };
-        if !place.url.is_empty() {
-            return Ok(wait(log::feed_of_cluster(place.remote()?, &query, follow, out))?);
-        }
-
-        let log = place.log.path_of(log);
+        let log = match place.source(log, Access::Owner)? {
+            Source::Log(log) => log,
+            Source::Cluster(client) => {
+                return Ok(wait(log::feed_of_cluster(*client, &query, follow, out))?);
+            }
+        };
         if !follow {
             return Ok(log::feed(&log, &query, out)?);
         }
@@ -90,6 +92,6 @@ impl ExportArgs {
     pub(crate) fn run(self, out: &mut dyn io::Write) -> Result<(), ToolError> {
         let Self { log, span: SpanArgs { from, to }, with_state, without_secrets, edited } = self;
         let export = Export { from, to, with_state, with_secrets: !without_secrets };
-        log::export(&log.path().edited(edited), export, out)
+        log::export(&log.path()?.edited(edited), export, out)
     }
 }

@@ -12,10 +12,11 @@
 use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 
-use clap::{Arg, Args, Command};
+use clap::{Args, Command};
 
 use crate::flags::environment::{DATA_DIR, Variable};
 use crate::flags::scanner::{Argument, Flag, Kind, Scanner};
+use crate::flags::store::{self, StoreError};
 use crate::flags::when::reads_as_point;
 use crate::log::LogPath;
 
@@ -41,10 +42,10 @@ pub(crate) struct LogArg {
 pub(crate) struct LogFlag {
     /// The same as LOG: a directory, an exported log
     /// (also in gzip), or - for standard
-    /// input
+    /// input [default: default.etcd]
     #[arg(verbatim_doc_comment)]
-    #[arg(short = 'd', long = DATA_DIR, value_name = "DIR|FILE", default_value = "default.etcd")]
-    path: PathBuf,
+    #[arg(short = 'd', long = DATA_DIR, value_name = "DIR|FILE")]
+    pub(super) path: Option<PathBuf>,
     /// Accept an exported log that has no end marker
     #[arg(long)]
     without_end: bool,
@@ -52,20 +53,19 @@ pub(crate) struct LogFlag {
 
 impl LogArg {
     /// Returns the location of the log.
-    pub(crate) fn path(self) -> LogPath {
+    pub(crate) fn path(self) -> Result<LogPath, StoreError> {
         self.flag.path_of(self.log)
     }
 }
 
 impl LogFlag {
-    /// Returns the location of the log.
-    pub(crate) fn path(&self) -> LogPath {
-        self.path_of(None)
+    /// Returns the location that an argument or the flag names, or else the directory of the store.
+    pub(super) fn path_of(&self, argument: Option<PathBuf>) -> Result<LogPath, StoreError> {
+        Ok(self.log_at(store::directory(argument.or_else(|| self.path.clone()))?))
     }
 
-    /// Returns the location that an argument names, or else that of the flag.
-    pub(super) fn path_of(&self, argument: Option<PathBuf>) -> LogPath {
-        let path = argument.unwrap_or_else(|| self.path.clone());
+    /// Returns the log at a path.
+    pub(super) fn log_at(&self, path: PathBuf) -> LogPath {
         LogPath::new(path).without_end(self.without_end)
     }
 }
@@ -87,16 +87,12 @@ pub(crate) fn as_flag(
 
 /// Returns the position of the argument that is the log; `None` if a flag tells where the command reads.
 fn place_of_log(root: &Command, line: &[OsString], variables: &[Variable]) -> Option<usize> {
-    let mut command = root;
     let mut names = Vec::new();
     let mut places = Vec::new();
     for argument in Scanner::new(root, line) {
         match argument.kind {
             // After `help`, the names run no command.
-            Kind::Subcommand(below) if places.is_empty() => {
-                command = below;
-                names.push(below.get_name());
-            }
+            Kind::Subcommand(below) if places.is_empty() => names.push(below.get_name()),
             Kind::Flags(flags) if flags.iter().any(is_source) => return None,
             // For such a flag, clap prints the help or an error.
             Kind::UnknownFlag => break,
@@ -107,7 +103,7 @@ fn place_of_log(root: &Command, line: &[OsString], variables: &[Variable]) -> Op
 
     let words: Vec<&OsStr> = places.iter().map(|place| &*line[*place]).collect();
     let found = match names[..] {
-        ["log", "history"] => in_history(&words, has_default_log(command, variables)),
+        ["log", "history"] => in_history(&words, store::has_default(variables)),
         ["log", "diff"] => in_diff(&words),
         ["snapshot"] if words.len() == 2 && may_be_log(words[0]) => Some(0),
         _ => None,
@@ -153,12 +149,4 @@ fn is_directory_named_like_a_key(word: &OsStr) -> bool {
         || path.starts_with("..")
         || path.extension().is_some_and(|extension| extension == "etcd");
     path.is_dir() && !is_named_like_a_path
-}
-
-/// Returns whether a command has something to read if its line names nothing.
-fn has_default_log(command: &Command, variables: &[Variable]) -> bool {
-    let flag = command.get_arguments().find(|flag| flag.get_long() == Some(DATA_DIR));
-    let defaults = flag.map_or_default(Arg::get_default_values);
-    defaults.iter().any(|path| Path::new(path).exists())
-        || variables.iter().any(|variable| variable.flag_of_tools() == Some("url"))
 }

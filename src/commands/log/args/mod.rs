@@ -144,13 +144,13 @@ impl LogCommand {
             Self::History(history) => history.run(style, out)?,
             Self::Diff(diff) => diff.run(style, out)?,
             Self::Bisect(bisect) => bisect.run(style, out)?,
-            Self::Stats { log, json } => log::stats(&log.path(), (json, style), out)?,
+            Self::Stats { log, json } => log::stats(&log.path()?, (json, style), out)?,
             Self::Replay(replay) => replay.run(style, out)?,
-            Self::Verify { log, live, json } => log::verify(&log.path(), (live, json), out)?,
+            Self::Verify { log, live, json } => log::verify(&log.path()?, (live, json), out)?,
             Self::Export(export) => export.run(out)?,
             Self::Feed(feed) => feed.run(out)?,
             Self::Import(import) => import.run(out)?,
-            Self::Fork(fork) => log::fork(&fork.fork(), out)?,
+            Self::Fork(fork) => log::fork(&fork.fork()?, out)?,
         }
         Ok(())
     }

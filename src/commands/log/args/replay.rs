@@ -8,6 +8,7 @@ use etcd_base::util::point_in_time::PointInTime;
 use etcd_projections::WatchRing;
 
 use super::log_arg::{LOG_HELP, LogArg};
+use crate::flags::store::{self, StoreError};
 use crate::flags::values::parse_name;
 use crate::flags::when::WhenParser;
 use crate::log::{self, Fork, Import, LogPath, OutputStyle, Projection, ToolError};
@@ -37,7 +38,7 @@ pub(crate) struct ReplayArgs {
 
 impl ReplayArgs {
     pub(crate) fn run(self, style: OutputStyle, out: &mut dyn io::Write) -> Result<(), ToolError> {
-        let from = self.log.path();
+        let from = self.log.path()?;
         if let Some(port) = self.serve {
             return log::serve(from, self.at, port, out);
         }
@@ -88,8 +89,8 @@ impl ImportArgs {
 /// What to fork.
 #[derive(Debug, Args)]
 pub(crate) struct ForkArgs {
-    #[arg(value_name = "LOG", help = LOG_HELP, default_value = "default.etcd")]
-    log: PathBuf,
+    #[arg(value_name = "LOG", help = LOG_HELP)]
+    log: Option<PathBuf>,
     /// Fork at this point in time: an index, a date and
     /// time, or a duration before the end (-10m)
     #[arg(long, alias = "to", value_name = "WHEN", allow_hyphen_values = true, value_parser = WhenParser)]
@@ -109,9 +110,9 @@ pub(crate) struct ForkArgs {
 }
 
 impl ForkArgs {
-    pub(crate) fn fork(self) -> Fork {
+    pub(crate) fn fork(self) -> Result<Fork, StoreError> {
         let Self { log, at, into, name, without_end } = self;
-        let from = LogPath::new(log).without_end(without_end);
-        Fork { from, at, into, name }
+        let from = LogPath::new(store::directory(log)?).without_end(without_end);
+        Ok(Fork { from, at, into, name })
     }
 }

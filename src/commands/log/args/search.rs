@@ -17,8 +17,10 @@ use etcd_machine::command_text::Action;
 use etcd_storage::directory::lock::is_in_use;
 
 use super::log_arg::{LOG_HELP, LogFlag};
+use crate::flags::cluster_arg::ClusterArg;
 use crate::flags::key_arg::ExactArg;
 use crate::flags::secrets_arg::SecretsArg;
+use crate::flags::store::{Access, Store, StoreError};
 use crate::flags::trust_args::TrustArgs;
 use crate::flags::values::{parse_limit, with_client_port};
 use crate::flags::when::WhenParser;
@@ -59,10 +61,26 @@ pub(crate) struct WhereArgs {
     trust: TrustArgs,
 }
 
+/// What a tool reads.
+pub(super) enum Source {
+    /// The files of a log.
+    Log(LogPath),
+    /// A cluster, at its client ports.
+    Cluster(Box<Client>),
+}
+
 impl WhereArgs {
-    /// Returns the running machines.
-    pub(crate) fn remote(self) -> Result<Client, ToolError> {
-        Ok(self.trust.client(self.url)?)
+    /// Returns the log that an argument names, or else the store.
+    pub(super) fn source(
+        self,
+        argument: Option<PathBuf>,
+        access: Access,
+    ) -> Result<Source, StoreError> {
+        let Self { log, url, trust } = self;
+        match Store::choose(url, argument.or_else(|| log.path.clone()), &trust, access)? {
+            Store::Directory(path) => Ok(Source::Log(log.log_at(path))),
+            store @ Store::Addresses(_) => Ok(Source::Cluster(Box::new(store.client(trust)?))),
+        }
     }
 }
 
@@ -144,10 +162,11 @@ impl ShowArgs {
             let key = key_to_read(&mut client, &name, [from, to]).await?;
             remote::show(&mut client, &with(key), following, out).await
         };
-        if !place.url.is_empty() {
-            return Ok(wait(ask(place.remote()?, out))?);
-        }
-        let log = place.log.path_of(log);
+        // A cluster shows only events, so it is asked only if it is named.
+        let log = match place.source(log, Access::Files)? {
+            Source::Log(log) => log,
+            Source::Cluster(client) => return Ok(wait(ask(*client, out))?),
+        };
         // Programs of earlier releases read the events that a machine reports. Only its files have the commands.
         let is_of_events = json
             && !commands
@@ -164,19 +183,13 @@ impl ShowArgs {
 /// What to show of what happens.
 #[derive(Debug, Args)]
 pub(crate) struct TailArgs {
-    /// Ask machines of a cluster, by their client
-    /// ports: http://HOST:PORT
-    #[arg(short = 'u', long, value_name = "URL,...", value_delimiter = ',',
-          value_parser = StringValueParser::new().map(with_client_port), required = true)]
-    #[arg(verbatim_doc_comment)]
-    url: Vec<String>,
-    #[command(flatten)]
-    trust: TrustArgs,
     #[command(flatten)]
     pub(crate) filter: FilterArgs,
     /// Print lines of JSON instead of text
     #[arg(long)]
     json: bool,
+    #[command(flatten)]
+    cluster: ClusterArg,
 }
 
 impl TailArgs {
@@ -186,7 +199,7 @@ impl TailArgs {
         out: &mut dyn io::Write,
     ) -> Result<(), Box<dyn Error>> {
         let (name, selection) = self.filter.selection()?;
-        let mut client = self.trust.client(self.url).map_err(ToolError::from)?;
+        let mut client = self.cluster.machines()?;
         Ok(wait(async {
             // If no machine responds yet, this command waits for one.
             let scope = match keys::key_to_read(&mut client, &name, Reading::Changes(None)).await {
@@ -279,10 +292,10 @@ impl HistoryArgs {
             }
             Ok(())
         };
-        if !place.url.is_empty() {
-            return Ok(wait(ask(place.remote()?, out))?);
-        }
-        let log = place.log.path();
+        let log = match place.source(None, Access::Owner)? {
+            Source::Log(log) => log,
+            Source::Cluster(client) => return Ok(wait(ask(*client, out))?),
+        };
         if let Some(machine) = running_machine(&log) {
             return Ok(wait(ask(machine, out))?);
         }
@@ -365,10 +378,10 @@ impl DiffArgs {
             let key = key_to_read(&mut client, &name, [Some(from), to]).await?;
             remote::diff(&mut client, &query(key), out).await.map(drop)
         };
-        if !place.url.is_empty() {
-            return Ok(wait(ask(place.remote()?, out))?);
-        }
-        let log = place.log.path();
+        let log = match place.source(None, Access::Owner)? {
+            Source::Log(log) => log,
+            Source::Cluster(client) => return Ok(wait(ask(*client, out))?),
+        };
         if let Some(machine) = running_machine(&log) {
             return Ok(wait(ask(machine, out))?);
         }
@@ -420,9 +433,9 @@ impl BisectArgs {
         out: &mut dyn io::Write,
     ) -> Result<(), Box<dyn Error>> {
         let Self { named, other, log: flag, key, value, exists, count, over, exact, json } = self;
-        let log = flag.path_of(named);
-        if other.is_some() {
-            let other = flag.path_of(other);
+        let log = flag.path_of(named)?;
+        if let Some(other) = other {
+            let other = flag.log_at(other);
             return Ok(log::first_difference([&log, &other], (json, style), out)?);
         }
         let found = |key: String| -> Result<_, Box<dyn Error>> {

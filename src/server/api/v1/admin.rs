@@ -63,14 +63,17 @@ pub(super) async fn route(client: &Client, request: &mut ApiRequest) -> Result<R
 }
 
 /// Copies as much of the log of this machine as the timeout allows, for the owner of its data
-/// directory. Returns how far the copy reaches.
+/// directory. Returns how far the copy reaches. Like a read, it includes every acknowledged write unless it is stale.
 async fn back_up(client: &Client, request: &mut ApiRequest) -> Result<Response, Problem> {
     let fields = Fields::of_request(request).await?;
-    fields.allow_only(&["to", "recipient", "timeout"])?;
+    fields.allow_only(&["to", "recipient", "stale", "timeout"])?;
     let to = fields.backup_url()?.ok_or(Problem::invalid("Backup: To Required"))?;
     let recipient = fields.text("recipient")?.map(|text| text.parse()).transpose();
     let recipient =
         recipient.map_err(|_| Problem::invalid("Recipient: Expected A Public Key Of age"))?;
+    if !fields.flag("stale")? {
+        client.until_readable(REQUEST_TIMEOUT).await?;
+    }
     match client.back_up(to, recipient, fields.timeout()?.unwrap_or(REQUEST_TIMEOUT)).await {
         Ok(status) => Ok(Response::json(to_vec(&status))),
         Err(BackUpError::NotOwner) => Err(Problem::owner_only()),

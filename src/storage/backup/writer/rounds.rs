@@ -29,8 +29,8 @@ impl BackupTask {
     ///
     /// # Errors
     ///
-    /// If the log cannot be read, if the destination fails, or if the machine already backs up to
-    /// it continuously.
+    /// If the log cannot be read, if the destination fails, if the machine already backs up to
+    /// it continuously, or if only this backup there would not be encrypted.
     pub fn run_once(
         &self,
         url: &BackupUrl,
@@ -40,6 +40,10 @@ impl BackupTask {
             return Err(BackupError::Always(url.clone()));
         }
         let _turn = lock(&self.shared.turn);
+        if self.recipient.is_none() {
+            self.place(url, &self.drafts)?.refuse_plain_beside_encrypted()?;
+        }
+
         // The continuous backup may run at the same time, with temporary files of its own.
         let drafts = self.drafts.below("once");
         drafts.remove_folder();
