@@ -9,7 +9,8 @@
 //! The stream begins with the oldest batch that is kept, which need not be the first of the history. `feed` in
 //! `etcd-projections` then takes the state before it from a checkpoint, or from the recording.
 //!
-//! From a directory, the stream returns only entries that are certain to be committed.
+//! From a directory, the stream returns only entries that are certain to be committed. They are as the files have them: only a
+//! replay can tell which values an erasure covers, so `feed` hides those.
 //!
 //! How reading stays consistent while a machine uses the files:
 //!
@@ -270,9 +271,20 @@ impl History {
 }
 
 impl HistoryPlace {
-    /// Returns whether it is a file, and not a directory.
-    pub fn is_recording(&self) -> bool {
-        matches!(self.0, Place::File { .. })
+    /// Returns whether it can be opened again, unlike a pipe.
+    pub fn is_rereadable(&self) -> bool {
+        match &self.0 {
+            Place::Directory(_) => true,
+            Place::File { path, .. } => path.is_file(),
+        }
+    }
+
+    /// Returns false if it certainly has no erasure, which a recording tells without a replay.
+    pub fn may_have_erasure(&self) -> Result<bool, HistoryError> {
+        Ok(match self.open()?.batches.source {
+            Source::Entries(_) => true,
+            Source::Recorded { reader, .. } => reader.may_have_erasure(),
+        })
     }
 
     /// Opens the history again.

@@ -107,6 +107,8 @@ pub use read_model::Delivery;
 pub use read_model::{
     BookmarkSearch, FLUSH_COMMITS, FeedError, FeedStart, ModelError, ReadModel, feed, feed_past,
 };
+#[doc(hidden)]
+pub use redaction::LookAhead;
 pub use redaction::{Redaction, Survey};
 pub use replay::ReplayError;
 pub use requests::Requests;

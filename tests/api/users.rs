@@ -374,7 +374,7 @@ fn no_output_contains_secrets() {
         &["log", "replay", "--json", "-d", path],
         &["log", "stats", "-d", path],
         &["log", "verify", "-d", path],
-        &["log", "export", "--without-secrets", "-d", path],
+        &["log", "export", "-d", path],
     ] {
         let (done, text) = tool(args, "");
         assert!(done && !text.is_empty(), "{args:?}: {text}");
@@ -393,7 +393,7 @@ fn no_output_contains_secrets() {
     }
     // A machine imported without the secrets still requires authentication. Its owner can set new
     // passwords.
-    let (_, export) = tool(&["log", "export", "--without-secrets", "-d", path], "");
+    let (_, export) = tool(&["log", "export", "-d", path], "");
     let made = TempDir::new().unwrap();
     let made = made.path().join("made");
     assert!(tool(&["log", "import", "-", "-d", made.to_str().unwrap()], &export).0);
@@ -401,6 +401,6 @@ fn no_output_contains_secrets() {
     assert_eq!(made.get("/v1/keys/app/a").status, 401);
     assert_eq!(made.client_as("alice", ALICE).get("/v1/keys/app/a").status, 401);
     // A full export contains the hashes of the passwords.
-    let (_, whole) = tool(&["log", "export", "-d", path], "");
+    let (_, whole) = tool(&["log", "export", "--with-secrets", "-d", path], "");
     assert!(whole.contains("$argon2id$") && !whole.contains(ALICE), "{whole}");
 }

@@ -36,13 +36,13 @@ fn recorded_first_state_leads_to_its_digest_and_is_written_as_before() {
     {
         assert!(RECORDED.contains(&format!("\"{word}\":")), "{word}");
     }
-    assert_eq!(log(RECORDED, &["export"]).unwrap(), RECORDED);
+    assert_eq!(log(RECORDED, &["export", "--with-secrets"]).unwrap(), RECORDED);
 }
 
 #[test]
 fn first_state_has_no_erased_value_before_the_files_are_cleaned() {
     let whole = log(UNCLEANED, &["export"]).unwrap();
-    assert!(whole.contains("hunter2"));
+    assert!(whole.contains("stays") && !whole.contains("hunter2"), "{whole}");
 
     for end in ["4", "5"] {
         let part = log(UNCLEANED, &["export", "--from", "4", "--to", end, "--with-state"]).unwrap();

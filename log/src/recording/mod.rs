@@ -112,8 +112,10 @@
 //!   equal histories. `etcd-projections` computes it and compares it with each `check` and with
 //!   the end marker.
 //! * **The end marker names the last command** and its digest. The digest is absent if the
-//!   recording cannot be replayed, or lacks its secrets. A recording without an end marker was truncated, or
+//!   recording cannot be replayed, or if it is erased. A recording without an end marker was truncated, or
 //!   written by a version that wrote none; the reader decides whether to accept it.
+//! * **An omitted secret is marked.** In place of the hash of a password or token, a recording may have the text
+//!   [`omitted`](crate::SecretHash::OMITTED). From there on it has no checks, and its digests count as erased.
 //! * **A partial log is marked.** If it does not begin with command 1, its first line is
 //!   `{"part":{"from":41}}`. It can be replayed only if a [first state](first_state) follows. A reader
 //!   that does not ask for that state rejects it.

@@ -7,6 +7,7 @@ use std::io::{self, BufRead};
 use std::ops::Range;
 use std::sync::Arc;
 
+use memchr::memmem;
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
@@ -103,6 +104,22 @@ impl<R: BufRead> RecordingReader<R> {
     /// Returns the end marker once it has been read; `None` if there is none.
     pub fn end(&self) -> Option<End> {
         self.end
+    }
+
+    /// Returns whether any line names the command `erase`. It parses none, so this takes a fraction of the time of a replay.
+    #[doc(hidden)]
+    pub fn may_have_erasure(mut self) -> bool {
+        let name = memmem::Finder::new(r#""erase""#);
+        while self.next_line().unwrap_or(false) {
+            // Such a line ends each replay, and may never end itself.
+            if self.text.trim_ascii_end().len() > max_length(&self.text) {
+                break;
+            }
+            if name.find(&self.text).is_some() {
+                return true;
+            }
+        }
+        false
     }
 
     fn read_start(&mut self) -> Result<Option<FirstState>, RecordingError> {

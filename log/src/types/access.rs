@@ -39,6 +39,10 @@ impl SecretHash {
     /// The hash that no password or token matches.
     pub const LOCKED: &str = "*";
 
+    /// What an export has in place of a hash. No machine logs it: a replay takes it for [`Self::LOCKED`], and counts all
+    /// digests from there on as erased.
+    pub const OMITTED: &str = "omitted";
+
     /// The first log format in which a password can have two hashes.
     pub const SECOND_HASH_FORMAT: LogFormat = LogFormat(10);
 
@@ -55,6 +59,16 @@ impl SecretHash {
     /// Returns whether this is [`Self::LOCKED`].
     pub fn is_locked(&self) -> bool {
         &*self.0 == Self::LOCKED
+    }
+
+    /// Returns [`Self::OMITTED`].
+    pub fn omitted() -> Self {
+        Self(Arc::from(Self::OMITTED))
+    }
+
+    /// Returns whether this is [`Self::OMITTED`].
+    pub fn is_omitted(&self) -> bool {
+        &*self.0 == Self::OMITTED
     }
 
     /// Adds a hash of bcrypt to one of Argon2id. The result needs [`Self::SECOND_HASH_FORMAT`].

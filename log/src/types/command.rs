@@ -24,7 +24,6 @@ use super::access::{AuthenticatedCommand, RoleChange, SecretHash, TokenChange, U
 use super::addressed::AddressedCommand;
 use super::alarm::Alarm;
 use super::binary::SetBytes;
-use super::class::Subject;
 use super::erase::Erase;
 use super::format::LogFormat;
 use super::key_path::KeyPath;
@@ -445,18 +444,25 @@ impl Command {
     /// Returns a copy in which [`SecretHash::LOCKED`] replaces the hash of a password or token;
     /// `None` if the command has no such hash.
     pub fn without_secrets(&self) -> Option<Self> {
-        // Most commands are of keys or leases, and need no copy.
-        if self.class().subject != Subject::System {
-            return None;
-        }
+        self.secret()?;
         let mut command = self.clone();
-        let secret = command.inner_mut().secret_mut()?;
-        *secret = SecretHash::locked();
+        *command.secret_mut()? = SecretHash::locked();
         Some(command)
     }
 
-    fn secret_mut(&mut self) -> Option<&mut SecretHash> {
-        match self {
+    /// Returns the hash of the password or token that the command sets.
+    pub fn secret(&self) -> Option<&SecretHash> {
+        match self.inner() {
+            Self::User { change: UserChange::Add { password }, .. } => password.as_ref(),
+            Self::User { change: UserChange::Password(password), .. } => Some(password),
+            Self::Token { change: TokenChange::Add { secret, .. }, .. } => Some(secret),
+            _ => None,
+        }
+    }
+
+    /// Returns that hash, for modification.
+    pub fn secret_mut(&mut self) -> Option<&mut SecretHash> {
+        match self.inner_mut() {
             Self::User { change: UserChange::Add { password }, .. } => password.as_mut(),
             Self::User { change: UserChange::Password(password), .. } => Some(password),
             Self::Token { change: TokenChange::Add { secret, .. }, .. } => Some(secret),

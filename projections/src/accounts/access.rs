@@ -124,7 +124,7 @@ impl Access {
     }
 
     /// Returns whether `root` exists and has a password. A locked hash counts as a password: it
-    /// replaces the hash in logs without secrets. Then a password cannot authenticate `root`, but
+    /// replaces the hash that an export has omitted. Then a password cannot authenticate `root`, but
     /// the owner of a machine's directory needs none.
     pub(crate) fn has_root(&self) -> bool {
         self.user(UserName::ROOT).is_some_and(|root| root.password.is_some())

@@ -227,6 +227,11 @@ impl WatchRing {
         }
     }
 
+    /// Returns the maximum number of events.
+    pub(crate) fn capacity(&self) -> usize {
+        self.capacity
+    }
+
     fn push_event(&mut self, event: Arc<TreeEvent>) {
         self.incomplete = event.number;
         self.push(KeyChange::new(event, Undo::default(), EventRevisions::default()));

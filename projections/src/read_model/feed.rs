@@ -1,6 +1,6 @@
 //! Feeding a read model from a file, a directory or a backup.
 
-use etcd_log::{History, HistoryPlace, Index};
+use etcd_log::{History, Index};
 
 use super::bookmark_search::BookmarkSearch;
 use super::contract::{FeedStart, ReadModel};
@@ -8,12 +8,14 @@ use super::delivery::Delivery;
 use super::error::FeedError;
 use super::replay::{Point, Replay};
 use crate::model::position::{Bookmark, Position};
-use crate::redaction::{Redaction, Survey};
 use crate::replay::ReplayError;
 use crate::state::State;
 
 /// Folds a log into a read model: from the model's bookmark, or else from its start, to the end. Verifies the checks and the
 /// end marker of the log from there on, and returns its final state.
+///
+/// The model gets a placeholder for each value that an erasure in the log covers, even if the files still have it. A pipe
+/// cannot be read ahead for that, so it must come from `etcd log export`, which has no such values.
 ///
 /// # Errors
 ///
@@ -73,8 +75,8 @@ fn deliver(
     model: &mut dyn ReadModel,
 ) -> Result<State, FeedError> {
     let mut search = BookmarkSearch::new(after, replay.state.bookmark());
-    while let Some(applied) = replay.next_up_to(Point::End)? {
-        for commit in &applied.commits {
+    while let Some(commits) = replay.next_up_to(Point::End)? {
+        for commit in &commits {
             if search.is_found() {
                 delivery.commit(model, commit).map_err(FeedError::Model)?;
             } else if !search.advance(commit) {
@@ -118,7 +120,7 @@ fn replay_before(log: History, bookmark: Bookmark) -> Result<Replay, FeedError> 
     }
 }
 
-/// Replays a log up to a point. From there on, the replay has no value that a later erasure covers.
+/// Replays a log up to a point.
 fn replay_to(log: History, point: Point) -> Result<Replay, FeedError> {
     let place = log.place();
     let mut replay = Replay::before(log, point)?;
@@ -126,15 +128,10 @@ fn replay_to(log: History, point: Point) -> Result<Replay, FeedError> {
     replay.go_to(point)?;
     check_reached(point, oldest, &replay.state)?;
 
-    let last = replay.state.position().index;
-    let may_have_erased = match point {
-        // An export has redacted its own first state. So a pipe can begin there, although it is read only once.
-        Point::Oldest if place.is_recording() => false,
-        Point::Oldest | Point::Index(_) | Point::Time(_) => last > Index(0),
-        Point::End => false,
-    };
-    if may_have_erased && let Some(redaction) = redaction_after(&place, point, last)? {
-        replay.redact(redaction)?;
+    let is_within = matches!(point, Point::Index(_) | Point::Time(_));
+    if is_within && replay.state.position().index > Index(0) && !place.is_rereadable() {
+        // This fails: a pipe cannot tell whether the values of that state are erased later.
+        place.open()?;
     }
     Ok(replay)
 }
@@ -153,31 +150,4 @@ fn check_reached(point: Point, oldest: Position, state: &State) -> Result<(), Fe
         }
         Point::Index(_) | Point::Time(_) | Point::End => Ok(()),
     }
-}
-
-/// Reads ahead for the erasures after a point, whose last command is `last`. The files may still have their values.
-fn redaction_after(
-    place: &HistoryPlace,
-    point: Point,
-    last: Index,
-) -> Result<Option<Redaction>, FeedError> {
-    let erasures = {
-        let mut newest = Replay::before(place.open()?, Point::End)?;
-        newest.go_to(Point::End)?;
-        newest.state.tree().erasures().after(last)
-    };
-    if erasures.is_empty() {
-        return Ok(None);
-    }
-
-    let end = Point::Index(erasures.last());
-    let mut redaction = Redaction::new(erasures, Index(0));
-    let mut survey = Survey::default();
-    let mut ahead = Replay::before(place.open()?, point)?;
-    ahead.go_to(point)?;
-    while let Some(applied) = ahead.next_up_to(end)? {
-        redaction.survey(&mut survey, &applied.batch, &applied.commits);
-    }
-    redaction.enter(survey);
-    Ok(Some(redaction))
 }

@@ -2,15 +2,18 @@
 //!
 //! It begins with the empty state, the first state of a recording, or a checkpoint. It can stop within a batch: applying a
 //! batch in two parts has the same result as applying it at once.
+//!
+//! It has no value that a later erasure covers.
 
 use std::sync::Arc;
 
 use etcd_log::checkpoint::{CheckpointError, CheckpointFile, read_meta};
-use etcd_log::{Batch, Batches, History, HistoryError, Index, IndexedBatch, LogTime};
+use etcd_log::{Batches, History, HistoryError, HistoryPlace, Index, IndexedBatch, LogTime};
 
 use super::error::FeedError;
 use crate::model::commit::Commit;
-use crate::redaction::Redaction;
+use crate::model::erasure::Erasures;
+use crate::redaction::LookAhead;
 use crate::state::State;
 use crate::state::snapshot::SnapshotHeader;
 
@@ -31,18 +34,30 @@ pub(super) struct Replay {
     batches: Batches,
     /// A batch, or the rest of one, that was read and not applied.
     pending: Option<IndexedBatch>,
-    redaction: Option<Redaction>,
-}
-
-/// A batch that was applied.
-pub(super) struct Applied {
-    pub(super) batch: Arc<Batch>,
-    pub(super) commits: Vec<Commit>,
+    look_ahead: Option<LookAhead<FeedError>>,
 }
 
 impl Replay {
     /// Begins with the newest state before a point. If none is that old, begins with the oldest.
-    pub(super) fn before(mut log: History, point: Point) -> Result<Self, FeedError> {
+    pub(super) fn before(log: History, point: Point) -> Result<Self, FeedError> {
+        let place = log.place();
+        let mut replay = Self::as_stored(log, point)?;
+        if matches!(point, Point::End) || !place.is_rereadable() {
+            return Ok(replay);
+        }
+
+        let erasures = erasures_at_end(&place)?.after(replay.state.position().index);
+        if !erasures.is_empty() {
+            let batches = Self::as_stored(place.open()?, point)?.into_batches();
+            let last_state = || last_state(&place).ok();
+            let look_ahead = LookAhead::begin(&mut replay.state, erasures, batches, last_state)?;
+            replay.look_ahead = Some(look_ahead);
+        }
+        Ok(replay)
+    }
+
+    /// As [`Self::before`], with all values that the files have.
+    fn as_stored(mut log: History, point: Point) -> Result<Self, FeedError> {
         if let Some(first) = log.first_state()? {
             return Ok(Self::new(State::from_first_state(first, 1)?, log.into_iter()));
         }
@@ -67,7 +82,15 @@ impl Replay {
     }
 
     fn new(state: State, batches: Batches) -> Self {
-        Self { state, batches, pending: None, redaction: None }
+        Self { state, batches, pending: None, look_ahead: None }
+    }
+
+    /// Returns the batches after the state, without applying them.
+    fn into_batches(self) -> impl Iterator<Item = Result<IndexedBatch, FeedError>> {
+        let last = self.state.position().index;
+        let is_in_state = move |read: &IndexedBatch| read.index <= last;
+        let later = self.batches.filter(move |read| !read.as_ref().is_ok_and(is_in_state));
+        later.map(|read| Ok(read?))
     }
 
     /// Replays up to a point, or to the end if the log does not reach it.
@@ -76,15 +99,8 @@ impl Replay {
         Ok(())
     }
 
-    /// Continues without the values that a redaction removes, from the state and from the later batches.
-    pub(super) fn redact(&mut self, redaction: Redaction) -> Result<(), FeedError> {
-        self.state = redaction.state(&self.state)?;
-        self.redaction = Some(redaction);
-        Ok(())
-    }
-
-    /// Applies the next batch, or its part up to a point. Returns `None` there, or at the end of the log.
-    pub(super) fn next_up_to(&mut self, point: Point) -> Result<Option<Applied>, FeedError> {
+    /// Applies the next batch, or its part up to a point, and returns the commits; `None` there, or at the end of the log.
+    pub(super) fn next_up_to(&mut self, point: Point) -> Result<Option<Vec<Commit>>, FeedError> {
         let before = self.state.position();
         let max_commands = match point {
             Point::Oldest => 0,
@@ -101,14 +117,12 @@ impl Replay {
             return Ok(None);
         }
         let mut next = self.split(next, usize::try_from(max_commands).unwrap_or(usize::MAX));
-        if let Some(redaction) = &self.redaction
-            && let Some(redacted) = redaction.batch(&next.batch, before.index)
+        if let Some(look_ahead) = &mut self.look_ahead
+            && let Some(redacted) = look_ahead.batch(&next.batch, before)?
         {
             next.batch = Arc::new(redacted);
         }
-
-        let commits = self.state.commit_next(&next)?;
-        Ok(Some(Applied { batch: next.batch, commits }))
+        Ok(Some(self.state.commit_next(&next)?))
     }
 
     /// Returns the next batch. At the end, compares the state with the end marker.
@@ -146,6 +160,29 @@ impl Replay {
             batch: Arc::new(whole.batch.first(commands)),
         }
     }
+}
+
+/// Returns the erasures of a log. It folds no batch unless one follows the newest state.
+fn erasures_at_end(place: &HistoryPlace) -> Result<Erasures, FeedError> {
+    if !place.may_have_erasure()? {
+        return Ok(Erasures::default());
+    }
+    let newest = Replay::as_stored(place.open()?, Point::End)?;
+    let known = newest.state.tree().erasures();
+    if newest.into_batches().map_while(Result::ok).any(|read| read.batch.has_erasure()) {
+        return Ok(last_state(place)?.tree().erasures());
+    }
+    Ok(known)
+}
+
+/// Folds all that can be read. It checks nothing: a replay reports each fault that it reaches.
+fn last_state(place: &HistoryPlace) -> Result<State, FeedError> {
+    let newest = Replay::as_stored(place.open()?, Point::End)?;
+    let mut state = newest.state.clone();
+    for read in newest.into_batches().map_while(Result::ok) {
+        state.commit(&read.batch);
+    }
+    Ok(state)
 }
 
 /// Returns whether a replay from a checkpoint passes a point.

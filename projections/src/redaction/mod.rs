@@ -10,6 +10,7 @@
 //! original one needs the values that it compares.
 
 mod command;
+mod look_ahead;
 mod survey;
 
 use std::collections::BTreeSet;
@@ -23,6 +24,7 @@ use crate::model::request::{RecordedResult, RequestRecord};
 use crate::state::State;
 use crate::state::snapshot::{CheckpointItem, RestoreError, SnapshotHeader};
 
+pub use look_ahead::LookAhead;
 pub use survey::Survey;
 
 /// The redaction of a log, at one of its spans. Its memory grows with the covered keys of one state, and
@@ -114,7 +116,7 @@ impl Redaction {
         (redacted != *batch).then_some(redacted)
     }
 
-    /// Returns what replaces the state at the start of the span. Its ring is empty, and has room for one event.
+    /// Returns what replaces the state at the start of the span. Its ring is empty.
     ///
     /// # Errors
     ///
@@ -122,7 +124,8 @@ impl Redaction {
     pub fn state(&self, state: &State) -> Result<State, RestoreError> {
         let header = self.header(&state.snapshot_header());
         let items = state.checkpoint_items().filter_map(|item| self.item(item));
-        Ok(State::from_checkpoint(&header, items, 1)?.with_log_end_of(state))
+        let redacted = State::from_checkpoint(&header, items, state.ring().capacity())?;
+        Ok(redacted.in_place_of(state))
     }
 
     /// Returns the header of the checkpoint at the start of the span.

@@ -12,7 +12,7 @@
 //! manipulation.
 //!
 //! In the replay of a redacted log, the digest is erased from the first item that has lost a part, up to the
-//! next anchor.
+//! next anchor. In that of an export, it is erased for good from the first omitted hash of a password or token.
 
 use etcd_log::{
     Anchor, Digest, KeyPath, LogFormat, RequestHash, Revision, SecretHash, UserName, Value,
@@ -53,23 +53,35 @@ pub(super) enum Item<'a> {
 #[derive(Debug, Default)]
 pub(super) struct Digester {
     digest: Digest,
+    /// Whether the log has omitted a secret, which only an export does.
+    lacks_secret: bool,
     /// A buffer for the encoded item, kept to avoid allocations.
     buffer: Vec<u8>,
 }
 
 impl Clone for Digester {
     fn clone(&self) -> Self {
-        Self::restore(self.digest)
+        Self { buffer: Vec::new(), ..*self }
     }
 }
 
 impl Digester {
     pub(super) fn restore(digest: Digest) -> Self {
-        Self { digest, buffer: Vec::new() }
+        Self { digest, lacks_secret: false, buffer: Vec::new() }
     }
 
     pub(super) fn digest(&self) -> Digest {
         self.digest
+    }
+
+    pub(super) fn lacks_secret(&self) -> bool {
+        self.lacks_secret
+    }
+
+    /// Erases this digest and all later ones.
+    pub(super) fn omit_secret(&mut self) {
+        self.lacks_secret = true;
+        self.digest = Digest::ERASED;
     }
 
     /// Adds the item that leads to a position. The first item of a command has its request id.
@@ -95,15 +107,16 @@ impl Digester {
     /// Continues after an erasure.
     pub(super) fn anchor(&mut self, anchor: Anchor) {
         match anchor {
+            _ if self.lacks_secret => {}
             Anchor::Salt(_) if self.digest == Digest::ERASED => {}
             Anchor::Salt(salt) => self.digest.0 ^= salt.0,
             Anchor::Digest(digest) => self.digest = digest,
         }
     }
 
-    /// Gives a digest to a new cluster whose history ends before the next anchor.
+    /// Gives a digest to a new cluster whose history ends before the next anchor. One that had the secrets has not done so.
     pub(super) fn restart_if_erased(&mut self) {
-        if self.digest == Digest::ERASED {
+        if self.digest == Digest::ERASED && !self.lacks_secret {
             self.digest = Digest::default();
         }
     }

@@ -37,7 +37,7 @@ impl Fold<'_> {
             Decision::Change(change) => self.change(change, None),
             Decision::Changes(changes) => self.change_all(changes),
             Decision::Accounts(accounts) => {
-                self.secret = accounts.secret;
+                self.secret = accounts.secret.map(|hash| self.state.take_secret(hash));
                 self.change_all(accounts.changes);
             }
             Decision::EndLease(changes) => self.change_and_prune(changes, &BTreeMap::new()),

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use etcd_log::recording::first_state::{FirstState, StateHeader, StateItem};
-use etcd_log::{Digest, EventNumber, Index};
+use etcd_log::{Digest, EventNumber, Index, SecretHash};
 
 use super::State;
 use super::snapshot::{CheckpointItem, RestoreError, SnapshotHeader};
@@ -48,7 +48,8 @@ impl State {
     /// If `ring_capacity` is zero.
     pub fn from_first_state(first: FirstState, ring_capacity: usize) -> Result<Self, RestoreError> {
         validate(&first)?;
-        let FirstState { header, items, .. } = first;
+        let FirstState { header, mut items, .. } = first;
+        let lacks_secrets = lock_omitted(&mut items);
         let mut summary = SnapshotHeader {
             position: Position { index: header.index, event: header.event, time: header.time },
             digest: header.digest.unwrap_or(Digest::ERASED),
@@ -72,8 +73,26 @@ impl State {
         let counter = RevisionCounter::between_commits(header.revision, header.restored);
         let items = items.into_iter().map(to_checkpoint_item);
         let items = [CheckpointItem::Revision(counter)].into_iter().chain(items);
-        Self::from_checkpoint(&summary, items, ring_capacity)
+        let mut state = Self::from_checkpoint(&summary, items, ring_capacity)?;
+        if lacks_secrets {
+            state.digester.omit_secret();
+        }
+        Ok(state)
     }
+}
+
+/// Replaces the omitted hashes by locked ones. Returns whether there are any.
+fn lock_omitted(items: &mut [StateItem]) -> bool {
+    let mut has_any = false;
+    for item in items {
+        if let StateItem::Secret { hash, .. } = item
+            && hash.is_omitted()
+        {
+            *hash = SecretHash::locked();
+            has_any = true;
+        }
+    }
+    has_any
 }
 
 fn to_state_item(item: CheckpointItem) -> Option<StateItem> {

@@ -20,7 +20,7 @@ mod validate;
 use std::fmt;
 
 use etcd_log::recording::IF_EDITED;
-use etcd_log::{Batch, Check, ClusterId, Digest, Index, LogFormat, RaftIndex};
+use etcd_log::{Batch, Check, ClusterId, Digest, Index, LogFormat, RaftIndex, SecretHash};
 
 use crate::accounts::access::Access;
 use crate::accounts::quotas::Quotas;
@@ -202,6 +202,11 @@ impl State {
         self.digester.digest()
     }
 
+    /// Returns whether the state is from an export that has omitted the hash of a password or token. Its digest is then erased.
+    pub fn lacks_secrets(&self) -> bool {
+        self.digester.lacks_secret()
+    }
+
     /// Returns the last position at which a check has verified the state; `None` if there was no
     /// check.
     pub fn checked(&self) -> Option<Position> {
@@ -290,9 +295,13 @@ impl State {
         self
     }
 
-    /// Takes over what [`Self::with_log_end`] has told another state of the same log.
-    pub(crate) fn with_log_end_of(mut self, other: &Self) -> Self {
-        self.projections.placeholders.share_log_end(other.projections.placeholders);
+    /// Continues the replay that has led to the `original` of this redacted state.
+    pub(crate) fn in_place_of(mut self, original: &Self) -> Self {
+        self.projections.placeholders.share_log_end(original.projections.placeholders);
+        self.trail = original.trail.without_digests();
+        if original.lacks_secrets() {
+            self.digester.omit_secret();
+        }
         self
     }
 
@@ -304,6 +313,15 @@ impl State {
     /// If one has: then any key may have a wrong value.
     pub fn check_placeholders(&self) -> Result<(), ComparedPlaceholder> {
         self.projections.placeholders.check()
+    }
+
+    /// Returns the hash that the state keeps for one in a log. So no copy of a state can bring an omitted one into a cluster.
+    fn take_secret(&mut self, hash: SecretHash) -> SecretHash {
+        if !hash.is_omitted() {
+            return hash;
+        }
+        self.digester.omit_secret();
+        SecretHash::locked()
     }
 
     /// Returns the recorded position and digest that a check must be compared with, if there is

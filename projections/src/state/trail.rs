@@ -59,6 +59,12 @@ impl Trail {
         self.entries.clear();
     }
 
+    /// Returns the trail with erased digests, against which a check still compares its position.
+    pub(crate) fn without_digests(&self) -> Self {
+        let erase = |entry: &TrailEntry| TrailEntry { digest: Digest::ERASED, ..*entry };
+        Self { entries: self.entries.iter().map(erase).collect(), checked: self.checked }
+    }
+
     /// Returns the position and digest after an entry, if they are recorded.
     pub(crate) fn find(&self, entry: RaftIndex) -> Option<(Position, Digest)> {
         let found = self.entries.iter().rev().find(|found| found.entry <= entry)?;

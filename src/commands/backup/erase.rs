@@ -72,6 +72,22 @@ pub fn erase_all(
     if bad > 0 { Err(BackupCommandError::NotClean(bad, all.len())) } else { Ok(()) }
 }
 
+/// Cleans a series to which `etcd backup make` has added an erasure, unless that takes its private key.
+pub(super) fn clean_made(
+    series: &BackupUrl,
+    out: &mut dyn Write,
+) -> Result<(), BackupCommandError> {
+    let no_key = Identities::default();
+    let found = Found::all(series, &no_key, &Drafts::Unnamed)?;
+    if found.iter().all(|found| found.series.recipient.is_none()) {
+        return erase_all(series, &no_key, out);
+    }
+    tracing::warn!(
+        "the backup is encrypted, so it keeps erased values; run etcd backup erase {series} --identity FILE"
+    );
+    Ok(())
+}
+
 /// Cleans the series of one cluster. Returns how many of them are not clean.
 fn clean_cluster(all: &[Found], out: &mut dyn Write) -> Result<usize, BackupCommandError> {
     let histories = History::all(all.to_vec())?;

@@ -20,6 +20,7 @@ use etcd_storage::directory::data_dir::{DataDir, Identity, identity_of};
 use etcd_storage::directory::marker::replaced_clusters;
 
 use super::BackupCommandError;
+use super::erase::clean_made;
 use crate::accounts::AccountError;
 use crate::log::{Opened, ToolError};
 use crate::shared::client::{admin_client, ask};
@@ -61,12 +62,14 @@ impl Make {
         };
 
         let last = status.index;
-        let series = to.below(&status.folder);
+        let series = to.join(&status.folder);
         if self.is_stale {
             let doubt = "the cluster may have later ones";
-            return Ok(writeln!(out, "backed up the commands up to {last} to {series}; {doubt}")?);
+            writeln!(out, "backed up the commands up to {last} to {series}; {doubt}")?;
+        } else {
+            writeln!(out, "backed up all commands up to {last} to {series}")?;
         }
-        Ok(writeln!(out, "backed up all commands up to {last} to {series}")?)
+        if status.needs_cleaning { clean_made(&series, out) } else { Ok(()) }
     }
 
     /// Copies the log of a stopped machine.
@@ -117,6 +120,7 @@ impl Make {
             .form("to", to)
             .form_some("recipient", self.recipient.as_ref())
             .form_some("stale", self.is_stale.then_some(true));
+        let mut needs_cleaning = false;
         loop {
             let response = ask(&mut client, request.clone()).await.map_err(AccountError::from)?;
             let status: BackupStatus = match response.status {
@@ -126,8 +130,9 @@ impl Make {
                 }
                 _ => return Err(AccountError::Refused(response.message()).into()),
             };
+            needs_cleaning |= status.needs_cleaning;
             if status.is_all {
-                return Ok(status);
+                return Ok(BackupStatus { needs_cleaning, ..status });
             }
         }
     }

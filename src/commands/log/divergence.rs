@@ -160,7 +160,8 @@ impl<'a> DivergenceSearch<'a> {
     /// digests there prove that the history before it was equal too.
     fn begin(&mut self, end: Index) -> Result<Option<Divergence>, ToolError> {
         let [left, right] = self.sources;
-        let starts = [left.walk(1)?.position().index, right.walk(1)?.position().index];
+        let starts =
+            [left.oldest(1)?.state.position().index, right.oldest(1)?.state.position().index];
         let late = usize::from(starts[0] < starts[1]);
         let start = starts[late];
         if start == Index(0) {

@@ -6,24 +6,26 @@
 //! | of a log that lacks its beginning, or `--with-state` | a line that names its first command, and a first state | yes |
 //! | `--from` | only that line | no |
 //!
-//! An export up to a command ends directly after it, without the expiries that follow.
+//! An export up to a command ends directly after it, without the expiries that follow. It has no value that an erasure covers,
+//! and no hash of a password or token unless that is asked for (`secrets.rs`).
 
+use std::borrow::Cow;
 use std::io::Write;
 
 use etcd_base::util::error_chain::ErrorChain;
 use etcd_base::util::point_in_time::{Bound, PointInTime};
 use etcd_log::recording::first_state::{StateItem, write_state};
 use etcd_log::{
-    Batch, Command, Digest, End, Index, LogTime, Part, Payload, RecordedBatch, RecordedEnd,
-    RecordedPart, SecretHash,
+    Batch, Digest, End, Index, LogTime, Part, Payload, RecordedBatch, RecordedEnd, RecordedPart,
+    SecretHash,
 };
 use etcd_projections::{Position, State};
 use serde::Serialize;
 
 use super::ToolError;
-use super::erased::hide_erased;
 use super::log_path::LogPath;
 use super::progress::Progress;
+use super::secrets;
 use super::source::OpenedLog;
 use super::span::{self, Span};
 use super::walk::{Read, Walk};
@@ -40,17 +42,6 @@ pub(crate) struct Export {
     pub(crate) with_state: bool,
     /// Whether to include the hashes of passwords and tokens.
     pub(crate) with_secrets: bool,
-}
-
-/// Returns a batch without password and token hashes; `None` if it stays the same. No password or token matches the result.
-fn without_secrets(batch: &Batch) -> Option<Batch> {
-    let has_secret = |command: &Command| command.without_secrets().is_some();
-    if batch.check.is_none() && !batch.commands.iter().any(has_secret) {
-        return None;
-    }
-    let without = |command: &Command| command.without_secrets().unwrap_or_else(|| command.clone());
-    // Such commands lead to another state, so the batch's state check would fail.
-    Some(Batch::new(batch.time, batch.commands.iter().map(without).collect()))
 }
 
 /// Exports a log, or the part between two points in time.
@@ -80,7 +71,7 @@ pub(crate) fn export(log: &LogPath, export: Export, out: &mut dyn Write) -> Resu
     if lines.is_empty {
         return Err(ToolError::Nothing(source.path().to_owned()));
     }
-    lines.end(digest.filter(|_| with_secrets))
+    lines.end(digest)
 }
 
 /// Exports a log from its beginning. Returns the digest at the end.
@@ -103,7 +94,7 @@ fn trimmed(
     lines: &mut LineWriter<'_>,
 ) -> Result<Option<Digest>, ToolError> {
     let bound = span::up_to(source, to)?;
-    let walk = hide_erased(source, || source.walk(1));
+    let walk = source.walk(1);
     let walk = match walk.and_then(|walk| walk.check_start(to, bound).map(|()| walk)) {
         Ok(walk) => walk,
         Err(error) if source.directory().is_none() => return Err(error),
@@ -116,7 +107,7 @@ fn trimmed(
         }
     };
 
-    let (before, reads) = source.unfolded()?;
+    let (before, reads) = source.entries()?;
     lines.begin_with_state(before, walk.state())?;
     // A machine may keep commands from before its oldest state.
     for read in reads {
@@ -146,12 +137,9 @@ fn part_with_state(
         Bound::Index(index) => Bound::Index(Index(index.0.saturating_sub(1))),
         Bound::Time(time) => Bound::Time(LogTime(time.0.saturating_sub(1))),
     };
-    let walk = hide_erased(source, || {
-        let mut walk = source.walk_before(first)?;
-        span.check_start(walk.position())?;
-        walk.go(Some(before))?;
-        Ok(walk)
-    })?;
+    let mut walk = source.walk_before(first)?;
+    span.check_start(walk.position())?;
+    walk.go(Some(before))?;
 
     lines.begin_with_state(walk.position().index, walk.state())?;
     let mut walk = walk.shown(Progress::of("export", source));
@@ -162,14 +150,14 @@ fn part_with_state(
     Ok(walk.state().digest())
 }
 
-/// Exports a part of a log without replaying it.
+/// Exports a part of a log without a state.
 fn part(
     source: &OpenedLog,
     (from, to): (Option<PointInTime>, Option<PointInTime>),
     lines: &mut LineWriter<'_>,
 ) -> Result<(), ToolError> {
     let span = Span::of(source, from, to)?;
-    let (before, reads) = source.unfolded()?;
+    let (before, reads) = source.entries()?;
     let mut reached = Position { index: before, ..Position::default() };
     let (mut has_begun, mut continues) = (false, false);
     let mut early_times = EarlyTimes::default();
@@ -199,6 +187,7 @@ fn part(
 }
 
 /// The writer of the output.
+#[expect(clippy::struct_excessive_bools, reason = "they are independent facts about the lines")]
 struct LineWriter<'a> {
     out: &'a mut dyn Write,
     /// The last command.
@@ -211,11 +200,21 @@ struct LineWriter<'a> {
     is_part: bool,
     /// Whether to include password and token hashes.
     with_secrets: bool,
+    /// Whether one was omitted. No replay can compute the later digests.
+    has_omitted: bool,
 }
 
 impl<'a> LineWriter<'a> {
     fn new(out: &'a mut dyn Write, with_secrets: bool) -> Self {
-        Self { out, last: Index(0), time: LogTime(0), is_empty: true, is_part: false, with_secrets }
+        Self {
+            out,
+            last: Index(0),
+            time: LogTime(0),
+            is_empty: true,
+            is_part: false,
+            with_secrets,
+            has_omitted: false,
+        }
     }
 
     /// Writes the first lines of an export whose batches follow the command `before`.
@@ -228,12 +227,21 @@ impl<'a> LineWriter<'a> {
         self.time = state.position().time;
         self.is_empty = false;
 
+        // A state from an export has locked hashes in place of the omitted ones.
         let with_secrets = self.with_secrets;
+        let omits = |hash: &SecretHash| {
+            if hash.is_locked() { state.lacks_secrets() } else { !with_secrets }
+        };
+        let access = state.access();
+        let passwords = access.users().filter_map(|(_, user)| user.password.as_ref());
+        let tokens = access.tokens().map(|(_, token)| &token.secret);
+        self.has_omitted = passwords.chain(tokens).any(omits);
+
         let mut header = state.first_state_header();
-        header.digest = header.digest.filter(|_| with_secrets);
+        header.digest = header.digest.filter(|_| !self.has_omitted);
         let mut items = state.first_state_items().map(|item| match item {
-            StateItem::Secret { key, .. } if !with_secrets => {
-                StateItem::Secret { key, hash: SecretHash::locked() }
+            StateItem::Secret { key, hash } if omits(&hash) => {
+                StateItem::Secret { key, hash: SecretHash::omitted() }
             }
             item => item,
         });
@@ -288,10 +296,19 @@ impl<'a> LineWriter<'a> {
     }
 
     fn batch(&mut self, batch: &Batch) -> Result<(), ToolError> {
-        let without = if self.with_secrets { None } else { without_secrets(batch) };
-        let batch = without.as_ref().unwrap_or(batch);
+        let mut batch = Cow::Borrowed(batch);
+        if self.has_omitted && batch.check.is_some() {
+            batch.to_mut().check = None;
+        }
+        if !self.with_secrets
+            && let Some(without) = secrets::omit(&batch)
+        {
+            batch = Cow::Owned(without);
+            self.has_omitted = true;
+        }
+
         let mut line = Vec::with_capacity(batch.size());
-        RecordedBatch::write_line(&mut line, self.last.next(), batch);
+        RecordedBatch::write_line(&mut line, self.last.next(), &batch);
         self.out.write_all(&line)?;
         self.last = Index(self.last.0 + batch.indexes());
         self.time = self.time.max(batch.time);
@@ -300,6 +317,7 @@ impl<'a> LineWriter<'a> {
     }
 
     fn end(&mut self, digest: Option<Digest>) -> Result<(), ToolError> {
+        let digest = digest.filter(|digest| !self.has_omitted && *digest != Digest::ERASED);
         let end = End { index: self.last, time: self.time, digest };
         self.write(&RecordedEnd { end })
     }

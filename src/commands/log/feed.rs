@@ -13,7 +13,6 @@ use etcd_projections::{
 };
 use etcd_server::api::v1::feed_lines;
 
-use super::erased::hide_erased;
 use super::log_path::LogPath;
 use super::mirror_gaps::MirrorGaps;
 use super::source::OpenedLog;
@@ -56,9 +55,6 @@ pub(crate) fn feed(
         let walk = walk_to_start(&source, query.start)?;
         delivery.state(&mut lines, walk.state()).map_err(output_error)?;
         walk
-    } else if source.is_live() {
-        // A running machine hides erased values at once.
-        hide_erased(&source, || walk_before(&source, query.after))?
     } else {
         walk_before(&source, query.after)?
     };
@@ -113,8 +109,8 @@ pub(crate) async fn feed_of_cluster(
 /// Replays a log up to the first state of a feed.
 fn walk_to_start(source: &OpenedLog, start: StartPoint) -> Result<Walk, ToolError> {
     match start {
-        StartPoint::Beginning | StartPoint::Oldest => hide_erased(source, || source.walk(1)),
-        StartPoint::At(point) => hide_erased(source, || walk_to(source, point)),
+        StartPoint::Beginning | StartPoint::Oldest => source.walk(1),
+        StartPoint::At(point) => walk_to(source, point),
         StartPoint::Now => {
             let mut walk = source.walk_from_newest()?;
             walk.go(None)?;

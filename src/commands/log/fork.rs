@@ -13,13 +13,14 @@ use std::sync::Arc;
 use etcd_base::util::point_in_time::{Bound, PointInTime};
 use etcd_base::util::printable::Printable;
 use etcd_log::{Batch, Check, Command, Index, Payload};
-use etcd_projections::Position;
+use etcd_projections::{Position, State};
 use etcd_storage::directory::data_dir::Identity;
 
 use super::ToolError;
 use super::log_path::LogPath;
 use super::mirror_gaps::MirrorGaps;
 use super::progress::Progress;
+use super::secrets;
 use super::source::OpenedLog;
 use super::walk::{Read, Walk};
 use crate::shared::new_cluster::{LogWriter, NewCluster, NewMachine, report_founder};
@@ -48,17 +49,19 @@ pub(crate) struct Fork {
 /// directory is in use or not empty. The directory is then left unchanged.
 pub(crate) fn fork(fork: &Fork, out: &mut dyn Write) -> Result<(), ToolError> {
     let machine = NewMachine::create(&fork.into, DEFAULT_NAME)?;
-    let (identity, Position { index, time, .. }) = fork_into(machine, fork)?;
+    let (identity, state) = fork_into(machine, fork)?;
+    let Position { index, time, .. } = state.position();
     writeln!(out, "forked after index {index}, at {time}")?;
     report_founder(&identity, out)?;
-    Ok(writeln!(out, "start it: etcd -d {}", Printable(fork.into.display()))?)
+    writeln!(out, "start it: etcd -d {}", Printable(fork.into.display()))?;
+    Ok(secrets::report_omitted(&state, &fork.into, out)?)
 }
 
-/// Writes the log of a new machine, and finishes it. Also returns the end of the copied history.
-fn fork_into(mut machine: NewMachine, fork: &Fork) -> Result<(Identity, Position), ToolError> {
+/// Writes the log of a new machine, and finishes it. Also returns the state after the copied history.
+fn fork_into(mut machine: NewMachine, fork: &Fork) -> Result<(Identity, State), ToolError> {
     let source = &OpenedLog::open(&fork.from)?;
     if !source.has_beginning()? {
-        let (before, _) = source.unfolded()?;
+        let (before, _) = source.entries_as_stored()?;
         return Err(ToolError::NoBeginning { oldest: before.next() });
     }
     let bound = Some(source.bound(fork.at)?);
@@ -75,7 +78,7 @@ fn fork_into(mut machine: NewMachine, fork: &Fork) -> Result<(Identity, Position
     walk.check_end(Some(fork.at), bound)?;
     MirrorGaps::of(source, walk.state()).check("At", Some(fork.at), walk.position())?;
     log.close(NewCluster::Copy.batches(walk.state(), &machine.identity))?;
-    Ok((machine.finish_after(walk.state(), NewCluster::Copy)?, walk.position()))
+    Ok((machine.finish_after(walk.state(), NewCluster::Copy)?, walk.into_state()))
 }
 
 /// Copies the batches up to a bound. Returns the name of the first machine in them.
@@ -90,14 +93,15 @@ pub(super) fn copy(
         name = name.or_else(|| joined_name(&batch));
         // The entries of the new log have other numbers.
         let check = batch.check.map(|check| Check { entry: None, ..check });
-        log.append(Arc::new(Batch { check, ..Arc::unwrap_or_clone(batch) }))?;
+        let batch = secrets::lock_omitted(&batch).unwrap_or_else(|| Arc::unwrap_or_clone(batch));
+        log.append(Arc::new(Batch { check, ..batch }))?;
     }
     Ok(name)
 }
 
 /// Returns the name of the first machine in a log, which may join after the point in time.
 fn first_name(source: &OpenedLog) -> Result<Arc<str>, ToolError> {
-    for read in source.unfolded()?.1 {
+    for read in source.entries_as_stored()?.1 {
         let Read::Entry { payload: Payload::Batch(batch), .. } = read? else { continue };
         if let Some(name) = joined_name(&batch) {
             return Ok(name);

@@ -15,13 +15,15 @@ use std::path::Path;
 use std::sync::Arc;
 
 use etcd_base::util::point_in_time::{Bound, PointInTime};
+use etcd_log::RaftIndex;
 use etcd_projections::{Position, State};
 
 use super::ToolError;
 use super::fork::{Fork, copy, fork};
 use super::log_path::LogPath;
 use super::recorded;
-use super::source::OpenedLog;
+use super::secrets;
+use super::source::{OpenedLog, Start};
 use super::walk::{Read, Walk};
 use crate::shared::new_cluster::{NewCluster, NewMachine, report_founder};
 
@@ -65,7 +67,8 @@ pub fn import(import: &Import, dir: &Path, out: &mut dyn Write) -> Result<(), To
     let identity = machine.finish_after(walk.state(), NewCluster::Copy)?;
     let Position { index, time, .. } = walk.position();
     writeln!(out, "imported {} commands; the last is {index} at {time}", walk.commands())?;
-    Ok(report_founder(&identity, out)?)
+    report_founder(&identity, out)?;
+    Ok(secrets::report_omitted(walk.state(), dir, out)?)
 }
 
 /// A directory has no end marker to check, so its import is a fork.
@@ -79,10 +82,11 @@ fn import_directory(import: &Import, dir: &Path, out: &mut dyn Write) -> Result<
 fn walk_to_import(import: &Import, dir: &Path) -> Result<(Walk, Option<Bound>), ToolError> {
     let Import { from, at, .. } = import;
 
-    // A pipe may be larger than the free disk space, so it is only copied if it has to be read twice.
-    let searches_point = matches!(at, Some(PointInTime::Ago(_) | PointInTime::Revision(_)));
+    // A pipe may be larger than the free disk space, so it is only copied if it has to be read twice. A whole log need not be: it
+    // keeps its erasures, which the new machine carries out.
+    let is_read_once = from.is_pipe() && at.is_none();
     let mut state = State::new(1);
-    let recorded = if from.is_pipe() && !searches_point {
+    let recorded = if is_read_once {
         recorded::read(from.read_once()?, from.clone(), true)?
     } else {
         let file = from.file_with_copy_in(dir)?;
@@ -94,12 +98,16 @@ fn walk_to_import(import: &Import, dir: &Path) -> Result<(Walk, Option<Bound>), 
     }
 
     let mut reads = recorded.reads;
-    let bound = at.map(|at| OpenedLog::Exported(from.clone()).bound(at)).transpose()?;
+    if is_read_once {
+        return Ok((Walk::new(state, reads), None));
+    }
+    let source = OpenedLog::open(from)?;
+    let bound = at.map(|at| source.bound(at)).transpose()?;
     if bound.is_some() {
         // The digest in the end marker is compared only if the whole log is asked for.
         reads = Box::new(reads.filter(|read| !matches!(read, Ok(Read::End(_)))));
     }
-    Ok((Walk::new(state, reads), bound))
+    Ok((source.hide_erased(Start { state, reads, next: RaftIndex(0) })?, bound))
 }
 
 #[cfg(test)]

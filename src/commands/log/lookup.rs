@@ -48,7 +48,7 @@ pub(crate) fn never_existed(log: &LogPath, key: &KeyPath) -> Result<bool, ToolEr
 /// state.
 fn survey(log: &LogPath, keys: &[&KeyPath]) -> Result<(Vec<bool>, KeyTree), ToolError> {
     let source = OpenedLog::open(log)?;
-    let mut walk = source.walk(1)?.shown(Progress::of("find key", &source));
+    let mut walk = source.oldest(1)?.walk_as_stored().shown(Progress::of("find key", &source));
     let mut existed: Vec<_> = keys.iter().map(|key| has_value(walk.state().tree(), key)).collect();
     // The command itself reports damage, if it reads that far.
     while let Ok(Some(step)) = walk.next(None) {

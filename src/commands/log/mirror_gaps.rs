@@ -50,7 +50,8 @@ impl MirrorGaps {
         source: &OpenedLog,
         goes_on: fn(&KeyTree) -> bool,
     ) -> Result<(), ToolError> {
-        let (mut walk, mut read) = (source.walk_from_newest()?, Ok(true));
+        let mut walk = source.newest()?.walk_as_stored();
+        let mut read = Ok(true);
         while matches!(read, Ok(true)) && goes_on(walk.state().tree()) {
             read = walk.next(None).map(|entry| entry.is_some());
         }

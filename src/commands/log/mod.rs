@@ -29,6 +29,7 @@ mod recorded;
 pub(crate) mod remote;
 mod replay;
 mod revision;
+mod secrets;
 mod serve;
 mod show;
 mod source;

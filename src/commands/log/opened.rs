@@ -15,7 +15,7 @@ use etcd_storage::checkpoint::{self, Checkpoint, CheckpointFile, CheckpointStore
 use etcd_storage::directory::data_dir::{DataDir, DataDirError, identity_of};
 
 use super::ToolError;
-use super::walk::{Read, Reads, Walk};
+use super::walk::{Read, Reads};
 
 /// How long to wait until a running machine has recorded that its last entries are committed. In a
 /// cluster it does so with the next write, or after a second.
@@ -175,21 +175,14 @@ impl Opened {
         Ok(self.checkpoints(1).newest(fits)?.map(|(checkpoint, _)| checkpoint))
     }
 
-    /// Starts a replay of the committed entries, with a ring of `ring` events.
-    pub(super) fn walk(&self, ring: usize) -> Result<Walk, ToolError> {
-        Ok(self.walk_from(self.start(ring)?))
-    }
-
-    /// Starts a replay of the committed entries after a state.
-    pub(super) fn walk_from(&self, start: Checkpoint) -> Walk {
-        let next = start.applied.map_or(RaftIndex(0), |id| id.index.next());
-        Walk::new(start.state.with_log_end(self.log.last_command()), self.reads(next))
-    }
-
     /// Reads the committed entries from one on.
     pub(super) fn reads(&self, from: RaftIndex) -> Reads {
-        let entries = self.log.iter(from..self.settled.end);
-        Box::new(entries.map(|entry| {
+        self.reads_of(from..self.settled.end)
+    }
+
+    /// Reads some entries, which need not be committed.
+    pub(super) fn reads_of(&self, entries: Range<RaftIndex>) -> Reads {
+        Box::new(self.log.iter(entries).map(|entry| {
             let entry = entry?;
             Ok(Read::Entry { id: Some(entry.id), payload: entry.payload.clone() })
         }))
@@ -249,7 +242,7 @@ pub(super) fn id_of_entry(log: &LogReader, index: RaftIndex) -> Option<LogId> {
     Some(entry.id)
 }
 
-fn checkpoints_in(dir: &Path) -> CheckpointStore {
+pub(super) fn checkpoints_in(dir: &Path) -> CheckpointStore {
     CheckpointStore::new(dir.join("checkpoints"), 1)
 }
 

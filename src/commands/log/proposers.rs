@@ -22,7 +22,7 @@ impl Proposers {
         let machines = start.machines().iter();
         let mut names: HashMap<_, _> =
             machines.map(|machine| (machine.node, Arc::clone(&machine.name))).collect();
-        for read in source.unfolded()?.1 {
+        for read in source.entries_as_stored()?.1 {
             let Read::Entry { payload: Payload::Batch(batch), .. } = read? else { continue };
             for command in &batch.commands {
                 if let Command::Join(machine) = command {

@@ -60,6 +60,7 @@ pub(super) fn after_state(reads: Reads, mut before: Index, state: Index) -> Read
             before = Index(before.0 + batch.indexes());
             true
         }
-        _ => false,
+        Ok(Read::Entry { .. }) => before < state,
+        Ok(Read::End(_)) | Err(_) => false,
     }))
 }

@@ -103,7 +103,7 @@ pub(crate) fn state_at(from: &LogPath, at: Option<PointInTime>) -> Result<StateA
 /// Replays a log from its newest checkpoint to its end.
 pub(crate) fn newest_state(from: &LogPath) -> Result<State, ToolError> {
     let source = OpenedLog::open(from)?;
-    let mut walk = source.walk_from_newest()?.shown(Progress::of("replay", &source));
+    let mut walk = source.newest()?.walk_as_stored().shown(Progress::of("replay", &source));
     walk.go(None)?;
     Ok(walk.into_state())
 }

@@ -8,16 +8,13 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use etcd_base::util::point_in_time::PointInTime;
 use etcd_log::{NodeId, Payload};
 use etcd_machine::operations::{ReplayCollector, ServedReplay};
-use etcd_projections::{Position, State, WatchRing};
+use etcd_projections::{Position, WatchRing};
 use etcd_server::process::serve_replay;
 
 use super::ToolError;
-use super::erased::hide_values_of;
 use super::log_path::LogPath;
-use super::mirror_gaps::MirrorGaps;
 use super::replay::replay_with;
 use super::source::OpenedLog;
-use super::walk::Walk;
 
 /// Serves a log up to a point in time on a local port, until the process ends. Port 0 stands for any free one.
 ///
@@ -30,7 +27,7 @@ pub(crate) fn serve(
     port: u16,
     out: &mut dyn Write,
 ) -> Result<(), ToolError> {
-    let replay = collect_without_erased(&OpenedLog::open(&from)?, to)?;
+    let replay = collect(&OpenedLog::open(&from)?, to)?;
     // This frees the copy of a pipe.
     drop(from);
 
@@ -50,39 +47,13 @@ pub(crate) fn serve(
     serve_replay(replay, listener).map_err(|error| ToolError::Serve(Box::new(error)))
 }
 
-/// Replays a log. If it has erasures, even after that point, the files may still have their values, and the replay is
-/// repeated without them.
-fn collect_without_erased(
-    source: &OpenedLog,
-    to: Option<PointInTime>,
-) -> Result<ServedReplay, ToolError> {
-    let start = || source.walk(WatchRing::DEFAULT_CAPACITY);
-    let walk = start()?;
-    let first = walk.position().index;
-    let (collector, state) = collect(source, walk, to)?;
-    let erasures = match to {
-        Some(_) => MirrorGaps::with_newest(source, &state).0.newest().tree().erasures(),
-        None => state.tree().erasures(),
-    };
-    if erasures.last() <= first {
-        return Ok(collector.finish(state)?);
-    }
-
-    drop((collector, state));
-    let (collector, state) = collect(source, hide_values_of(&erasures, start)?, to)?;
-    Ok(collector.finish(state)?)
-}
-
-fn collect(
-    source: &OpenedLog,
-    walk: Walk,
-    to: Option<PointInTime>,
-) -> Result<(ReplayCollector, State), ToolError> {
+fn collect(source: &OpenedLog, to: Option<PointInTime>) -> Result<ServedReplay, ToolError> {
+    let walk = source.walk(WatchRing::DEFAULT_CAPACITY)?;
     let mut collector = ReplayCollector::begin(walk.state())?;
     let state = replay_with(source, walk, to, |entry, state| {
         let Payload::Batch(batch) = entry.payload else { return Ok(()) };
         let proposer = entry.id.map_or(NodeId::NONE, |id| id.node);
         Ok(collector.push(&batch, proposer, &entry.commits, state)?)
     })?;
-    Ok((collector, state))
+    Ok(collector.finish(state)?)
 }

@@ -15,7 +15,6 @@ use etcd_storage::events::{Origin, Record};
 use serde::Serialize;
 
 use super::ToolError;
-use super::erased::hide_erased;
 use super::log_path::LogPath;
 use super::proposers::Proposers;
 use super::source::OpenedLog;
@@ -121,11 +120,9 @@ pub(crate) fn show(
     Ok(())
 }
 
-/// Starts the replay of a running machine's log: shortly before the span, and without the values that its API hides.
+/// Starts the replay of a running machine's log, shortly before the span.
 fn live_walk(source: &OpenedLog, span: &Span) -> Result<Walk, ToolError> {
-    hide_erased(source, || {
-        span.from.map_or_else(|| source.walk(1), |from| source.walk_before(from))
-    })
+    span.from.map_or_else(|| source.walk(1), |from| source.walk_before(from))
 }
 
 /// Returns the span to show. If the log ends before the requested last command, shows it to its

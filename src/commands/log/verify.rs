@@ -71,7 +71,7 @@ pub(crate) fn verify(
     out: &mut dyn Write,
 ) -> Result<(), ToolError> {
     let source = if live && from.path.is_dir() {
-        OpenedLog::Directory(Box::new(Opened::open_live(&from.path)?))
+        OpenedLog::open_directory(&from.path, Opened::open_live)?
     } else {
         OpenedLog::open(from)?
     };
@@ -83,7 +83,7 @@ pub(crate) fn verify(
 }
 
 fn verify_source(source: &OpenedLog) -> Result<Verification, ToolError> {
-    let walk = source.walk(WatchRing::DEFAULT_CAPACITY)?;
+    let walk = source.oldest(WatchRing::DEFAULT_CAPACITY)?.walk_as_stored();
     let mut walk = walk.shown(Progress::of("verify", source));
     if let Some(opened) = source.directory() {
         return verify_opened(opened, walk);

@@ -11,7 +11,8 @@ use std::sync::Arc;
 use etcd_base::util::clock::Clock;
 use etcd_base::util::point_in_time::{Bound, PointInTime};
 use etcd_log::{Batch, End, IndexedBatch, LogId, LogTime, Payload};
-use etcd_projections::{Commit, LeaseClock, Position, Redaction, Skipped, State};
+use etcd_projections::{Commit, LeaseClock, LookAhead, Position, Skipped, State};
+use itertools::Itertools as _;
 
 use super::ToolError;
 use super::progress::Progress;
@@ -47,7 +48,7 @@ pub(crate) struct Walk {
     /// Whether the clock has advanced since the last command.
     has_ticked: bool,
     early_times: EarlyTimes,
-    redaction: Option<Redaction>,
+    look_ahead: Option<LookAhead<ToolError>>,
     progress: Option<Progress>,
     /// The current time. For a time before it that is after the end of the log, the replay ends
     /// with the log.
@@ -74,7 +75,7 @@ impl Walk {
             pending: None,
             has_ticked: false,
             early_times,
-            redaction: None,
+            look_ahead: None,
             progress: None,
             now,
         }
@@ -85,9 +86,9 @@ impl Walk {
         Self { now: LogTime(0), ..self }
     }
 
-    /// Continues without the values that a redaction removes, from the state and from the later batches.
-    pub(super) fn redacted(self, redaction: Redaction) -> Result<Self, ToolError> {
-        Ok(Self { state: redaction.state(&self.state)?, redaction: Some(redaction), ..self })
+    /// Removes the values that later erasures cover from its batches.
+    pub(super) fn redacted_by(self, look_ahead: LookAhead<ToolError>) -> Self {
+        Self { look_ahead: Some(look_ahead), ..self }
     }
 
     /// Shows the progress on a terminal.
@@ -177,8 +178,8 @@ impl Walk {
         let (is_whole, is_end) = (applied == 0 && rest <= limit, rest <= limit);
         let mut part =
             if is_whole { Arc::clone(batch) } else { Arc::new(batch.part(applied, limit)) };
-        if let Some(redaction) = &self.redaction
-            && let Some(redacted) = redaction.batch(&part, self.position().index)
+        if let Some(look_ahead) = &mut self.look_ahead
+            && let Some(redacted) = look_ahead.batch(&part, self.state.position())?
         {
             part = Arc::new(redacted);
         }
@@ -200,6 +201,12 @@ impl Walk {
             progress.reach(self.state.position().index);
         }
         Ok(AppliedEntry { id, payload: Payload::Batch(part), commits })
+    }
+
+    /// Returns the remaining entries, as it applies them.
+    pub(super) fn into_reads(mut self) -> Reads {
+        let applied = std::iter::from_fn(move || self.next(None).transpose());
+        Box::new(applied.map_ok(|AppliedEntry { id, payload, .. }| Read::Entry { id, payload }))
     }
 
     /// Returns the final state.

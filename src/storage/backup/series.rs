@@ -39,7 +39,7 @@ pub struct StoredSeries {
     /// The URL of that directory.
     pub location: String,
     /// The public key for which it is encrypted.
-    pub(super) recipient: Option<Recipient>,
+    pub recipient: Option<Recipient>,
     pub identities: Identities,
     pub drafts: Drafts,
     /// The disk with the drafts.

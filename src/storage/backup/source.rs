@@ -41,7 +41,8 @@ pub(super) struct NewPart {
     pub(super) part: LocalPart,
     /// The uncompressed size.
     pub(super) entry_bytes: u64,
-    pub(super) has_erasure: bool,
+    /// The last command of the last batch that has an erasure.
+    pub(super) last_erasure: Option<Index>,
 }
 
 /// A verified checkpoint, under a path that neither retention nor an erasure changes.
@@ -108,15 +109,17 @@ impl BackupSource {
     ) -> Result<NewPart, BackupError> {
         let mut writer = PartWriter::create(drafts, before)?;
         let mut entry_bytes = 0;
-        let mut has_erasure = false;
+        let mut last_erasure = None;
         for entry in self.log.iter(entries.clone()) {
             let entry = entry?;
             writer.push(&entry)?;
             entry_bytes += entry.size() as u64;
-            has_erasure |= entry.batch().is_some_and(|batch| batch.has_erasure());
+            if entry.batch().is_some_and(|batch| batch.has_erasure()) {
+                last_erasure = Some(writer.last());
+            }
             let is_last = entry.id.index.next() == entries.end;
             if is_last || (entry.commands() > 0 && ends_early(writer.last(), entry_bytes)) {
-                return Ok(NewPart { part: writer.finish()?, entry_bytes, has_erasure });
+                return Ok(NewPart { part: writer.finish()?, entry_bytes, last_erasure });
             }
         }
         Err(LogError::NoLongerKept { wanted: entries.start, first: self.log.first() }.into())

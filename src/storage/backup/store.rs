@@ -191,6 +191,15 @@ impl BackupUrl {
         if folder == "." { url.to_owned() } else { format!("{url}/{folder}") }
     }
 
+    /// Returns a subdirectory as a destination of its own.
+    pub fn join(&self, folder: &str) -> Self {
+        match self {
+            Self::Folder(path) => Self::Folder(path.join(folder)),
+            #[cfg(feature = "s3")]
+            Self::Bucket(_) => Self::Bucket(self.below(folder)),
+        }
+    }
+
     /// Opens the destination.
     ///
     /// # Errors

@@ -63,6 +63,9 @@ pub struct BackupStatus {
     /// Whether the backup contains all committed commands.
     #[serde(rename = "all")]
     pub is_all: bool,
+    /// Whether this call has added an erasure whose values the backup may have.
+    #[serde(rename = "needsCleaning", default, skip_serializing_if = "std::ops::Not::not")]
+    pub needs_cleaning: bool,
 }
 
 /// The series of a machine's cluster at a destination.

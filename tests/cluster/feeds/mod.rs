@@ -401,8 +401,8 @@ fn only_root_reads_a_feed_and_a_first_state_can_omit_secrets() {
     assert!(state.contains("/a") && !state.contains("argon2"), "{state}");
 
     let export = ["log", "export", text(dir.path()), "--from", &last, "--with-state"];
-    assert!(run(&export).0.contains("argon2"));
-    let (without, _) = run(&[&export[..], &["--without-secrets"]].concat());
+    assert!(run(&[&export[..], &["--with-secrets"]].concat()).0.contains("argon2"));
+    let (without, _) = run(&export);
     assert!(!without.contains("argon2") && !without.contains("digest"), "{without}");
     let recording = dir.path().join("without.jsonl");
     std::fs::write(&recording, without).unwrap();

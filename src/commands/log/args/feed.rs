@@ -69,6 +69,7 @@ fn parse_bookmark(text: &str) -> Result<Bookmark, etcd_projections::InvalidBookm
 
 /// What to export.
 #[derive(Debug, Args)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag of the command")]
 pub(crate) struct ExportArgs {
     #[command(flatten)]
     log: LogArg,
@@ -78,9 +79,12 @@ pub(crate) struct ExportArgs {
     /// part can be replayed
     #[arg(long, verbatim_doc_comment)]
     with_state: bool,
-    /// Omit the hashes of passwords and tokens: none
-    /// works on a machine made from this log
+    /// Include the hashes of passwords and tokens, so
+    /// that they work on a machine made from this log
     #[arg(long, verbatim_doc_comment)]
+    with_secrets: bool,
+    /// Omit those hashes, which is the default
+    #[arg(long, hide = true, conflicts_with = "with_secrets")]
     without_secrets: bool,
     /// Repair an exported log that was edited: number its
     /// commands again, and compute a new digest
@@ -90,8 +94,8 @@ pub(crate) struct ExportArgs {
 
 impl ExportArgs {
     pub(crate) fn run(self, out: &mut dyn io::Write) -> Result<(), ToolError> {
-        let Self { log, span: SpanArgs { from, to }, with_state, without_secrets, edited } = self;
-        let export = Export { from, to, with_state, with_secrets: !without_secrets };
+        let Self { log, span: SpanArgs { from, to }, with_state, with_secrets, edited, .. } = self;
+        let export = Export { from, to, with_state, with_secrets };
         log::export(&log.path()?.edited(edited), export, out)
     }
 }

@@ -41,6 +41,8 @@ pub(super) struct Writer {
     /// The end of the series.
     end: Boundary,
     tail: Tail,
+    /// The newest erasure that this writer has copied.
+    last_erasure: Option<Index>,
 }
 
 impl Writer {
@@ -109,7 +111,7 @@ impl Writer {
         }
         facts.ownership = Some(ownership);
         facts.copied = end.last;
-        Self { task: task.clone(), series, token, end, tail }
+        Self { task: task.clone(), series, token, end, tail, last_erasure: None }
     }
 
     /// Backs up all entries that are committed at the start of the call, or as many as the time
@@ -133,7 +135,17 @@ impl Writer {
             }
         }
         let folder = self.series.folder.clone();
-        Ok(BackupStatus { folder, index: self.end.last, is_all: self.end.next >= end })
+        let needs_cleaning = match self.last_erasure.take() {
+            // A continuous backup has its upkeep for that.
+            Some(erasure) if self.task.continuous.is_none() => erasure > self.series.erased()?,
+            Some(_) | None => false,
+        };
+        Ok(BackupStatus {
+            folder,
+            index: self.end.last,
+            is_all: self.end.next >= end,
+            needs_cleaning,
+        })
     }
 
     /// Stores the next entries before `end`: alone, or joined with the short parts before them.
@@ -168,6 +180,7 @@ impl Writer {
             return Err(error);
         }
         self.end = end;
+        self.last_erasure = new.last_erasure.or(self.last_erasure);
         self.tail.add(&new, !joined.is_empty());
         {
             let mut facts = self.task.shared.facts();

@@ -85,7 +85,7 @@ impl Tail {
         series: &StoredSeries,
         new: &NewPart,
     ) -> Result<Vec<Piece>, BackupError> {
-        let is_due = new.has_erasure
+        let is_due = new.last_erasure.is_some()
             || self.pieces.len() >= self.max_pieces
             || self.is_long_with(new.part.file.bytes(), new.entry_bytes);
         if !is_due {
@@ -103,11 +103,11 @@ impl Tail {
 
     /// Notes a part that is stored.
     pub(super) fn add(&mut self, new: &NewPart, is_joined: bool) {
-        let NewPart { part, entry_bytes, has_erasure } = new;
+        let NewPart { part, entry_bytes, last_erasure } = new;
         let bytes = part.file.bytes();
         let is_final =
             self.is_long_with(bytes, *entry_bytes) || (is_joined && bytes >= self.sizes.joined);
-        if !is_final && !has_erasure {
+        if !is_final && last_erasure.is_none() {
             let start = Boundary { last: part.file.before(), next: part.file.entries().start };
             self.pieces.push(Piece {
                 name: part.name.clone(),
