@@ -1395,6 +1395,36 @@ paths:
             text/plain: {schema: {type: string, description: 'The client URLs, with a comma and a space between them.'}}
             application/json: {schema: {type: array, items: {$ref: '#/components/schemas/Machine'}}}
         default: {$ref: '#/components/responses/Error'}
+    post:
+      operationId: addMachine
+      tags: [cluster]
+      summary: Add a machine before it starts
+      requestBody:
+        required: true
+        content:
+          application/x-www-form-urlencoded:
+            schema:
+              type: object
+              required: [peerUrl]
+              properties:
+                peerUrl: {type: string, description: 'Its peer address as `HOST:PORT`, with or without a scheme.'}
+                role: {type: string, enum: [voter, learner, replica], default: voter}
+                timeout: {$ref: '#/components/schemas/Timeout'}
+      responses:
+        '200':
+          description: The machine, which is named by its id until it starts.
+          headers:
+            X-Etcd-Index: {$ref: '#/components/headers/X-Etcd-Index'}
+            X-Etcd-Time: {$ref: '#/components/headers/X-Etcd-Time'}
+            X-Etcd-Cluster-Id: {$ref: '#/components/headers/X-Etcd-Cluster-Id'}
+            X-Raft-Index: {$ref: '#/components/headers/X-Raft-Index'}
+            X-Raft-Term: {$ref: '#/components/headers/X-Raft-Term'}
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/Machine'}}
+        '409': {$ref: '#/components/responses/Conflict'}
+        '504': {$ref: '#/components/responses/OutcomeUnknown'}
+        '507': {$ref: '#/components/responses/NoSpace'}
+        default: {$ref: '#/components/responses/Error'}
 
   /v1/machines/{name}:
     parameters:

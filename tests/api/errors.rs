@@ -345,7 +345,7 @@ fn unsupported_method_gets_405_with_the_allowed_ones() {
         ("POST", "/v1/list/dir", "GET, HEAD"),
         ("DELETE", "/v1/watch/dir", "GET, HEAD, POST"),
         ("POST", "/version", "GET, HEAD"),
-        ("OPTIONS", "/v1/machines", "GET, HEAD"),
+        ("OPTIONS", "/v1/machines", "GET, HEAD, POST"),
         ("HEAD", "/v1/testAndSet/file", "POST, PUT"),
         ("GET", "/v1/machines/unknown", "DELETE"),
     ] {

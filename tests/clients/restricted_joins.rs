@@ -1,4 +1,5 @@
-//! With etcd's flags and authentication, only founders and added members join.
+//! With etcd's flags and authentication, only founders and added members join. `cluster::added_machines` has
+//! this store's own flags.
 
 use std::fs;
 use std::path::PathBuf;
@@ -15,11 +16,16 @@ use crate::support::{Server, etcd, eventually};
 struct Hosts {
     dir: TempDir,
     ports: [u16; 4],
+    scheme: &'static str,
 }
 
 impl Hosts {
     fn new() -> Self {
-        Self { dir: TempDir::new().unwrap(), ports: [(); 4].map(|()| kept_port()) }
+        Self::with_scheme("http")
+    }
+
+    fn with_scheme(scheme: &'static str) -> Self {
+        Self { dir: TempDir::new().unwrap(), ports: [(); 4].map(|()| kept_port()), scheme }
     }
 
     fn data(&self, me: usize) -> PathBuf {
@@ -27,7 +33,7 @@ impl Hosts {
     }
 
     fn url(&self, me: usize) -> String {
-        format!("http://127.0.0.1:{}", self.ports[me])
+        format!("{}://127.0.0.1:{}", self.scheme, self.ports[me])
     }
 
     /// Returns the flag that lists the first members.
@@ -62,8 +68,8 @@ impl Hosts {
 
     fn assert_refused(&self, me: usize, more: &str) {
         let error = self.launch(me, more).wait_for_log("etcd: ");
-        let remedy = format!("etcdctl member add m{me} --peer-urls {}", self.url(me));
-        assert!(error.ends_with(&remedy), "{error}");
+        let remedy = format!("etcd machine add {}", self.url(me));
+        assert!(error.contains(&remedy), "{error}");
     }
 }
 
@@ -130,11 +136,19 @@ fn founders_of_a_restored_cluster_join_even_late() {
     assert_eq!(members(&Caller::of(&late.url).log_in("root", "secret")).len(), 3);
 }
 
+/// Returns the flag for TLS between machines that accepts any machine with it.
+fn with_secret() -> String {
+    let secret = etcd(&["ca", "create"]).output().unwrap().stdout;
+    format!("--cluster-secret {}", String::from_utf8(secret).unwrap().trim())
+}
+
 #[test]
 #[ignore = "slow_clients"]
-fn cluster_of_an_earlier_release_warns_until_the_flag_restricts_it() {
-    let hosts = Hosts::new();
-    let [old] = hosts.start([0], "--plays-format 9");
+fn cluster_of_an_earlier_release_with_tls_warns_until_the_flag_restricts_it() {
+    let hosts = Hosts::with_scheme("https");
+    let tls = with_secret();
+    let flags = |count: usize, more: &str| format!("{tls} {} {more}", hosts.listing(count));
+    let [old] = hosts.start([0], &flags(1, "--plays-format 9"));
     Caller::of(&old.url).enable_auth();
     drop(old);
     let warns = || {
@@ -143,20 +157,20 @@ fn cluster_of_an_earlier_release_warns_until_the_flag_restricts_it() {
         String::from_utf8(status.stdout).unwrap().contains("set --restrict-joins on all machines")
     };
 
-    let [upgraded] = hosts.start([0], "");
+    let [upgraded] = hosts.start([0], &flags(1, ""));
     until_key(&upgraded, "cluster", "format=11");
     assert!(warns());
     assert!(upgraded.startup_log.iter().any(|line| line.contains("--restrict-joins")));
-    let [_replica] = hosts.start([1], &format!("{} --replica", hosts.listing(2)));
+    let [_replica] = hosts.start([1], &flags(2, "--replica"));
     drop(upgraded);
 
-    let [restricted] = hosts.start([0], "--restrict-joins");
-    hosts.assert_refused(2, &hosts.listing(3));
+    let [restricted] = hosts.start([0], &flags(1, "--restrict-joins"));
+    hosts.assert_refused(2, &flags(3, ""));
     until_key(&restricted, "joins", "restricted");
     eventually("no machine warns", || !warns());
     drop(restricted);
-    let _without_the_flag = hosts.start([0], "");
-    hosts.assert_refused(2, &hosts.listing(3));
+    let _without_the_flag = hosts.start([0], &flags(1, ""));
+    hosts.assert_refused(2, &flags(3, ""));
 }
 
 /// Waits until a key of the system has a text.
@@ -169,8 +183,9 @@ fn until_key(server: &Server, name: &str, text: &str) {
 #[ignore = "slow_clients"]
 fn restored_backup_is_as_restricted_as_its_cluster_was() {
     for was_restricted in [true, false] {
-        let hosts = Hosts::new();
-        let [lost] = hosts.start([0], &format!("--restrict-joins={was_restricted}"));
+        let hosts = Hosts::with_scheme("https");
+        let tls = with_secret();
+        let [lost] = hosts.start([0], &format!("{tls} --restrict-joins={was_restricted}"));
         Caller::of(&lost.url).enable_auth();
         let backup = hosts.dir.path().join("backup");
         let made = etcd(&["backup", "make"]).arg(&backup).arg("-d").arg(hosts.data(0)).output();
@@ -180,26 +195,50 @@ fn restored_backup_is_as_restricted_as_its_cluster_was() {
         restore(&backup, &hosts.data(0), "").unwrap();
 
         // The list may be outdated, so it admits no machine.
-        let [restored] = hosts.start([0], &hosts.listing(2));
+        let flags = format!("{tls} {}", hosts.listing(2));
+        let [restored] = hosts.start([0], &flags);
         assert_eq!(members(&Caller::of(&restored.url).log_in("root", "secret")).len(), 1);
         if was_restricted {
-            hosts.assert_refused(1, &hosts.listing(2));
+            hosts.assert_refused(1, &flags);
         } else {
-            hosts.start([1], &hosts.listing(2));
+            hosts.start([1], &flags);
         }
     }
 }
 
 #[test]
 fn restored_snapshot_is_restricted_without_any_flag() {
-    let hosts = Hosts::new();
+    let hosts = Hosts::with_scheme("https");
+    let tls = with_secret();
     let file = hosts.dir.path().join("keys.db");
-    let [lost] = hosts.start([2], "--restrict-joins");
+    let [lost] = hosts.start([2], &format!("{tls} --restrict-joins"));
     Caller::of(&lost.url).enable_auth()[0].save_snapshot(&file);
     restore(&file, &hosts.data(0), "").unwrap();
-    let _restored =
-        Server::start_with(&hosts.data(0), &["-c", "0", "-s", &hosts.ports[0].to_string()]);
-    hosts.assert_refused(1, &format!("-C 127.0.0.1:{}", hosts.ports[0]));
+    let flags = format!("-c 0 -s {} {tls}", hosts.ports[0]);
+    let _restored = Server::start_with(&hosts.data(0), &flags.split(' ').collect::<Vec<_>>());
+    hosts.assert_refused(1, &format!("{tls} -C 127.0.0.1:{}", hosts.ports[0]));
+}
+
+/// Neither the snapshot nor the flags of the first member restrict joins.
+#[test]
+fn founders_of_a_restored_cluster_with_authentication_join_with_our_own_flags() {
+    let hosts = Hosts::new();
+    let file = hosts.dir.path().join("keys.db");
+    let lost = Server::start(&hosts.dir.path().join("lost"));
+    Caller::of(&lost.url).enable_auth()[0].save_snapshot(&file);
+    let launch = |me: usize| {
+        let port = hosts.ports[me].to_string();
+        let name = format!("m{me}");
+        Server::launch(etcd(&["-c", "0", "-s", &port, "-n", &name, "-d"]).arg(hosts.data(me)))
+    };
+    for me in 0..3 {
+        restore(&file, &hosts.data(me), &format!("--name m{me} {}", hosts.listing(3))).unwrap();
+    }
+    [0, 1].map(launch).iter_mut().for_each(Server::wait_until_ready);
+
+    let mut servers = [0, 1, 2].map(launch);
+    servers.iter_mut().for_each(Server::wait_until_ready);
+    hosts.assert_refused(3, &hosts.listing(4));
 }
 
 #[test]
@@ -228,16 +267,15 @@ fn founder_that_announces_another_url_leaves_no_unstarted_member() {
 
 #[test]
 #[ignore = "slow_clients"]
-fn any_machine_joins_a_cluster_with_our_own_list_or_without_the_restriction() {
-    for is_lifted in [false, true] {
-        let hosts = Hosts::new();
-        let through = format!("-C 127.0.0.1:{}", hosts.ports[0]);
-        if is_lifted {
-            hosts.start([0], &hosts.listing(1));
-        }
-        let [first] = hosts.start([0], if is_lifted { "--restrict-joins=false" } else { &through });
-        let [root, _] = Caller::of(&first.url).enable_auth();
-        let _second = hosts.start([1], &through);
-        assert_eq!(members(&root).len(), 2);
-    }
+fn any_machine_joins_with_a_warning_if_the_restriction_is_lifted() {
+    let hosts = Hosts::new();
+    hosts.start([0], &hosts.listing(1));
+    let [first] = hosts.start([0], "--restrict-joins=false");
+    let [root, _] = Caller::of(&first.url).enable_auth();
+    let _second = hosts.start([1], &format!("-C 127.0.0.1:{}", hosts.ports[0]));
+    assert_eq!(members(&root).len(), 2);
+
+    let status = etcd(&["status", "-d"]).arg(hosts.data(0)).output().unwrap();
+    let status = String::from_utf8(status.stdout).unwrap();
+    assert!(status.contains("remove --restrict-joins=false"), "{status}");
 }

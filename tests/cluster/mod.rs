@@ -3,6 +3,7 @@
 //!
 //! Each test has a cluster of its own on reserved ports, so the tests can run in parallel.
 
+mod added_machines;
 mod backup;
 mod cluster_faults;
 mod commits;

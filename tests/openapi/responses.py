@@ -297,6 +297,9 @@ def change_cluster(client: Client, folder: Path) -> None:
         client.call("moveLeader", "one", status=204)
         client.call("removeMachine", "two", status=204)
         client.call("removeMachine", "none", status=404)
+        added = client.first("addMachine", peerUrl="127.0.0.1:1", role="replica", timeout=5)
+        client.call("addMachine", peerUrl="127.0.0.1:1", status=409)
+        client.call("removeMachine", added["id"], status=204)
 
 
 def manage_accounts(client: Client) -> None:

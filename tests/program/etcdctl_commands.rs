@@ -24,7 +24,7 @@ fn command_of_etcdctl_names_its_equivalent() {
         ("defrag --cluster", "defrag is a command of etcdctl; this store needs no defragmentation"),
         ("lease grant 60", "run etcd set KEY VALUE --ttl 60"),
         ("--endpoints a:1 --user=root endpoint health", "run etcd status"),
-        ("member --endpoints a:1 add b", "start the new machine with --join"),
+        ("member --endpoints a:1 update b", "restart the machine with its new addresses"),
         ("user passwd root", "run etcd user password USER"),
         ("check perf", "see etcd bench --help"),
         ("snapshot --at 3 save", "run etcd snapshot FILE"),
@@ -41,6 +41,7 @@ fn command_of_etcdctl_names_its_equivalent() {
 fn flag_of_etcdctl_names_what_to_do_instead() {
     for (line, expected) in [
         ("member list -w table", "-w is a flag of etcdctl; leave it out, or try --json"),
+        ("member add b --peer-urls http://b:1", "run etcd machine add HOST:PORT"),
         ("get -wjson /a", "-w is a flag of etcdctl"),
         ("-w json get /a", "-w is a flag of etcdctl"),
         ("--endpoints a:1 --dial-timeout=3s get /a", "--dial-timeout is a flag of etcdctl"),

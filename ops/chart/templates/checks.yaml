@@ -3,7 +3,7 @@
 {{- fail "the name of the release is part of host names; use a letter and up to 44 letters, digits and hyphens" }}
 {{- end }}
 {{- if and .Values.auth.enabled (not .Values.tls.enabled) }}
-{{- fail "auth.enabled requires tls.enabled: without TLS, any pod could join as a machine" }}
+{{- fail "auth.enabled requires tls.enabled: without TLS, any pod could pose as a machine" }}
 {{- end }}
 {{- if and .Values.auth.users (not .Values.auth.enabled) }}
 {{- fail "auth.users requires auth.enabled" }}

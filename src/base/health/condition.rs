@@ -261,7 +261,7 @@ codes! {
     PasswordsNotPortable = "passwords-not-portable", Warning,
         noticed "at once",
         see "with-etcd/snapshots.md#users-and-passwords";
-    /// Joins are not restricted, although the settings suggest that they are.
+    /// A machine that was not added can join, and read all keys despite authentication.
     JoinsOpen = "joins-open", Warning,
         noticed "at once",
         see "operate/security.md#who-may-join";

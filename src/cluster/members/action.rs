@@ -237,6 +237,10 @@ impl Members {
         machines: &Machines,
         timeout: Duration,
     ) -> Result<(), MemberRefusal> {
+        if role == MemberRole::Replica {
+            // No majority ever waits for it.
+            return Ok(());
+        }
         let started = |role| {
             machines.iter().map(|it| it.node).filter(move |node| machines.role(*node) == role)
         };

@@ -56,13 +56,17 @@ pub enum JoinError {
         /// The URL of the machine.
         url: Arc<str>,
     },
-    /// Joins are restricted, and the machine was not added.
+    /// The machine has to be added first.
     #[error(
-        "authentication is enabled, and no member was added with this machine's peer URL; run as root: etcdctl member add {} --peer-urls {}",
-        .0.name,
-        .0.peer_url
+        "authentication is enabled, and no member was added with this machine's peer URL; run as root: etcd machine add {url}{}",
+        if *role == MemberRole::Replica { " --replica" } else { "" }
     )]
-    NotAdded(Machine),
+    NotAdded {
+        /// Its peer URL.
+        url: Arc<str>,
+        /// The role that it asks for.
+        role: MemberRole,
+    },
     /// A machine that is not a member reported a new address.
     #[error("machine {0} is not a member, or was removed")]
     Removed(Arc<str>),
@@ -165,7 +169,7 @@ impl Members {
         if let Some(node) = self.added_as(&machine, role, &change.machines).await? {
             return Ok(Response::Added { node });
         }
-        self.check_added(&machine, &change.machines)?;
+        self.check_added(&machine, role, &change.machines).await?;
         if role == MemberRole::Replica && change.machines.role(machine.node) != role {
             // Before the machine itself, so that it never gets a vote.
             let peer_urls = vec![Arc::clone(&machine.peer_url)];
@@ -216,7 +220,7 @@ impl Members {
         if let Some((node, _)) = added {
             return Ok(Some(node));
         }
-        if self.restricts_joins()
+        if self.expects_added()
             && let Some(node) = peer_urls::find_by_resolving(machines, &machine.peer_url).await
         {
             return Ok(Some(node));

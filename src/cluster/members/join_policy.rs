@@ -1,7 +1,13 @@
 //! Which machines may join: any that reaches the peer port, or only those that were added.
 //!
-//! A member has all keys, and the owner of its directory is `root`. So with authentication, etcd lets
-//! only `root` add members. A cluster that is created with etcd's flags does the same:
+//! A member has all keys, and the owner of its directory is `root`. So while authentication is enabled:
+//!
+//! | the peer port | who joins |
+//! |---|---|
+//! | accepts machines without TLS | only those that were added |
+//! | requires TLS | any that it accepts, unless joins are *restricted* |
+//!
+//! `--restrict-joins` overrides both. A cluster that is created with etcd's flags is restricted, as etcd is:
 //!
 //! ```text
 //! sync │ restrictJoins │ member add, for each other founder │ … │ join of the first machine
@@ -11,15 +17,23 @@
 //! in the log, so every leader enforces it. A join uses up its `member add`, so a removed member stays out.
 //! A cluster that is restored from a backup keeps what its log says, and has no founders.
 //!
+//! A cluster that is neither restricted nor created with authentication logs no founders, so that its first write
+//! keeps its index. Authentication may be enabled before the last of them has joined. So the machine that has
+//! created the cluster admits each of them once, until it restarts.
+//!
+//! *Limit*: without TLS, a machine is known only by the peer URL that it reports.
+//!
 //! Not here: whose messages a machine accepts (`admission`).
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_base::util::lock::lock;
 use etcd_base::util::printable::Printable;
 use etcd_base::util::task;
 use etcd_log::{Command, Machine, MemberChange, MemberRole, NodeId};
 use etcd_projections::Machines;
+use futures_util::future::join_all;
 
 use super::{CHANGE_TIMEOUT, JoinError, Members, RESPONSE_TIMEOUT, peer_urls};
 use crate::peers::{Request, Response};
@@ -30,6 +44,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 
 const UNRESTRICTED: &str = "a machine that was not added can join, and read all keys despite authentication; set --restrict-joins on all machines";
 
+const LIFTED: &str = "any machine that reaches the peer port can join, and read all keys despite authentication; remove --restrict-joins=false, or require TLS between machines";
+
 /// What the settings of a machine say about joins.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct JoinPolicy {
@@ -37,6 +53,8 @@ pub struct JoinPolicy {
     pub flag: Option<bool>,
     /// Whether the members are set up as for etcd.
     pub is_of_etcd: bool,
+    /// Whether the peer port accepts machines without TLS.
+    pub accepts_plain: bool,
     /// The peer URLs of each machine with which this one would create a cluster.
     pub founders: Vec<Vec<Arc<str>>>,
 }
@@ -49,12 +67,11 @@ impl JoinPolicy {
     /// Makes the machines at these addresses the other founders. After a restore, the settings may list
     /// others.
     pub fn set_founders(&mut self, addresses: &[String], own_url: &str) {
-        let scheme = own_url.split_once("://").map_or("http", |(scheme, _)| scheme);
         let urls_of = |address: &String| {
             let has_it =
                 |urls: &&Vec<Arc<str>>| urls.iter().any(|it| peer_urls::is_same(it, address));
             let listed = self.founders.iter().find(has_it).cloned();
-            listed.unwrap_or_else(|| vec![format!("{scheme}://{address}").into()])
+            listed.unwrap_or_else(|| vec![peer_urls::with_scheme_of(own_url, address)])
         };
         self.founders = addresses.iter().map(urls_of).collect();
     }
@@ -89,13 +106,29 @@ impl Members {
     }
 
     fn join_policy(&self) -> &JoinPolicy {
-        static AS_LOGGED: JoinPolicy =
-            JoinPolicy { flag: None, is_of_etcd: false, founders: Vec::new() };
+        static AS_LOGGED: JoinPolicy = JoinPolicy {
+            flag: None,
+            is_of_etcd: false,
+            accepts_plain: false,
+            founders: Vec::new(),
+        };
         self.inner.join_policy.get().unwrap_or(&AS_LOGGED)
     }
 
-    /// Returns whether machines must be added before they join, once authentication is enabled.
-    pub(super) fn restricts_joins(&self) -> bool {
+    /// Returns whether a machine that was not added is refused now.
+    fn refuses_strangers(&self) -> bool {
+        let policy = self.join_policy();
+        let by_default = || policy.accepts_plain || self.has_logged_restriction();
+        self.published.access().is_enabled() && policy.flag.unwrap_or_else(by_default)
+    }
+
+    /// Returns whether new machines are meant to be added first, even if authentication is not enabled yet.
+    pub(super) fn expects_added(&self) -> bool {
+        self.restricts_joins() || self.refuses_strangers()
+    }
+
+    /// Returns whether the flag or the log restricts joins.
+    fn restricts_joins(&self) -> bool {
         self.join_policy().flag.unwrap_or_else(|| self.has_logged_restriction())
     }
 
@@ -103,26 +136,37 @@ impl Members {
         self.published.now().state.tree().restricts_joins()
     }
 
-    /// Returns a warning if a new cluster with these settings would refuse machines that this one admits.
+    /// Returns a warning if this machine admits others despite authentication, and either lacks TLS or would
+    /// refuse them in a new cluster.
     pub fn join_warning(&self) -> Option<&'static str> {
-        let is_open = self.join_policy().wants_restriction() && !self.restricts_joins();
-        (is_open && self.published.access().is_enabled()).then_some(UNRESTRICTED)
+        if !self.published.access().is_enabled() || self.refuses_strangers() {
+            return None;
+        }
+        let policy = self.join_policy();
+        if policy.accepts_plain {
+            return Some(LIFTED);
+        }
+        policy.wants_restriction().then_some(UNRESTRICTED)
     }
 
-    /// Restricts a new cluster before its first machine registers, if the policy says so. It can be
-    /// repeated after a failure.
+    /// Restricts a new cluster if the policy says so, and lets its other founders join. Call this before the first
+    /// machine registers. It can be repeated after a failure.
     pub(super) async fn restrict_new_cluster(&self) -> Result<(), WriteError> {
-        let policy = self.join_policy();
-        let is_wanted = policy.wants_restriction() || self.restricts_joins();
-        if !is_wanted || self.published.now().state.tree().has_had_machines() {
+        if self.published.now().state.tree().has_had_machines() {
             return Ok(());
         }
-        self.propose_if_readable(Command::RestrictJoins { enabled: true }).await?;
+        let policy = self.join_policy();
+        if policy.wants_restriction() || self.restricts_joins() {
+            self.propose_if_readable(Command::RestrictJoins { enabled: true }).await?;
+        }
+        if !self.expects_added() {
+            lock(&self.inner.awaited_founders).clone_from(&policy.founders);
+            return Ok(());
+        }
+
         for urls in &policy.founders {
             let node = NodeId::random();
-            if self.restricts_joins()
-                && !peer_urls::is_any_taken(&self.published.machines(), node, urls)
-            {
+            if !peer_urls::is_any_taken(&self.published.machines(), node, urls) {
                 let change = MemberChange::Add { peer_urls: urls.clone(), role: MemberRole::Voter };
                 self.propose_if_readable(Command::Member { node, change }).await?;
             }
@@ -137,7 +181,7 @@ impl Members {
         let mut shutdown = self.shutdown.clone();
         while shutdown.sleep(INTERVAL).await {
             let machines = self.published.machines();
-            let is_waiting = self.restricts_joins() && machines.unstarted().next().is_some();
+            let is_waiting = self.expects_added() && machines.unstarted().next().is_some();
             if machines.iter().next().is_some() && !is_waiting {
                 return;
             }
@@ -165,25 +209,38 @@ impl Members {
         false
     }
 
+    /// Returns whether a machine is a founder that is not in the log. It is so only once.
+    async fn take_awaited_founder(&self, machine: &Machine) -> bool {
+        let awaited = lock(&self.inner.awaited_founders).clone();
+        let matching = awaited.iter().map(|urls| peer_urls::lead_to(urls, &machine.peer_url));
+        let Some(at) = join_all(matching).await.into_iter().position(|is_it| is_it) else {
+            return false;
+        };
+        lock(&self.inner.awaited_founders).retain(|urls| *urls != awaited[at]);
+        true
+    }
+
     /// Checks that a machine may become a member: it was added, it takes the place of a member without a
-    /// vote at that one's URL, or neither is required.
-    pub(super) fn check_added(
+    /// vote at that one's URL, it is a founder, or none of these is required.
+    pub(super) async fn check_added(
         &self,
         machine: &Machine,
+        role: MemberRole,
         machines: &Machines,
     ) -> Result<(), JoinError> {
         let is_at_its_url =
             |known: &Machine| peer_urls::is_same(&known.peer_url, &machine.peer_url);
-        if machines.settings(machine.node).is_some()
+        if self.take_awaited_founder(machine).await
+            || machines.settings(machine.node).is_some()
             || machines.get(&machine.name).is_some_and(is_at_its_url)
         {
             return Ok(());
         }
         let name = Printable(&machine.name);
         let url = Printable(&machine.peer_url);
-        if self.restricts_joins() && self.published.access().is_enabled() {
+        if self.refuses_strangers() {
             tracing::warn!("refused machine {name}: no member was added with its peer URL {url}");
-            return Err(JoinError::NotAdded(machine.clone()));
+            return Err(JoinError::NotAdded { url: Arc::clone(&machine.peer_url), role });
         }
         if let Some(warning) = self.join_warning() {
             tracing::warn!("machine {name} joins from {url}: {warning}");

@@ -126,6 +126,8 @@ pub struct Members {
 struct Inner {
     context: MembersContext,
     join_policy: OnceLock<JoinPolicy>,
+    /// The peer URLs of each founder that is not in the log, and has not asked to join yet.
+    awaited_founders: Mutex<Vec<Vec<Arc<str>>>>,
     metrics_policy: OnceLock<MetricsPolicy>,
     advertised: OnceLock<AdvertisedUrls>,
     known_peers: Mutex<KnownPeers>,
@@ -177,6 +179,7 @@ impl Members {
         let inner = Inner {
             context,
             join_policy: OnceLock::new(),
+            awaited_founders: Mutex::default(),
             metrics_policy: OnceLock::new(),
             advertised: OnceLock::new(),
             known_peers: Mutex::default(),

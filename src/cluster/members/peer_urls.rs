@@ -47,19 +47,32 @@ pub(super) fn address_of(url: &str) -> &str {
     url.split_once("://").map_or(url, |(_, rest)| rest)
 }
 
-/// Returns the member that has not started, and has a URL that resolves to the same address as this one.
-/// etcd lets a list name a host whose member announces its address.
-pub(super) async fn find_by_resolving(machines: &Machines, url: &str) -> Option<NodeId> {
-    let mut resolving = Vec::new();
-    for (node, added) in machines.unstarted() {
-        for added in &added.peer_urls {
-            resolving.push(async move {
-                let (added, announced) = tokio::join!(resolve(added), resolve(url));
-                added.iter().any(|address| announced.contains(address)).then_some(node)
-            });
-        }
+/// Returns the URL of an address. If that has no scheme, it gets the one of another URL.
+pub fn with_scheme_of(other: &str, address: &str) -> Arc<str> {
+    if address.contains("://") {
+        return address.into();
     }
+    let scheme = other.split_once("://").map_or("http", |(scheme, _)| scheme);
+    format!("{scheme}://{address}").into()
+}
+
+/// Returns the member that has not started, and has a URL that resolves to the same address as this one.
+pub(super) async fn find_by_resolving(machines: &Machines, url: &str) -> Option<NodeId> {
+    let resolving = machines
+        .unstarted()
+        .map(|(node, added)| async move { lead_to(&added.peer_urls, url).await.then_some(node) });
     join_all(resolving).await.into_iter().flatten().next()
+}
+
+/// Returns whether one of the listed URLs is this one, or resolves to the same address. etcd lets a list name a
+/// host whose member announces its address.
+pub(super) async fn lead_to(listed: &[Arc<str>], url: &str) -> bool {
+    if listed.iter().any(|listed| is_same(listed, url)) {
+        return true;
+    }
+    let resolving = join_all(listed.iter().map(|listed| resolve(listed)));
+    let (listed, announced) = tokio::join!(resolving, resolve(url));
+    listed.iter().flatten().any(|address| announced.contains(address))
 }
 
 /// Returns the addresses of a URL; none if its host is not resolved in time. That lookup goes on, for the next

@@ -48,7 +48,6 @@ pub const FOREIGN_COMMANDS: &[ForeignCommand] = &[
     etcdutl("hashkv", "to check a data directory, run etcd log verify DIR"),
     etcdctl("lease", "to let a key expire, run etcd set KEY VALUE --ttl 60; to keep it alive, see etcd register --help; for leases themselves, use etcdctl"),
     etcdctl("make-mirror", "to record the history of an etcd, run etcd --mirror URL; to copy keys once, see etcd import --help"),
-    etcdctl("member add", "start the new machine with --join; to announce it before its start, use etcdctl"),
     etcdctl("member update", "restart the machine with its new addresses, which the others then learn"),
     etcdutl("migrate", "a machine reads the data of every earlier release as it is"),
     etcdctl("move-leader", "to choose the leader, run etcd machine lead NAME"),

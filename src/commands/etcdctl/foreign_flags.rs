@@ -50,6 +50,7 @@ const FOREIGN_FLAGS: &[ForeignFlag] = &[
     with_value("--max-recv-bytes", LEAVE_OUT),
     with_value("--max-request-bytes", LEAVE_OUT),
     with_value("--password", "to log in, use --user USER:PASSWORD, or --password-file"),
+    with_value("--peer-urls", "to add a machine, run etcd machine add HOST:PORT"),
     with_value("--write-out", "leave it out, or try --json"),
     with_value("-w", "leave it out, or try --json"),
 ];

@@ -3,6 +3,7 @@
 use std::error::Error;
 
 use clap::Subcommand;
+use etcd_log::MemberRole;
 
 use super::MachineChange;
 use super::damage;
@@ -16,6 +17,21 @@ pub(crate) enum MachineCommand {
     #[command(after_help = COLUMNS)]
     #[command(alias = "ls")]
     List {
+        #[command(flatten)]
+        cluster: ClusterArg,
+    },
+    /// Let a new machine join; run this before it starts
+    #[command(after_help = ADD)]
+    Add {
+        /// Peer address of the new machine
+        #[arg(value_name = "HOST:PORT")]
+        address: String,
+        /// Give it no vote until it is promoted
+        #[arg(long)]
+        learner: bool,
+        /// Make it a read replica, without a vote
+        #[arg(long, conflicts_with = "learner")]
+        replica: bool,
         #[command(flatten)]
         cluster: ClusterArg,
     },
@@ -55,6 +71,14 @@ pub(crate) enum MachineCommand {
     },
 }
 
+const ADD: &str = "\
+Examples:
+  etcd machine add 10.0.0.4:7001
+  etcd -n node4 -a 10.0.0.4 -C 10.0.0.1:7001
+
+With authentication, and without TLS between machines, only a machine that
+root has added can join. Start it before you add the next one.";
+
 const DROP_DAMAGED: &str = "\
 Without --up-to, the command only says what would go. It concerns the one
 machine that runs in the directory of -d, by default ./default.etcd.";
@@ -77,6 +101,15 @@ impl MachineCommand {
             Self::List { cluster } => {
                 let mut client = cluster.machines()?;
                 return wait(async |out| machines::list(&mut client, out).await);
+            }
+            Self::Add { address, learner, replica, cluster } => {
+                let role = match (learner, replica) {
+                    (true, _) => MemberRole::Learner,
+                    (_, true) => MemberRole::Replica,
+                    _ => MemberRole::Voter,
+                };
+                let mut client = cluster.endpoint()?;
+                return wait(async |out| machines::add(&mut client, &address, role, out).await);
             }
             Self::DropDamaged { up_to, cluster } => {
                 let mut client = cluster.endpoint_or_socket()?;

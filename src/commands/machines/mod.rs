@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use etcd_base::util::printable::Printable;
 use etcd_cluster::peers::{Details, history_lost_with};
-use etcd_follow::{Client, ClientError, Method, Request, StatusCode};
+use etcd_follow::{Client, ClientError, Method, Request, Response, StatusCode};
+use etcd_log::MemberRole;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
 
@@ -26,16 +27,15 @@ pub(crate) enum MachineError {
     Request(#[from] RequestError),
     /// The outcome of a change is unknown.
     #[error(
-        "no response from {url}: machine {name} may or may not have been {}; check with etcd machine list",
-        change.participle()
+        "no response from {url}: machine {name} may or may not have been {participle}; check with etcd machine list"
     )]
     Unknown {
         /// The URL of the request.
         url: String,
         /// The machine to change.
         name: String,
-        /// The change.
-        change: MachineChange,
+        /// The change, such as `removed`.
+        participle: &'static str,
         /// The error.
         source: Box<dyn std::error::Error + Send + Sync>,
     },
@@ -109,6 +109,27 @@ pub(crate) async fn list(client: &mut Client, out: &mut impl Write) -> Result<()
     Ok(table::write(out, titles, rows)?)
 }
 
+/// Adds a machine before it starts.
+///
+/// # Errors
+///
+/// As [`change`].
+pub(crate) async fn add(
+    client: &mut Client,
+    address: &str,
+    role: MemberRole,
+    out: &mut impl Write,
+) -> Result<(), MachineError> {
+    let request = Request::new(Method::POST, "/v1/machines");
+    let request = request.form("peerUrl", address).form("role", role);
+    let response = send_change(client, request, address, "added").await?;
+    if response.status != StatusCode::OK {
+        return Err(MachineError::Refused(response.message()));
+    }
+    let MachineRow { id, peer_url, .. } = serde_json::from_slice(&response.body)?;
+    Ok(writeln!(out, "added machine {} at {}", Printable(id), Printable(peer_url))?)
+}
+
 /// Removes a machine, and warns if history leaves the cluster with it.
 ///
 /// # Errors
@@ -152,21 +173,31 @@ pub(crate) async fn change(
         MachineChange::Promote => Request::new(Method::POST, path + "/promote"),
         MachineChange::Remove => Request::new(Method::DELETE, path),
     };
-    let response = match ask(client, request).await {
-        Err(RequestError::Client(ClientError::OutcomeUnknown { url, source })) => {
-            return Err(MachineError::Unknown { url, name: name.to_owned(), change, source });
-        }
-        response => response?,
-    };
+    let response = send_change(client, request, name, change.participle()).await?;
     match response.status {
         StatusCode::NO_CONTENT => {
             Ok(writeln!(out, "{} machine {}", change.participle(), Printable(name))?)
         }
         StatusCode::NOT_FOUND => Err(MachineError::NotFound(name.to_owned())),
-        StatusCode::METHOD_NOT_ALLOWED => {
+        _ => Err(MachineError::Refused(response.message())),
+    }
+}
+
+/// Sends a request that changes a machine. The name and the participle describe it if its outcome is unknown.
+async fn send_change(
+    client: &mut Client,
+    request: Request,
+    name: &str,
+    participle: &'static str,
+) -> Result<Response, MachineError> {
+    match ask(client, request).await {
+        Err(RequestError::Client(ClientError::OutcomeUnknown { url, source })) => {
+            Err(MachineError::Unknown { url, name: name.to_owned(), participle, source })
+        }
+        Ok(response) if response.status == StatusCode::METHOD_NOT_ALLOWED => {
             Err(MachineError::Refused(format!("{} runs an earlier version", client.url())))
         }
-        _ => Err(MachineError::Refused(response.message())),
+        response => Ok(response?),
     }
 }
 

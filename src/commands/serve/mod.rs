@@ -164,8 +164,9 @@ pub struct ServeArgs {
     replica: bool,
 
     /// With authentication, refuse machines that
-    /// were not added [default: if the cluster
-    /// was created with the flags of etcd]
+    /// were not added [default: without TLS
+    /// between machines, or if the cluster was
+    /// created with the flags of etcd]
     #[arg(long, value_name = "BOOL", verbatim_doc_comment, value_parser = parse_switch)]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     #[arg(help_heading = "Cluster")]

@@ -7,7 +7,7 @@ use etcd_cluster::members::{LeaveError, MemberError, Reconfiguration, peer_urls}
 use etcd_cluster::peers::MemberAction;
 use etcd_cluster::reads_and_writes::error::{ReadError, WriteError};
 use etcd_cluster::reads_and_writes::proposer::RETRY;
-use etcd_log::{ClusterId, MemberRole, NodeId};
+use etcd_log::{ClusterId, MemberChange, MemberRole, NodeId};
 use tokio::time::{Instant, sleep};
 
 use super::client::Client;
@@ -111,6 +111,27 @@ impl Client {
             is_learner: settings.role != MemberRole::Voter,
         });
         started.chain(unstarted).collect()
+    }
+
+    /// Adds a member before its machine starts. An address without a scheme gets that of this machine's peer port.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::manage_member`].
+    pub async fn add_member(
+        &self,
+        address: &str,
+        role: MemberRole,
+        timeout: Duration,
+    ) -> Result<Member, MemberError> {
+        let own_url = &self.node.inner.members.identity.machine.peer_url;
+        let peer_urls = vec![peer_urls::with_scheme_of(own_url, address)];
+        let node = NodeId::random();
+        let add = MemberChange::Add { peer_urls: peer_urls.clone(), role };
+        self.manage_member(node, MemberAction::Change(add), timeout).await?;
+
+        let is_learner = role != MemberRole::Voter;
+        Ok(Member { node, name: None, peer_urls, client_urls: Vec::new(), is_learner })
     }
 
     /// Adds, updates or promotes a member, or makes it the leader.

@@ -60,7 +60,7 @@ impl PeerPort {
     }
 
     /// Returns whether connections without TLS are served.
-    pub(super) fn accepts_plain(&self) -> bool {
+    pub(crate) fn accepts_plain(&self) -> bool {
         matches!(self, Self::Plain | Self::Both(_))
     }
 }

@@ -271,6 +271,7 @@ impl Server {
             memory,
         });
         let (node, consensus) = starting.await.map_err(|error| failed_start(data_dir, error))?;
+        options.join_policy.accepts_plain = listeners.peer_port.accepts_plain();
         node.prepare_joins(options.join_policy, FoundingFile::of(data_dir.path()))
             .map_err(DataDirError::from)?;
         node.set_replaced_clusters(marker::replaced_clusters(data_dir.path()));

@@ -14,10 +14,9 @@ use crate::api::transport::error_code::ErrorCode;
 use crate::api::transport::response::Response;
 
 /// The paths that are only read.
-const PATHS: [&str; 9] = [
+const PATHS: [&str; 8] = [
     "/leader",
     "/v1/leader",
-    "/v1/machines",
     "/v1/timeline",
     "/v1/pulse",
     "/version",
@@ -32,6 +31,13 @@ pub(super) async fn route(client: &Client, request: &mut ApiRequest) -> Result<R
     if let Some(path) = path.strip_prefix("/v1/machines/").filter(|path| !path.is_empty()) {
         let path = path.to_owned();
         return machines::route(client, &path, request).await;
+    }
+    if path == "/v1/machines" {
+        return match *request.method() {
+            Method::GET | Method::HEAD => machines::list(client, request).await,
+            Method::POST => machines::add(client, request).await,
+            _ => Err(Problem::method("GET, HEAD, POST")),
+        };
     }
     if path == "/v1/backup" {
         return match *request.method() {
@@ -48,7 +54,6 @@ pub(super) async fn route(client: &Client, request: &mut ApiRequest) -> Result<R
     }
     match path {
         "/leader" | "/v1/leader" => leader(client),
-        "/v1/machines" => machines::list(client, request).await,
         "/v1/timeline" => past::timeline(client, request).await,
         "/v1/pulse" => pulse::pulse(client, request).await,
         "/version" => Ok(version()),

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! GET    /v1/machines               list them
+//! POST   /v1/machines               add one before it starts
 //! POST   /v1/machines/NAME/lead     make one the leader
 //! POST   /v1/machines/NAME/promote  give a learner or a replica a vote
 //! DELETE /v1/machines/NAME          remove one
@@ -10,7 +11,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_log::MemberChange;
+use etcd_log::{MemberChange, MemberRole};
 use etcd_machine::operations::{
     Client, Freshness, LeaveError, MemberAction, MemberError, MemberRefusal,
 };
@@ -62,12 +63,35 @@ async fn act(
     let members = client.members(Freshness::Linearizable, timeout).await?;
     let member = members.iter().find(|member| *member.name_or_id() == *name);
     let node = member.ok_or_else(Problem::unknown_name)?.node;
-    client.manage_member(node, action, timeout).await.map_err(|error| match error {
+    client.manage_member(node, action, timeout).await.map_err(problem_of)
+}
+
+/// Adds a machine before it starts, and returns it as the list shows it.
+pub(super) async fn add(client: &Client, request: &mut ApiRequest) -> Result<Response, Problem> {
+    let fields = Fields::of_request(request).await?;
+    fields.allow_only(&["peerUrl", "role", "timeout"])?;
+    let address = fields.text("peerUrl")?.unwrap_or_default();
+    let role = match fields.text("role")? {
+        Some(role) => MemberRole::parse(&role)
+            .ok_or(Problem::invalid("role must be voter, learner or replica"))?,
+        None => MemberRole::Voter,
+    };
+    let timeout = fields.timeout()?.unwrap_or(REQUEST_TIMEOUT);
+
+    let added = client.add_member(&address, role, timeout).await.map_err(problem_of)?;
+    Ok(Response::json(json::unstarted_machine(&added)))
+}
+
+fn problem_of(error: MemberError) -> Problem {
+    match error {
         MemberError::Refused(MemberRefusal::NotFound) => Problem::unknown_name(),
+        MemberError::Refused(MemberRefusal::InvalidUrls) => {
+            Problem::invalid("a peer address must have the form HOST:PORT, such as 10.0.0.4:7001")
+        }
         MemberError::Refused(refusal) => Problem::new(ErrorCode::Conflict, refusal.to_string()),
         MemberError::DataLimit(_) => Problem::new(ErrorCode::Conflict, error.to_string()),
         MemberError::Write(error) => error.into(),
-    })
+    }
 }
 
 async fn remove(client: &Client, name: &str, timeout: Duration) -> Result<(), Problem> {

@@ -39,7 +39,7 @@ pub(super) const MAX_BODY_BYTES: usize = 1 << 20;
 const MAX_TTL: u64 = 1000 * 365 * 24 * 3600;
 
 /// The names of all fields.
-const NAMES: [&str; 60] = [
+const NAMES: [&str; 62] = [
     "value",
     "raw",
     "prevValue",
@@ -73,6 +73,8 @@ const NAMES: [&str; 60] = [
     "range",
     "user",
     "newcomer",
+    "peerUrl",
+    "role",
     "exclude",
     "serializable",
     "verbose",
