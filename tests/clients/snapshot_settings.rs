@@ -104,9 +104,7 @@ fn status_warns_of_older_passwords_until_they_are_set_again() {
     let server = Server::start_with(dir.path(), &OF_ETCD);
     let root = server.client_as("root", "secret");
     eventually("the upgrade", || root.get("/v1/keys/_etcd/cluster").body.contains("format=11"));
-    for (warning, user) in
-        [("with authentication disabled", "root"), ("no bcrypt hash (1)", "alice")]
-    {
+    for (warning, user) in [("root could not log in", "root"), ("no bcrypt hash (1)", "alice")] {
         let status = run(dir.path(), "status");
         assert!(status.contains(warning), "{status}");
         assert_eq!(

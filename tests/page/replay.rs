@@ -17,6 +17,8 @@ use crate::support::users::enable_auth;
 /// A lock is taken, refused, released, taken again, and expires.
 pub(super) const LOCK: &str = "examples/logs/lock.jsonl";
 
+const WITH_AUTHENTICATION: &str = "tests/recorded/format10.jsonl";
+
 /// Puts the clock of the browser far ahead of any log.
 const YEARS_LATER: &str = "{ const Real = Date; const later = Real.UTC(2200, 5, 1); \
     window.Date = class extends Real { static now() { return later } \
@@ -87,7 +89,7 @@ fn times_refer_to_the_replay_and_not_to_the_browser() {
 
 #[test]
 #[ignore = "page: needs Chromium"]
-fn replay_with_users_and_leases_needs_no_login() {
+fn replay_with_users_and_leases_opens_with_its_printed_address() {
     let browser = Browser::take();
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
@@ -99,14 +101,34 @@ fn replay_with_users_and_leases_needs_no_login() {
     let replay = Replay::serve(dir.path(), &[]);
     let window = browser.open("about:blank", WIDE);
     window.run_first(YEARS_LATER);
-    window.go(&replay.url);
+    window.go(&replay.for_browser);
     window.click("#expiry-index button");
+    assert_eq!(window.run("return location.hash"), "", "a copied link has no token");
     shows(&window, "#attached", "/worker");
     window.until("document.querySelector('#lease').textContent.match(/Left(2 h|1 h 59 min)/)");
 
     window.click("#view-users");
     shows(&window, "#users", "alice");
-    window.until(&format!("{DETAIL}.includes('A replay asks for no login.')"));
+    window.until(&format!("{DETAIL}.includes('These permissions do not apply to a replay.')"));
     assert_read_only(&window);
     assert_eq!(window.errors(), Vec::<String>::new());
+}
+
+#[test]
+#[ignore = "page: needs Chromium"]
+fn protected_replay_asks_for_its_token_if_the_address_lacks_it() {
+    let browser = Browser::take();
+    let replay = Replay::serve(Path::new(WITH_AUTHENTICATION), &["--without-end"]);
+    let window = browser.open(&replay.url, WIDE);
+    shows(&window, "dialog", "This replay needs the token");
+    window.write("dialog input", replay.token.as_ref().unwrap());
+    window.click("dialog .main");
+    shows(&window, "#replay", "Read-only replay");
+
+    // The printed address also works in a tab that has the page already.
+    window.run("sessionStorage.clear()");
+    window.go(&replay.url);
+    shows(&window, "dialog", "This replay needs the token");
+    window.go(&replay.for_browser);
+    shows(&window, "#replay", "Read-only replay");
 }

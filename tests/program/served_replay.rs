@@ -186,7 +186,7 @@ fn writes_are_refused_with_the_reason() {
 }
 
 #[test]
-fn it_asks_for_no_login_and_serves_no_hash() {
+fn it_serves_no_hash() {
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
     server.post("/v1/keys/a", &[("value", "1")]);
@@ -201,15 +201,22 @@ fn it_asks_for_no_login_and_serves_no_hash() {
         assert_eq!(status, 200, "{path}");
         shown += &body;
     }
-    shown += &v3(&replay.url, "auth/user/get", &json!({"name": "root"})).to_string();
+    shown += &replay.post("/v3/auth/user/get", r#"{"name":"root"}"#).body;
     assert!(shown.contains("add user root") && !shown.contains('$'), "{shown}");
 
     for path in ["/v1/state", "/v1/commits", "/v1/feed", "/debug"] {
         assert_eq!(replay.get(path).status, 403, "{path}");
     }
     for method in ["maintenance/snapshot", "maintenance/hash", "maintenance/hashkv"] {
-        assert_eq!(v3(&replay.url, method, &json!({}))["code"], 7, "{method}");
+        let refused = replay.post(&format!("/v3/{method}"), "{}").body;
+        assert!(refused.contains(r#""code":7"#), "{method}: {refused}");
     }
+}
+
+#[test]
+fn log_without_authentication_needs_no_token() {
+    let replay = Replay::serve(Path::new(LOCK), &["--at", "3"]);
+    assert_eq!(replay.token, None);
     // A client with credentials goes on without them after this error.
     let login = v3(&replay.url, "auth/authenticate", &json!({"name": "root", "password": "x"}));
     assert_eq!(login["message"], "etcdserver: authentication is not enabled");

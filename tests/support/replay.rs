@@ -4,12 +4,19 @@ use std::io::{BufRead as _, BufReader};
 use std::path::Path;
 use std::process::Command;
 
-use super::{KillOnDrop, Reply, WAIT_TIMEOUT, agent, etcd};
+use super::{Credentials, KillOnDrop, Reply, WAIT_TIMEOUT, agent_of, etcd};
 
 /// A running `etcd log replay --serve`. It is killed when this is dropped.
 pub struct Replay {
     _process: KillOnDrop,
+    /// Its URL, without a token.
     pub url: String,
+    /// The token that it asks for. [`Self::get`] and [`Self::post`] send it.
+    pub token: Option<String>,
+    /// The address that it has printed for curl.
+    pub for_curl: String,
+    /// The address that it has printed for a browser.
+    pub for_browser: String,
 }
 
 impl Replay {
@@ -28,16 +35,30 @@ impl Replay {
     pub fn run(command: &mut Command) -> Self {
         let mut process = KillOnDrop(command.spawn().unwrap());
         let mut lines = BufReader::new(process.0.stdout.take().unwrap()).lines();
-        let hint = lines.nth(1).expect("the replay is served").unwrap();
-        let url = &hint[hint.find("http://").unwrap()..hint.find("/v1/").unwrap()];
-        Self { _process: process, url: url.to_owned() }
+        let mut next_address = || {
+            let line = lines.find(|line| line.as_ref().unwrap().contains("http://"));
+            let line = line.expect("the replay is served").unwrap();
+            line.split(' ').find(|word| word.starts_with("http://")).unwrap().to_owned()
+        };
+        let for_curl = next_address();
+        let for_browser = next_address();
+
+        let (url, token) = match for_browser.split_once("/#token=") {
+            Some((url, token)) => (url.to_owned(), Some(token.to_owned())),
+            None => (for_browser.clone(), None),
+        };
+        Self { _process: process, url, token, for_curl, for_browser }
     }
 
     pub fn get(&self, path: &str) -> Reply {
-        Reply::read(agent(WAIT_TIMEOUT).get(format!("{}{path}", self.url)).call()).unwrap()
+        Reply::read(self.agent().get(format!("{}{path}", self.url)).call()).unwrap()
     }
 
     pub fn post(&self, path: &str, body: &str) -> Reply {
-        Reply::read(agent(WAIT_TIMEOUT).post(format!("{}{path}", self.url)).send(body)).unwrap()
+        Reply::read(self.agent().post(format!("{}{path}", self.url)).send(body)).unwrap()
+    }
+
+    fn agent(&self) -> ureq::Agent {
+        agent_of(WAIT_TIMEOUT, None, self.token.as_deref().map(Credentials::token).as_ref())
     }
 }

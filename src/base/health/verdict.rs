@@ -347,8 +347,8 @@ impl Verdict<'_> {
             (0, _) => {}
             (_, true) => self.add(
                 Code::PasswordsNotPortable,
-                "etcdutl would restore a snapshot with authentication disabled: the password of root has no bcrypt hash",
-                "set it again once all machines are upgraded",
+                "root could not log in after etcdutl has restored a snapshot: its password has no bcrypt hash",
+                "set it again with etcd user password root, once all machines are upgraded",
             ),
             (count, false) => self.add(
                 Code::PasswordsNotPortable,

@@ -16,6 +16,7 @@ use super::password::{
     BCRYPT_COST, Busy, add_bcrypt, bcrypt_cost, hash_password, verify_password, verify_token,
 };
 use super::principal::{Principal, Proof};
+use super::replay_token::ReplayToken;
 use super::session_token;
 use super::verified_passwords::{PASSWORD_LIFE, VerifiedPasswords};
 
@@ -32,17 +33,19 @@ struct Inner {
     warnings: RateLimit,
 }
 
-/// What the flags of etcd say about logins.
+/// The settings for logins.
 #[derive(Clone, Debug, Default)]
 pub struct LoginSettings {
     /// The keys of JSON Web Tokens, if clients may use them.
     pub jwt: Option<JwtKeys>,
     /// The lifetime of session tokens, in seconds; 0 for the default.
     pub session_seconds: u64,
-    /// Whether new passwords get a hash that etcd verifies, too.
+    /// Whether the new passwords of all users get a hash that etcd verifies, too. That of `root` always does.
     pub hashes_for_etcd: bool,
     /// The cost of that hash; `None` for the default.
     pub bcrypt_cost: Option<u64>,
+    /// The token that a served replay asks for.
+    pub replay_token: Option<ReplayToken>,
 }
 
 /// Why authentication failed.
@@ -94,23 +97,30 @@ impl Logins {
         self.0.settings.get()?.jwt.as_ref()
     }
 
+    /// Returns the token that a served replay asks for.
+    pub fn replay_token(&self) -> Option<&ReplayToken> {
+        self.0.settings.get()?.replay_token.as_ref()
+    }
+
     fn session_life(&self) -> Duration {
         session_token::life(self.0.settings.get().map_or(0, |it| it.session_seconds))
     }
 
-    /// Returns whether new passwords are meant to work in etcd.
-    pub fn hashes_for_etcd(&self) -> bool {
-        self.0.settings.get().is_some_and(|settings| settings.hashes_for_etcd)
+    /// Returns whether a user's password is meant to work in etcd. That of `root` always is, so that an etcd that
+    /// is restored from a snapshot can be administered.
+    pub fn hashes_for_etcd(&self, user: &str) -> bool {
+        user == UserName::ROOT || self.0.settings.get().is_some_and(|it| it.hashes_for_etcd)
     }
 
-    /// Hashes a new password, for a log of this format.
+    /// Hashes the new password of a user, for a log of this format.
     pub async fn hash(
         &self,
+        user: &str,
         password: String,
         format: LogFormat,
     ) -> Result<SecretHash, LoginError> {
         let hash = hash_password(password.clone()).await?;
-        if self.hashes_for_etcd() && format >= SecretHash::SECOND_HASH_FORMAT {
+        if self.hashes_for_etcd(user) && format >= SecretHash::SECOND_HASH_FORMAT {
             let cost = bcrypt_cost(self.0.settings.get().and_then(|it| it.bcrypt_cost));
             return Ok(add_bcrypt(hash, password, cost).await?);
         }

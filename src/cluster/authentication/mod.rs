@@ -20,6 +20,7 @@ mod login_throttle;
 mod logins;
 mod password;
 mod principal;
+mod replay_token;
 mod session_token;
 mod verified_passwords;
 
@@ -28,3 +29,4 @@ pub use jwt::JwtKeys;
 pub use logins::{LoginError, LoginSettings, Logins, is_valid_join_token};
 pub use password::{PASSWORD_BYTES, generate_token};
 pub use principal::{Principal, Proof};
+pub use replay_token::ReplayToken;

@@ -4,8 +4,8 @@
 //! Storage Cheat Sheet*), which takes 20 ms of a core and so limits guessing. A few threads with
 //! low priority do this. Tokens are 256 random bits, for which a plain hash is sufficient.
 //!
-//! Users that were taken over from etcd keep their bcrypt hashes until their passwords change. With
-//! the flags of etcd, a new password gets such a hash too, for snapshots that etcd restores.
+//! Users that were taken over from etcd keep their bcrypt hashes until their passwords change. A new
+//! password of `root` gets such a hash too, for snapshots that etcd restores. With the flags of etcd, all do.
 
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::sync::{Arc, LazyLock, Mutex, PoisonError};

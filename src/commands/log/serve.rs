@@ -1,18 +1,21 @@
 //! `etcd log replay --serve`: replays a log into a read-only machine, and serves that.
 //!
-//! It listens on loopback only, because requests are not authenticated.
+//! It listens on loopback only, because it has no TLS. Other users of the computer reach that too, so the replay of
+//! a protected log asks for a token.
 
 use std::io::Write;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 
 use etcd_base::util::point_in_time::PointInTime;
+use etcd_cluster::authentication::ReplayToken;
 use etcd_log::{NodeId, Payload};
 use etcd_machine::operations::{ReplayCollector, ServedReplay};
-use etcd_projections::{Position, WatchRing};
+use etcd_projections::{Position, State, WatchRing};
 use etcd_server::process::serve_replay;
 
 use super::ToolError;
 use super::log_path::LogPath;
+use super::mirror_gaps::MirrorGaps;
 use super::replay::replay_with;
 use super::source::OpenedLog;
 
@@ -27,24 +30,57 @@ pub(crate) fn serve(
     port: u16,
     out: &mut dyn Write,
 ) -> Result<(), ToolError> {
-    let replay = collect(&OpenedLog::open(&from)?, to)?;
+    let source = OpenedLog::open(&from)?;
+    let replay = collect(&source, to)?;
+    let token = is_protected(&source, replay.state(), to).then(ReplayToken::generate);
     // This frees the copy of a pipe.
+    drop(source);
     drop(from);
 
     let requested = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     let failed = |source| ToolError::Listen { address: requested, source };
     let listener = TcpListener::bind(requested).map_err(failed)?;
     let address = listener.local_addr().map_err(failed)?;
-    let Position { index, time, .. } = replay.position();
     // In one write, since a program may stop reading once it has the address.
-    let greeting = format!(
-        "serving the state after index {index}, at {time}\n\
-         read it with curl http://{address}/v1/keys/?recursive=true (Ctrl-C stops)\n\
-         or step through its log in a browser: http://{address}\n"
-    );
-    out.write_all(greeting.as_bytes())?;
+    out.write_all(greeting(replay.state().position(), address, token.as_ref()).as_bytes())?;
     out.flush()?;
-    serve_replay(replay, listener).map_err(|error| ToolError::Serve(Box::new(error)))
+    serve_replay(replay, listener, token).map_err(|error| ToolError::Serve(Box::new(error)))
+}
+
+/// Returns whether the keys need credentials in the served state, or at the end of the log. If that end cannot be
+/// read, they may.
+fn is_protected(source: &OpenedLog, served: &State, to: Option<PointInTime>) -> bool {
+    let needs_credentials = |state: &State| {
+        let mirror = state.tree().mirror();
+        state.access().is_enabled() || mirror.is_some_and(|mirror| mirror.source.is_protected)
+    };
+    if needs_credentials(served) {
+        return true;
+    }
+    if to.is_none() {
+        return false;
+    }
+    let (later, knows_end) = MirrorGaps::with_newest(source, served);
+    !knows_end || needs_credentials(later.newest())
+}
+
+/// Returns the lines that say what is served, and where.
+fn greeting(position: Position, address: SocketAddr, token: Option<&ReplayToken>) -> String {
+    let Position { index, time, .. } = position;
+    let mut for_curl = format!("http://{address}");
+    let mut for_browser = for_curl.clone();
+    let mut for_commands = String::new();
+    if let Some(token) = token.map(ReplayToken::as_str) {
+        for_curl = format!("http://root:{token}@{address}");
+        // The script of a page cannot read a password in its address.
+        for_browser = format!("http://{address}/#token={token}");
+        for_commands = format!("it asks for a token; give etcd and etcdctl --user root:{token}\n");
+    }
+    format!(
+        "serving the state after index {index}, at {time}\n\
+         read it with curl {for_curl}/v1/keys/?recursive=true (Ctrl-C stops)\n\
+         or step through its log in a browser: {for_browser}\n{for_commands}"
+    )
 }
 
 fn collect(source: &OpenedLog, to: Option<PointInTime>) -> Result<ServedReplay, ToolError> {

@@ -108,7 +108,7 @@ impl MachineCommand {
                     (_, true) => MemberRole::Replica,
                     _ => MemberRole::Voter,
                 };
-                let mut client = cluster.endpoint()?;
+                let mut client = cluster.machines()?;
                 return wait(async |out| machines::add(&mut client, &address, role, out).await);
             }
             Self::DropDamaged { up_to, cluster } => {

@@ -114,8 +114,6 @@ impl Snapshot<'_> {
             state.commit(&Batch::new(position.time, vec![learnt]));
         }
         let tree = state.tree();
-        // For passwords that etcd cannot use, the settings have a warning of their own.
-        let keeps_own = chosen.is_none() && !later_facts.is_mirror && state.access().is_enabled();
         let settings = match chosen {
             Some(chosen) => chosen,
             None if later_facts.is_mirror => SnapshotSettings::none(),
@@ -124,7 +122,7 @@ impl Snapshot<'_> {
         let may_be_open =
             (knows_end && !later_facts.is_protected) || matches!(accounts, AccountChoice::Without);
         let has_authentication = settings.has_authentication();
-        if !may_be_open && !keeps_own && !has_authentication {
+        if !may_be_open && !has_authentication {
             let may_lack_users = later_facts.is_mirror && !later_facts.has_password;
             if !(may_lack_users && matches!(accounts, AccountChoice::OfSnapshot(_))) {
                 return Err(SnapshotError::WouldBeOpen { is_certain: knows_end });

@@ -72,10 +72,14 @@ impl Client {
         (now.state.access().clone(), now.state.quotas().clone())
     }
 
-    /// Hashes a new password.
-    pub async fn hash_password(&self, password: String) -> Result<SecretHash, LoginError> {
+    /// Hashes the new password of a user.
+    pub async fn hash_password(
+        &self,
+        user: &str,
+        password: String,
+    ) -> Result<SecretHash, LoginError> {
         let inner = &self.node.inner;
-        inner.logins.hash(password, inner.published.format()).await
+        inner.logins.hash(user, password, inner.published.format()).await
     }
 
     /// Returns the current users and roles, if the client may read those that it wants.
@@ -103,7 +107,12 @@ impl Client {
     pub async fn auth_status(&self, timeout: Duration) -> Result<(bool, EventNumber), Unavailable> {
         let now = self.node.inner.reads.state(Freshness::Linearizable, timeout).await?;
         let access = now.state.access();
-        Ok((access.is_enabled() && !self.node.is_replay(), access.changed()))
+        let is_enabled = if self.node.is_replay() {
+            self.node.replay_token().is_some()
+        } else {
+            access.is_enabled()
+        };
+        Ok((is_enabled, access.changed()))
     }
 
     /// Returns a session token for a password; `None` while authentication is disabled.
@@ -112,6 +121,13 @@ impl Client {
         user: &UserName,
         password: &str,
     ) -> Result<Option<String>, LoginError> {
+        if let Some(token) = self.node.replay_token() {
+            if !token.matches(password.as_bytes()) {
+                return Err(LoginError::Wrong);
+            }
+            return Ok(Some(token.as_str().to_owned()));
+        }
+
         // As a header, the password has the same cache and the same limits as in other requests.
         let header = format!("Basic {}", STANDARD.encode(format!("{}:{password}", user.escaped())));
         let address = self.address.unwrap_or(Ipv4Addr::UNSPECIFIED.into());

@@ -151,10 +151,11 @@ impl Node {
     }
 
     fn passwords_without_bcrypt(&self, access: &Access) -> (usize, bool) {
-        if !access.is_enabled() || !self.inner.logins.hashes_for_etcd() {
+        if !access.is_enabled() {
             return (0, false);
         }
-        let users: Vec<_> = passwords_without_bcrypt(access).map(UserName::as_str).collect();
+        let users = passwords_without_bcrypt(access).map(UserName::as_str);
+        let users: Vec<_> = users.filter(|user| self.inner.logins.hashes_for_etcd(user)).collect();
         (users.len(), users.contains(&UserName::ROOT))
     }
 }

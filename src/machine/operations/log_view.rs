@@ -24,7 +24,7 @@ impl Client {
         Ok(page)
     }
 
-    /// Returns the projections after a point of a served replay, which asks for no login.
+    /// Returns the projections after a point of a served replay, whose clients may all read everything.
     pub async fn projections_at(
         &self,
         point: LogPoint,

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use etcd_cluster::authentication::{LoginError, LoginSettings, Principal};
+use etcd_cluster::authentication::{LoginError, LoginSettings, Principal, ReplayToken};
 use etcd_projections::Access;
 
 use super::handle::{Inner, Node};
@@ -40,6 +40,11 @@ impl Node {
     /// Applies the settings for logins. Call this before the machine serves clients.
     pub fn configure_logins(&self, settings: LoginSettings) {
         self.inner.logins.configure(settings);
+    }
+
+    /// Returns the token that this machine asks for, if it is the served replay of a protected log.
+    pub fn replay_token(&self) -> Option<&ReplayToken> {
+        self.inner.logins.replay_token()
     }
 
     /// Returns the principal of a request if that is possible without waiting.

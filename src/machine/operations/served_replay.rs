@@ -104,9 +104,9 @@ impl ReplayCollector {
 }
 
 impl ServedReplay {
-    /// Returns the position at which it stands.
-    pub fn position(&self) -> Position {
-        self.state.position()
+    /// Returns the state at which it stands.
+    pub fn state(&self) -> &State {
+        &self.state
     }
 
     pub fn memory(&self) -> &Memory {

@@ -51,7 +51,7 @@ async fn call(
     let admitted = clients.admit(metadata.credentials(method).as_deref(), false, true).await;
     let client = admitted.map_err(|error| v3::resumable(method, error.into()))?;
     if client.is_of_replay() {
-        served_replay::permit_call(method)?;
+        served_replay::permit_call(&clients.port.node, method, &metadata)?;
     }
     metadata.check_leader(&client)?;
     let settings = StreamSettings {

@@ -240,7 +240,7 @@ impl Clients {
         evicted: G,
     ) -> impl Future<Output = ()> + use<G> {
         let address = stream.address().unwrap_or(self.visitor.address);
-        // The monitoring port reveals no data, and a served replay asks for no login.
+        // The monitoring port reveals no data, and a served replay has a check of its own (`served_replay`).
         let is_open = self.port.service == Service::Monitoring || self.port.node.is_replay();
         let principal = if is_open { Principal::Owner } else { Principal::Anonymous };
         let awaits_authentication = self.port.config.awaits_authentication(&stream);

@@ -89,7 +89,7 @@ async fn route(
         return response.await.map(Reply::Response);
     }
     if clients.port.node.is_replay() {
-        served_replay::permit_request(request)?;
+        served_replay::permit_request(&clients.port.node, request)?;
     }
     let shown = request.headers().get(header::AUTHORIZATION).map(HeaderValue::as_bytes);
     let is_open =
@@ -117,7 +117,7 @@ async fn call_gateway(
         let admitted = clients.admit(metadata.credentials(method).as_deref(), false, true).await;
         let client = admitted.map_err(Failure::from)?;
         if client.is_of_replay() {
-            served_replay::permit_call(method)?;
+            served_replay::permit_call(&clients.port.node, method, &metadata)?;
         }
         // A call has all its fields in the body.
         Fields::of_query(request).refuse_misplaced(|_| false)?;
@@ -173,6 +173,6 @@ pub(super) fn is_monitoring<B>(request: &Request<B>) -> bool {
 }
 
 /// Returns whether a request is answered without authentication.
-fn is_health_check(path: &str) -> bool {
+pub(super) fn is_health_check(path: &str) -> bool {
     matches!(path, "/health" | "/version") || v1::probe(path).is_some()
 }

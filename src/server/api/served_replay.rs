@@ -1,13 +1,20 @@
-//! What the port of a served replay permits. It asks for no login, so it serves only reads, and none with a hash or a
+//! What the port of a served replay permits. It has no users, so it serves only reads, and none with a hash or a
 //! snapshot. A route or a method that is not named here is refused.
+//!
+//! The replay of a protected log also asks for its token, wherever a machine asks for a user.
 
-use hyper::header::HeaderName;
+use etcd_machine::operations::Node;
+use hyper::header::{self, HeaderName, HeaderValue};
 use hyper::{Method, Request};
 
+use super::dispatch::is_health_check;
 use super::transport::error_code::ErrorCode;
 use super::transport::grpc::{Code, Failure};
 use super::v1::problem::Problem;
-use super::v3::READ_ONLY_REPLAY;
+use super::v3::{Metadata, READ_ONLY_REPLAY, WITHOUT_CREDENTIALS};
+
+/// The error for a request without the token.
+const NEEDS_TOKEN: &str = "this replay needs the token in the address that it has printed; send it as the password of root";
 
 /// The header of each of its responses.
 pub(super) const HEADER: HeaderName = HeaderName::from_static("x-etcd-replay");
@@ -47,13 +54,18 @@ const PRIVATE_METHODS: [&str; 3] = [
 ];
 
 /// Checks a request of the v1 API.
-pub(super) fn permit_request<B>(request: &Request<B>) -> Result<(), Problem> {
+pub(super) fn permit_request<B>(node: &Node, request: &Request<B>) -> Result<(), Problem> {
+    let shown = request.headers().get(header::AUTHORIZATION).map(HeaderValue::as_bytes);
+    if lacks_token(node, shown) && !is_health_check(request.uri().path()) {
+        return Err(Problem::unauthenticated(NEEDS_TOKEN));
+    }
+
     let is_below = |route: &&str| {
         let rest = request.uri().path().strip_prefix(*route);
         rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     };
     if PRIVATE_PATHS.iter().any(is_below) {
-        let text = "A Replay Asks For No Login, So It Serves No Snapshot And No Hash";
+        let text = "a replay serves no snapshot, no hash and no feed";
         return Err(Problem::new(ErrorCode::NotPermitted, text));
     }
     let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
@@ -61,12 +73,26 @@ pub(super) fn permit_request<B>(request: &Request<B>) -> Result<(), Problem> {
 }
 
 /// Checks a call of etcd v3.
-pub(super) fn permit_call(method: &str) -> Result<(), Failure> {
+pub(super) fn permit_call(
+    node: &Node,
+    method: &str,
+    metadata: &Metadata<'_>,
+) -> Result<(), Failure> {
+    let shown = metadata.credentials(method);
+    if lacks_token(node, shown.as_deref()) && !WITHOUT_CREDENTIALS.contains(&method) {
+        return Err(Failure(Code::Unauthenticated, NEEDS_TOKEN));
+    }
+
     if PRIVATE_METHODS.contains(&method) {
-        let text = "etcdserver: a replay asks for no login, so it serves no snapshot and no hash";
+        let text = "etcdserver: a replay serves no snapshot and no hash";
         return Err(Failure(Code::PermissionDenied, text));
     }
     if METHODS.contains(&method) { Ok(()) } else { Err(READ_ONLY_REPLAY) }
+}
+
+/// Returns whether the replay asks for a token that these credentials do not have.
+fn lacks_token(node: &Node, shown: Option<&[u8]>) -> bool {
+    node.replay_token().is_some_and(|token| !token.is_in(shown.unwrap_or_default()))
 }
 
 #[cfg(test)]

@@ -5,6 +5,19 @@ import { lacksMajority, mayBeStale, readsStale, setStale } from "./stale.js";
 
 const SHOWN = "etcd-authorization";
 
+/** Moves the token of a served replay from the address into the session. No token of a cluster has its form. */
+function takeReplayToken() {
+  const token = /^#token=([0-9a-f]{64})$/.exec(location.hash)?.[1];
+  if (token === undefined) return false;
+  sessionStorage.setItem(SHOWN, `Bearer ${token}`);
+  history.replaceState(null, "", location.pathname + location.search);
+  return true;
+}
+
+takeReplayToken();
+// The address of the next replay on this port differs only in its fragment, so the browser loads nothing.
+window.addEventListener("hashchange", () => takeReplayToken() && location.reload());
+
 /** Returns an error text of the API, which calls an undo a restore or a revert, with the word of the page. */
 export const inPageWords = (text) => text
   .replace(/^Restore: Another Restore/, "Undo: Another Undo")
@@ -91,6 +104,7 @@ export async function ask(method, path, fields = {}, signal = undefined) {
   if (!reads) headers["content-type"] = isJson ? "application/json" : "application/x-www-form-urlencoded";
   // Otherwise the browser would open its own login dialog.
   const answer = await fetch(joined(path, search), { method, headers, body, signal, credentials: "omit" });
+  asksForToken = answer.headers.has("x-etcd-replay");
   if (answer.status === 401 && (shown !== sessionStorage.getItem(SHOWN) || (!isDeclined && (await logIn())))) return ask(method, path, fields, signal);
   if (hasStaleForm && !stale && lacksMajority(answer)) {
     setStale(true);
@@ -139,6 +153,8 @@ export async function* streamed(answer) {
 }
 
 let asking;
+/** Whether a login takes the token of a served replay, and no password. */
+let asksForToken = false;
 /** Whether the user has cancelled the login or logs out. Then requests fail without a dialog. */
 let isDeclined = false;
 
@@ -148,11 +164,22 @@ export const isLoggedIn = () => sessionStorage.getItem(SHOWN) !== null;
 export function logIn() {
   asking ??= (async () => {
     sessionStorage.removeItem(SHOWN);
-    isDeclined = !(await askForPassword());
+    isDeclined = !(await (asksForToken ? askForToken() : askForPassword()));
     window.dispatchEvent(new Event("login"));
     return !isDeclined;
   })().finally(() => { asking = undefined; });
   return asking;
+}
+
+async function askForToken() {
+  const token = el("input", { type: "password", autocomplete: "off", required: true, pattern: "[0-9a-f]{64}" });
+  const isSent = await dialog("Log in", (form) => form.append(
+    el("p", "This replay needs the token in the address that it has printed."), el("label", "Token", token)));
+  if (!isSent) return false;
+  sessionStorage.setItem(SHOWN, `Bearer ${token.value}`);
+  // After a cancelled login, the page was set up for a cluster.
+  if (isDeclined) location.reload();
+  return true;
 }
 
 async function askForPassword(name = "", problem = null) {

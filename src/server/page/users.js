@@ -45,7 +45,7 @@ export async function users({ all }, { set, signal }) {
   const table = (id, titles, found, row) => (found.length === 0 ? [faint("p", `There are no ${id}.`)]
     : [list(id, titles, (all ? found : found.slice(0, PART)).map(row)),
       all || found.length <= PART ? null : el("p", button({ onclick: () => set({ all: "true" }) }, `Show all ${found.length.toLocaleString()} ${id}`))]);
-  const withoutLogin = isReplay() ? "A replay asks for no login." : "Authentication is disabled: every client may do everything.";
+  const withoutLogin = isReplay() ? "These permissions do not apply to a replay." : "Authentication is disabled: every client may do everything.";
   return [el("p", account.enabled ? "Authentication is enabled." : withoutLogin),
     el("h2", "Users"), ...table("users", ["User", "Password", "Roles", "Permissions"], users, user),
     el("h2", "Roles"), ...table("roles", ["Role", "Permissions"], roles, role)];

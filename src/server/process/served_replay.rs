@@ -3,18 +3,24 @@
 use std::net::TcpListener;
 
 use etcd_base::util::task;
+use etcd_cluster::authentication::{LoginSettings, ReplayToken};
 use etcd_machine::operations::ServedReplay;
 
 use super::error::{ServeError, system};
 use super::{raise_file_limit, runtime_for};
 use crate::api::{self, ClientPort, SameOrigin};
 
-/// Serves a replay at a port of the loopback interface, until the process ends.
+/// Serves a replay at a port of the loopback interface, until the process ends. With a token, it serves only
+/// the clients that have it.
 ///
 /// # Errors
 ///
 /// If its threads or its machine cannot be started.
-pub fn serve_replay(replay: ServedReplay, listener: TcpListener) -> Result<(), ServeError> {
+pub fn serve_replay(
+    replay: ServedReplay,
+    listener: TcpListener,
+    token: Option<ReplayToken>,
+) -> Result<(), ServeError> {
     raise_file_limit();
     let runtime = runtime_for(replay.memory().plan())?;
     task::block_on(&runtime, async {
@@ -22,6 +28,7 @@ pub fn serve_replay(replay: ServedReplay, listener: TcpListener) -> Result<(), S
         listener.set_nonblocking(true).map_err(system("listen"))?;
         let listener = tokio::net::TcpListener::from_std(listener).map_err(system("listen"))?;
         let node = replay.start(&format!("http://{address}")).await?;
+        node.configure_logins(LoginSettings { replay_token: token, ..LoginSettings::default() });
         let port = ClientPort {
             // Only loopback host names, and no web pages of other origins.
             same_origin: SameOrigin::new(Vec::new(), Vec::new(), true),

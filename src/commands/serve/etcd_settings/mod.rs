@@ -86,6 +86,7 @@ impl EtcdArgs {
             session_seconds: self.auth_token_ttl.unwrap_or_default(),
             hashes_for_etcd: self.has_network(),
             bcrypt_cost: self.bcrypt_cost,
+            replay_token: None,
         };
         options.of_etcd.disables_gateway = self.enable_grpc_gateway == Some(false);
         options.metrics_policy.is_of_etcd = self.has_network();

@@ -153,7 +153,7 @@ async fn add_user(
     // Check the permission first: hashing is expensive.
     client.precheck(&add(None), timeout(&fields)?).await?;
     let password = match fields.password()? {
-        Some(password) => Some(client.hash_password(password.to_string()).await?),
+        Some(password) => Some(client.hash_password(name.as_str(), password.to_string()).await?),
         None => None,
     };
     propose(client, add(password), &fields).await
@@ -168,7 +168,12 @@ async fn set_password(
     let change = |hash| Command::User { name: name.clone(), change: UserChange::Password(hash) };
     client.precheck(&change(SecretHash::locked()), timeout(&fields)?).await?;
     let password = fields.password()?.ok_or(Problem::invalid("User: Password Required"))?;
-    propose(client, change(client.hash_password(password.to_string()).await?), &fields).await
+    propose(
+        client,
+        change(client.hash_password(name.as_str(), password.to_string()).await?),
+        &fields,
+    )
+    .await
 }
 
 async fn change_user(

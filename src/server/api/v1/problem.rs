@@ -117,6 +117,11 @@ impl Problem {
             .with_text("This Is A Replay, Which Cannot Be Changed: To Write, Use etcd log fork")
     }
 
+    /// The request lacks valid credentials.
+    pub(in crate::api) fn unauthenticated(text: impl Into<Cow<'static, str>>) -> Self {
+        Self::new(ErrorCode::Unauthenticated, text).with(header::WWW_AUTHENTICATE, SCHEMES)
+    }
+
     /// The path supports only these methods.
     pub(crate) fn method(allowed: &'static str) -> Self {
         Self::new(ErrorCode::MethodNotAllowed, "Method Not Allowed")
@@ -391,9 +396,7 @@ impl From<Denied> for Problem {
         let text = not_permitted(&denied);
         match denied.by {
             Some(_) => Self::new(ErrorCode::NotPermitted, text),
-            None => {
-                Self::new(ErrorCode::Unauthenticated, text).with(header::WWW_AUTHENTICATE, SCHEMES)
-            }
+            None => Self::unauthenticated(text),
         }
     }
 }
@@ -401,8 +404,7 @@ impl From<Denied> for Problem {
 impl From<LoginError> for Problem {
     fn from(error: LoginError) -> Self {
         match error {
-            LoginError::Wrong => Self::new(ErrorCode::Unauthenticated, "Wrong User Or Password")
-                .with(header::WWW_AUTHENTICATE, SCHEMES),
+            LoginError::Wrong => Self::unauthenticated("Wrong User Or Password"),
             LoginError::TooManyTries(wait) => {
                 Self::too_early(ErrorCode::TooManyTries, "Too Many Tries", wait)
             }

@@ -24,7 +24,7 @@ const TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 const GATEWAY_PREFIX: &str = "grpc-metadata-";
 
 /// The methods that ignore credentials. Clients send their token with each call, even if it has expired.
-const WITHOUT_CREDENTIALS: [&str; 4] = [
+pub(in crate::api) const WITHOUT_CREDENTIALS: [&str; 4] = [
     "/etcdserverpb.Auth/Authenticate",
     "/etcdserverpb.Auth/AuthStatus",
     "/etcdserverpb.Maintenance/Status",

@@ -61,7 +61,7 @@ pub(super) use error::{READ_ONLY_REPLAY, TOO_MANY_REQUESTS, resumable};
 pub(super) use form::{GatewayError, Protobuf, describe_problem};
 pub(super) use gateway::{gateway, gateway_method, is_gateway, version};
 pub use limits::RequestLimits;
-pub(super) use metadata::Metadata;
+pub(super) use metadata::{Metadata, WITHOUT_CREDENTIALS};
 pub(super) use methods::{CallCounters, METHODS, may_wait, route, route_stream};
 pub(super) use streams::{Stream, StreamSettings};
 

@@ -50,7 +50,7 @@ pub(super) async fn add(
     let password = if is_empty || request.options.is_some_and(|options| options.no_password) {
         None
     } else {
-        Some(hashed(client, request.password, &request.hashed_password).await?)
+        Some(hashed(client, &request.name, request.password, &request.hashed_password).await?)
     };
     change(client, &request.name, UserChange::Add { password }, timeout).await
 }
@@ -64,7 +64,8 @@ pub(super) async fn change_password(
     let name = name_of(client, &request.name, USER_NOT_FOUND, timeout).await?;
     let any = UserChange::Password(SecretHash::locked());
     client.precheck(&Command::User { name, change: any }, timeout).await?;
-    let password = hashed(client, request.password, &request.hashed_password).await?;
+    let password =
+        hashed(client, &request.name, request.password, &request.hashed_password).await?;
     change(client, &request.name, UserChange::Password(password), timeout).await
 }
 
@@ -128,13 +129,14 @@ pub(super) async fn list(
 /// Hashes a password. A hash of etcd, made with bcrypt, cannot be used instead.
 async fn hashed(
     client: &Client,
+    user: &str,
     password: String,
     hash_of_etcd: &str,
 ) -> Result<SecretHash, Failure> {
     if !(1..=PASSWORD_BYTES).contains(&password.len()) || !hash_of_etcd.is_empty() {
         return Err(INVALID_PASSWORD);
     }
-    Ok(client.hash_password(password).await?)
+    Ok(client.hash_password(user, password).await?)
 }
 
 async fn change(

@@ -120,17 +120,16 @@ impl SnapshotAccounts {
         Some(format!("the snapshot lacks the passwords of {}{remedy}", names.join(", ")))
     }
 
-    /// Converts the accounts of this store. etcd verifies only hashes of bcrypt. If the password of `root`
-    /// has none, authentication is disabled for etcd, since no client could set new passwords there.
+    /// Converts the accounts of this store. etcd verifies only hashes of bcrypt, so it accepts no password for a
+    /// user without one. Authentication stays enabled even if that user is `root`.
     pub(super) fn of(access: &Access) -> Self {
-        let (mut users, mut can_log_in) = (Vec::new(), false);
+        let mut users = Vec::new();
         // etcd has no permissions for clients without credentials.
         for (name, user) in access.users().filter(|(name, _)| name.as_str() != UserName::GUEST) {
             let hash = user.password.as_ref().filter(|hash| !hash.is_locked());
             let password = hash.and_then(SecretHash::bcrypt);
             let mut roles: Vec<_> = user.roles.iter().map(ToString::to_string).collect();
             if name.as_str() == UserName::ROOT {
-                can_log_in = hash.is_none() || password.is_some();
                 roles.extend((!user.has(UserName::ROOT)).then(|| UserName::ROOT.to_owned()));
                 roles.sort();
             }
@@ -155,12 +154,14 @@ impl SnapshotAccounts {
             roles.push(RoleRecord { name: UserName::ROOT.to_owned(), permissions: Vec::new() });
             roles.sort_by(|one, other| one.name.cmp(&other.name));
         }
-        if access.is_enabled() && !can_log_in {
+        if access.is_enabled()
+            && passwords_without_bcrypt(access).any(|it| it.as_str() == UserName::ROOT)
+        {
             tracing::warn!(
-                "etcdutl would restore this snapshot with authentication disabled: the password of root has no bcrypt hash; set it again on a machine with the flags of etcd"
+                "root cannot log in after etcdutl has restored this snapshot: its password has no bcrypt hash; set it again with etcd user password root, and take a new snapshot"
             );
         }
-        Self { is_enabled: access.is_enabled() && can_log_in, users, roles }
+        Self { is_enabled: access.is_enabled(), users, roles }
     }
 
     pub(super) fn write(&self, database: &mut PageWriter<'_>) -> io::Result<()> {
