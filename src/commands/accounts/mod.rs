@@ -23,7 +23,7 @@ pub enum AccountError {
     /// The request failed.
     #[error(transparent)]
     Request(#[from] RequestError),
-    /// The key of a grant cannot be used.
+    /// The key of a grant or an erasure cannot be used.
     #[error(transparent)]
     Key(KeyError),
     /// The cluster rejected the request.

@@ -32,7 +32,6 @@ use etcd_storage::checkpoint::CheckpointError;
 use etcd_storage::directory::data_dir::DataDirError;
 use etcd_storage::directory::recovery::RecoveryError;
 
-use crate::erase::EraseError;
 use crate::etcdctl::{self, foreign_commands, foreign_flags};
 use crate::flags::home_dir::PathResolver;
 use crate::flags::store::StoreError;
@@ -310,9 +309,6 @@ pub fn status(error: &(dyn Error + 'static)) -> u8 {
     }
     if let Some(error) = error.downcast_ref::<KeyError>() {
         return error.status();
-    }
-    if let Some(EraseError::Directory(_)) = error.downcast_ref() {
-        return 4;
     }
     if let Some(AccountError::Key(error)) = error.downcast_ref() {
         return error.status();

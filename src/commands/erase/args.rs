@@ -7,7 +7,7 @@ use clap::builder::NonEmptyStringValueParser;
 use etcd_base::util::point_in_time::{PointInTime, span_of};
 use etcd_log::KeyPath;
 
-use super::{EraseError, Erasing, Selection};
+use super::{Erasing, Selection};
 use crate::erase;
 use crate::flags::cluster_arg::ClusterArg;
 use crate::flags::key_arg::ExactArg;
@@ -108,7 +108,7 @@ impl EraseArgs {
         };
         // The values below it may be left only in checkpoints and backups, where no search finds them.
         if selection == Selection::Path && ends_in_slash {
-            return Err(EraseError::directory(&key).into());
+            return Err(KeyError::ErasesDirectory(key).into());
         }
         let mut client = cluster.endpoint_or_socket()?;
         let mut literal = None;

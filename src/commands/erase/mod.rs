@@ -5,7 +5,7 @@
 
 pub(crate) mod args;
 
-use std::io::{self, Write};
+use std::io::Write;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -16,7 +16,7 @@ use etcd_log::{Index, KeyPath};
 use serde::Deserialize;
 
 use super::accounts::{AccountError, ask_for, parse_lines};
-use super::keys::{Reading, meant_literal};
+use super::keys::{KeyError, Reading, meant_literal};
 use crate::shared::client::{RequestError, ask};
 use crate::shared::key_name::{KeyName, warn_of_star};
 use crate::shared::table;
@@ -26,25 +26,6 @@ const ROUTE: &str = "/v1/erase";
 /// How long a dry run may search the history, and how long the count before an erasure may, in seconds.
 const DRY_RUN_SECONDS: u64 = 300;
 const COUNT_SECONDS: u64 = 2;
-
-/// Why nothing was erased.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum EraseError {
-    #[error(
-        "{0}/ is a directory, so nothing was erased; for the keys in it, run etcd erase {0}/ --prefix"
-    )]
-    Directory(String),
-    #[error(transparent)]
-    Request(#[from] AccountError),
-    #[error("cannot write the output")]
-    Output(#[from] io::Error),
-}
-
-impl EraseError {
-    fn directory(key: &KeyPath) -> Self {
-        Self::Directory(Printable(key).to_string().trim_end_matches('/').to_owned())
-    }
-}
 
 /// Which keys a name selects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -99,7 +80,7 @@ impl Erasing {
         &self,
         client: &mut Client,
         out: &mut impl Write,
-    ) -> Result<(), EraseError> {
+    ) -> Result<(), AccountError> {
         let found = self.count(client, DRY_RUN_SECONDS).await?;
         for key in found.keys.iter().map(String::as_str).chain(found.more.then_some("...")) {
             writeln!(out, "{}", Printable(key))?;
@@ -117,7 +98,7 @@ impl Erasing {
         &self,
         client: &mut Client,
         out: &mut impl Write,
-    ) -> Result<(), EraseError> {
+    ) -> Result<(), AccountError> {
         // A long history must not delay the erasure.
         let found = self.count(client, COUNT_SECONDS).await.ok();
         let erased: Vec<ErasedLine> = parse_lines(&self.send(client, self.request()).await?)?;
@@ -129,7 +110,7 @@ impl Erasing {
         Ok(writeln!(out, "etcd status shows when they have left all files")?)
     }
 
-    async fn count(&self, client: &mut Client, seconds: u64) -> Result<ErasableLine, EraseError> {
+    async fn count(&self, client: &mut Client, seconds: u64) -> Result<ErasableLine, AccountError> {
         let request = self.request().query("dry_run", true).query("timeout", seconds);
         let request = request
             .timeout(Duration::from_secs(seconds + 1))
@@ -147,14 +128,14 @@ impl Erasing {
         request.query_some("before", self.before)
     }
 
-    async fn send(&self, client: &mut Client, request: Request) -> Result<Bytes, EraseError> {
-        let response = ask(client, request).await.map_err(AccountError::from)?;
+    async fn send(&self, client: &mut Client, request: Request) -> Result<Bytes, AccountError> {
+        let response = ask(client, request).await?;
         if response.status == StatusCode::OK {
             Ok(response.body)
         } else if response.code() == "not-a-file" {
-            Err(EraseError::directory(&self.key))
+            Err(AccountError::Key(KeyError::ErasesDirectory(self.key.clone())))
         } else {
-            Err(AccountError::Refused(response.message()).into())
+            Err(AccountError::Refused(response.message()))
         }
     }
 

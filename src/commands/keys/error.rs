@@ -41,6 +41,13 @@ pub enum KeyError {
     /// Neither the present state nor the history contains the key, or a key below it.
     #[error("{} never existed in the history that is kept; nothing was undone{}", Printable(.0), slash_hint(.0))]
     NeverExisted(KeyPath),
+    /// An erasure names a directory, and would leave the keys in it.
+    #[error(
+        "{} is a directory, so nothing was erased; for the keys in it, run etcd erase {}/ --prefix",
+        Printable(.0),
+        Printable(.0.escaped().trim_end_matches('/'))
+    )]
+    ErasesDirectory(KeyPath),
     /// An erasure names a path, but only the key as it is written has a history.
     #[error(
         "{} has no history, so nothing was erased; for the key {}, add --exact",
@@ -196,6 +203,7 @@ impl KeyError {
             | Self::AmbiguousName { .. }
             | Self::NoHistory(_)
             | Self::NotErased { .. }
+            | Self::ErasesDirectory(_)
             | Self::NeverExisted(_) => 4,
             Self::Condition(_)
             | Self::Conflicts { .. }

@@ -109,6 +109,7 @@ pub(super) async fn retention(
     };
     let seconds = match *request.method() {
         Method::GET | Method::HEAD => {
+            fields.refuse_misplaced(|_| false)?;
             let all = client.retention(timeout).await?;
             let lines: Vec<_> =
                 all.iter().map(|(it, erased)| line(&it.range, Some(it.seconds), *erased)).collect();
