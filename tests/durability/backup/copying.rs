@@ -14,7 +14,7 @@ use tempfile::TempDir;
 use crate::support::require::{STRACE, Tool, probe, require};
 use crate::support::{Server, etcd, eventually};
 
-static ROOT: Tool<()> = Tool::new("root", || probe("test $(id -u) = 0"));
+pub(super) static ROOT: Tool<()> = Tool::new("root", || probe("test $(id -u) = 0"));
 
 const ANY_PORTS: [&str; 4] = ["-c", "0", "-s", "0"];
 

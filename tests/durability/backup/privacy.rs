@@ -5,8 +5,9 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, lchown};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use super::copying::ROOT;
 use super::home::{BASES, Home, SECRET, files, set};
-use crate::support::require::{ROOT, require};
+use crate::support::require::require;
 
 /// Returns a directory, and all files and directories below it.
 fn tree(path: &Path) -> Vec<PathBuf> {
