@@ -58,9 +58,9 @@ mod pipeline;
 
 mod state;
 
-mod redaction;
-
 pub mod replay;
+
+mod redaction;
 
 mod read_model;
 

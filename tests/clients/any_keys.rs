@@ -2,6 +2,7 @@
 
 use etcd_follow::Follower;
 use etcd_log::KeyPath;
+use itertools::Itertools as _;
 use serde_json::{Value, json};
 use tempfile::{NamedTempFile, TempDir};
 use tokio_stream::StreamExt as _;
@@ -91,11 +92,15 @@ fn permission_to_a_key_reveals_none_below_it() {
     restrict(&caller);
     let alice = server.client_as("alice", "secret");
     assert_eq!(keys(&alice.get("/v1/keys/?exact=foo")), ["foo"]);
-    for route in ["keys", "list", "history", "diff", "watch"] {
-        for query in
-            ["exact=foo", "exact=foo&at=8", "exact=foo&stream=true", "exact=", "exact=&at=8"]
-        {
-            let path = format!("/v1/{route}/?{query}&recursive=true&from=1&index=1");
+    for (route, positions) in [
+        ("keys", &["", "at=8", "stream=true&index=1"][..]),
+        ("list", &["", "at=8"]),
+        ("history", &["", "from=1"]),
+        ("diff", &["from=1", "from=1&to=8"]),
+        ("watch", &["index=1", "stream=true&index=1"]),
+    ] {
+        for (key, position) in ["foo", ""].into_iter().cartesian_product(positions) {
+            let path = format!("/v1/{route}/?exact={key}&recursive=true&{position}");
             assert_eq!(alice.get(&path).status, 403, "{path}");
         }
     }

@@ -12,7 +12,7 @@ use tokio_stream::StreamExt as _;
 
 use crate::api::erased::has_erased;
 use crate::program::exact_keys::{noted, quiet, run, run_with};
-use crate::support::{Server, eventually};
+use crate::support::{Server, eventually, timeout};
 
 /// Starts a machine in which #8 has erased the values of #4 and #5. No value was ever empty.
 fn start() -> (TempDir, Server) {
@@ -152,6 +152,7 @@ fn feed_has_an_action_for_an_erased_value() {
 
 #[tokio::test]
 async fn follower_has_no_text_for_an_erased_value() {
+    timeout::begin();
     let (_dir, server) = start();
     let follower = Follower::new([&server.url]).start(Start::After(EventNumber(3)));
 

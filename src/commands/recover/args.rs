@@ -16,13 +16,14 @@ use crate::shared::output::is_closed_pipe;
 pub(crate) struct RecoverArgs {
     #[command(flatten)]
     dir: DirArg,
-    /// Confirm that the other machines are lost, with the
-    /// writes that only they have
+    /// Confirm that the other machines are lost,
+    /// with the writes that only they have
     #[arg(verbatim_doc_comment)]
     #[arg(long, required = true)]
     force_new_cluster: bool,
-    /// Keep a damaged log up to the damage, as in a copy
-    /// that was taken under writes; later writes are lost
+    /// Keep a damaged log up to the damage, as in
+    /// a copy that was taken under writes; later
+    /// writes are lost
     #[arg(long, verbatim_doc_comment)]
     intact_part: bool,
     #[command(flatten)]
@@ -32,8 +33,8 @@ pub(crate) struct RecoverArgs {
 /// The release that a cluster which replaces a lost one can go back to.
 #[derive(Debug, Args)]
 pub(crate) struct CompatibleArg {
-    /// Keep the log readable for RELEASE (such as 0.9.0),
-    /// so that an upgrade can still be undone
+    /// Keep the log readable for RELEASE (such as
+    /// 0.9.0), so that an upgrade can be undone
     #[arg(long = "compatible-with", value_name = "RELEASE", verbatim_doc_comment)]
     pub release: Option<Release>,
 }

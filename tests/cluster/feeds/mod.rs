@@ -114,6 +114,13 @@ impl Replica {
                     replica.keys.insert(text("key"), text("value"));
                 }
                 "SET" => drop(replica.keys.insert(text("key"), text("value"))),
+                // The model in Rust stores the text of a placeholder, which is empty.
+                "ERASED" => {
+                    if line.get("event").is_none() {
+                        replica.first.insert(text("key"), String::new());
+                    }
+                    replica.keys.insert(text("key"), String::new());
+                }
                 "DELETE" | "EXPIRE" => assert!(replica.keys.remove(&text("key")).is_some()),
                 "COMMIT" | "BOOKMARK" | "CAUGHT_UP" => {
                     replica.bookmark = text("bookmark").parse().unwrap();

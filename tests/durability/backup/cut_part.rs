@@ -65,8 +65,8 @@ impl CutBackup {
         home.run("erase /password -d data");
         home.until("status -d data", ": done");
         server.stop("-TERM");
-        home.run(&back_up);
         fs::rename(&lost_base, home.path("lost")).unwrap();
+        home.run(&back_up);
         home.run("backup erase place -i key");
 
         let own = files(&home.path("data/checkpoints"));
