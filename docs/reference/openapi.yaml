@@ -2905,7 +2905,7 @@ components:
         folder: {type: string, description: Its directory at the destination.}
         index: {$ref: '#/components/schemas/Count', description: Its last command.}
         all: {type: boolean, description: 'It has every write that was acknowledged before the request, or with `stale` all that this machine has.'}
-        needsCleaning: {type: boolean, description: This request has added an erasure whose values it may have. `etcd backup erase` removes them.}
+        needsCleaning: {type: boolean, description: It has an erasure whose values it may still have. `etcd backup erase` removes them.}
     Damage:
       type: object
       required: [file, lastIndex, lastTime]

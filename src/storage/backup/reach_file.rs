@@ -57,6 +57,11 @@ impl ReachFile {
         Self { path, destination, machine, stored }
     }
 
+    /// Returns whether the machine has had its continuous backup at the destination.
+    pub(super) fn is_of_destination(&self) -> bool {
+        self.stored.is_some()
+    }
+
     /// Returns the mount point that the destination has had.
     pub(super) fn mount_point(&self) -> Option<&Path> {
         self.stored.as_ref()?.mount_point.as_deref().map(Path::new)

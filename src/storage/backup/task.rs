@@ -63,7 +63,7 @@ pub struct BackupStatus {
     /// Whether the backup contains all committed commands.
     #[serde(rename = "all")]
     pub is_all: bool,
-    /// Whether this call has added an erasure whose values the backup may have.
+    /// Whether the backup has an erasure whose values it may still have.
     #[serde(rename = "needsCleaning", default, skip_serializing_if = "std::ops::Not::not")]
     pub needs_cleaning: bool,
 }

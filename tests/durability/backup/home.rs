@@ -175,6 +175,7 @@ impl Home {
 
     /// Begins another series for the stopped machine after a rollback. A lone machine would not start otherwise.
     pub(super) fn begin_series(&self, place: &str) {
+        let _may_be_missing = fs::remove_file(self.path("data/backup.json"));
         let encryption = self.encryption.replace("--backup-recipient", "--recipient");
         self.run(&format!("backup make {place} -d data {encryption}"));
     }

@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::symlink;
 
 use super::home::{Home, files, get, set};
-use crate::support::Server;
+use crate::support::{Server, eventually};
 
 /// Leaves the machine with `/k=old`, and its backup with `/k=new`.
 fn roll_back(home: &Home) {
@@ -34,6 +34,20 @@ fn assert_refused(home: &Home) -> String {
     assert!(!words.contains("ready in") && !words.contains("admin socket"), "{words}");
     assert_eq!(files(&home.path("place")), before);
     words
+}
+
+#[test]
+fn backup_by_hand_does_not_hide_the_later_writes() {
+    let home = Home::new(false);
+    let server = home.start("");
+    eventually("the place is recorded", || home.path("data/backup.json").exists());
+    server.stop("-TERM");
+    roll_back(&home);
+
+    let error = home.try_run("backup make place -d data").unwrap_err();
+    assert!(error.contains("has writes that it lacks"), "{error}");
+    home.run("backup make elsewhere -d data");
+    assert_refused(&home);
 }
 
 #[test]

@@ -577,6 +577,9 @@ fn backup_that_is_made_again_loses_the_erased_values_of_the_first_time() {
     eventually("the files are clean", || has_erased(&server));
     make("plain", &[]);
     assert!(!contents(&dir.path().join("plain")).contains(VALUE));
-    let warning = make("encrypted", &["--recipient", recipient.trim()]);
-    assert!(warning.contains("run etcd backup erase"), "{warning}");
+    // The second run copies no erasure, and must still find that the backup is not clean.
+    for _ in 0..2 {
+        let warning = make("encrypted", &["--recipient", recipient.trim()]);
+        assert!(warning.contains("run etcd backup erase"), "{warning}");
+    }
 }

@@ -135,17 +135,24 @@ impl Writer {
             }
         }
         let folder = self.series.folder.clone();
-        let needs_cleaning = match self.last_erasure.take() {
-            // A continuous backup has its upkeep for that.
-            Some(erasure) if self.task.continuous.is_none() => erasure > self.series.erased()?,
-            Some(_) | None => false,
-        };
+        let needs_cleaning = self.needs_cleaning()?;
         Ok(BackupStatus {
             folder,
             index: self.end.last,
             is_all: self.end.next >= end,
             needs_cleaning,
         })
+    }
+
+    /// Returns whether a backup on demand has an erasure whose values it may still have. An earlier run may have copied
+    /// that one, and then failed to clean.
+    fn needs_cleaning(&self) -> Result<bool, BackupError> {
+        // A continuous backup has its upkeep for that.
+        if self.task.continuous.is_some() {
+            return Ok(false);
+        }
+        let done = Some(self.task.source.erasures().done).filter(|done| *done <= self.end.last);
+        Ok(self.last_erasure.max(done).unwrap_or_default() > self.series.erased()?)
     }
 
     /// Stores the next entries before `end`: alone, or joined with the short parts before them.

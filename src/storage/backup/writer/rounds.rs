@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use super::Writer;
 use crate::backup::BackupError;
+use crate::backup::reach_file::ReachFile;
 use crate::backup::rollback::Comparison;
 use crate::backup::shared::WriterAction;
 use crate::backup::store::BackupUrl;
@@ -48,6 +49,10 @@ impl BackupTask {
         let drafts = self.drafts.below("once");
         drafts.remove_folder();
         let task = Self { drafts, continuous: None, shared: Arc::default(), ..self.clone() };
+        // A newer series there would hide a rollback from the next start.
+        if self.source.end.is_some() && ReachFile::read(&self.source, url).is_of_destination() {
+            task.shared.comparison.send_replace(Comparison::Due);
+        }
         // A timeout beyond the range of the clock never expires.
         let until = Instant::now().checked_add(timeout);
         let is_over = || until.is_some_and(|until| Instant::now() >= until);
