@@ -319,6 +319,16 @@ impl Batches {
         }
     }
 
+    /// Goes on with the entries that are not known to be committed. It is for `etcd-projections`, and may change.
+    #[doc(hidden)]
+    pub fn with_unsettled(self) -> Self {
+        let Source::Entries(Entries { directory, unread, last }) = self.source else { return self };
+        let log = &directory.log;
+        let unsettled = log.iter(directory.settled.end..log.end(log.state().last));
+        let unread = Box::new(unread.chain(unsettled));
+        Self { source: Source::Entries(Entries { directory, unread, last }), ..self }
+    }
+
     /// Begins with an entry, which follows the command `last`.
     fn of_directory(directory: Arc<Directory>, first: RaftIndex, last: Index) -> Self {
         let unread = Box::new(directory.log.iter(first..directory.settled.end));

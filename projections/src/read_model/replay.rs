@@ -85,11 +85,13 @@ impl Replay {
         Self { state, batches, pending: None, look_ahead: None }
     }
 
-    /// Returns the batches after the state, without applying them.
+    /// Returns the batches after the state, without applying them. After a kill, an acknowledged erasure may be among
+    /// those that are not known to be committed, so they are included.
     fn into_batches(self) -> impl Iterator<Item = Result<IndexedBatch, FeedError>> {
         let last = self.state.position().index;
         let is_in_state = move |read: &IndexedBatch| read.index <= last;
-        let later = self.batches.filter(move |read| !read.as_ref().is_ok_and(is_in_state));
+        let later =
+            self.batches.with_unsettled().filter(move |read| !read.as_ref().is_ok_and(is_in_state));
         later.map(|read| Ok(read?))
     }
 

@@ -137,8 +137,12 @@ impl<'a> DivergenceSearch<'a> {
         // Search at the command after each checkpoint: the state in a checkpoint may include
         // expiries after its last command, so digests are not comparable there.
         let indices = self.files.iter().flatten().map(|file| file.index.next());
-        let mut indices: Vec<_> =
-            indices.filter(|index| *index > self.same && *index <= end).collect();
+        // A replay from a checkpoint before an erasure has no digest to compare, but would look ahead to that erasure.
+        let mut floor = self.same;
+        for source in self.sources {
+            floor = floor.max(source.pending_erasures()?.last());
+        }
+        let mut indices: Vec<_> = indices.filter(|index| *index > floor && *index <= end).collect();
         indices.sort_unstable();
         indices.dedup();
         while !indices.is_empty() {

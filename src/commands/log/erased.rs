@@ -42,7 +42,7 @@ impl OpenedLog {
     }
 
     /// Returns the erasures whose values the files may still have.
-    fn pending_erasures(&self) -> Result<&Erasures, ToolError> {
+    pub(super) fn pending_erasures(&self) -> Result<&Erasures, ToolError> {
         if let Some(erasures) = self.pending.get() {
             return Ok(erasures);
         }

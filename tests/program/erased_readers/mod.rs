@@ -23,6 +23,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::api::erased::has_erased;
+use crate::support::cluster::Cluster;
 use crate::support::replay::Replay;
 use crate::support::{KillOnDrop, Server, WAIT_TIMEOUT, agent, etcd, eventually};
 
@@ -507,6 +508,24 @@ fn every_command_and_route_is_a_tested_reader_or_gives_no_earlier_value() {
 
     for start in WITHOUT_PAST {
         assert!(all.iter().any(|name| begins_with(name, start)), "{start} does not exist");
+    }
+}
+
+/// A member of a larger cluster records late which entries are committed.
+#[test]
+fn erasure_directly_before_a_kill_hides_the_value() {
+    let mut cluster = Cluster::start(3, &[]);
+    set(cluster.server(0), KEY, VALUE);
+    replace_value(cluster.server(0));
+    assert_eq!(cluster.server(0).post(&format!("/v1/erase{KEY}"), &[]).status, 200);
+    (0..3).for_each(|at| cluster.kill(at));
+
+    let dir = cluster.dir(0);
+    let start = FeedStart::Beginning;
+    let mut model = Transcript { start, bookmark: Bookmark::default(), text: String::new() };
+    feed(History::open(&dir).unwrap(), &mut model).unwrap();
+    for read in [model.text, output_of(&["log", "feed", text(&dir)])] {
+        assert!(!read.contains(VALUE), "{read}");
     }
 }
 
