@@ -25,8 +25,8 @@ const VALUE_NAMES: [&str; 3] = ["value", "values", "val"];
 /// Words that may name the second column, but may be a value too.
 const LIKELY_VALUE_NAMES: [&str; 6] = ["data", "content", "contents", "text", "string", "setting"];
 
-/// How the escapes of `etcd list --values` begin.
-const ESCAPES: [&str; 5] = [r"\n", r"\r", r"\t", r"\0", r"\u{"];
+/// How the escapes of `etcd list --values` begin, and what it shows for bytes that are not UTF-8.
+const ESCAPES: [&str; 6] = [r"\n", r"\r", r"\t", r"\0", r"\u{", "\u{fffd}"];
 
 const QUOTED: &str = "the value is in quotes; use --format tsv to remove them, as for a spreadsheet, or --format lines to keep them";
 const UNCLOSED: &str = "a quote is not closed; use --format lines if quotes are part of the values";
@@ -39,7 +39,7 @@ const PADDED_KEY: &str =
     "the key begins or ends with white space; remove it, or use --format lines to keep it";
 const NOT_UTF8: &str =
     "the value is not UTF-8; save the file as UTF-8, or use --format lines to store these bytes";
-const ESCAPED: &str = "the value has an escape such as \\n; export it with etcd list --json, or use --format lines to keep the backslash";
+const ESCAPED: &str = "the line has an escape such as \\n, or a replaced character; export the keys with etcd list --json, or use --format lines to keep this text";
 const SWAPPED: &str = "the header row names the value first; put the keys in the first column";
 const LATE_HEADER: &str = "a header row follows other rows; remove it and any title above it, or write a slash before it if it is a key";
 const TITLE: &str =
@@ -109,8 +109,8 @@ impl Table {
         }
         let Some(value) = &row.second else { return Ok(()) };
         let key = String::from_utf8_lossy(&row.first.text);
-        let text = String::from_utf8_lossy(&value.text);
-        let has_escape = ESCAPES.iter().any(|escape| text.contains(escape));
+        let text = str::from_utf8(&value.text).unwrap_or_default();
+        let has_escape = ESCAPES.iter().any(|escape| text.contains(escape) || key.contains(escape));
         let faults = [
             (row.has_more_text, THIRD_COLUMN),
             (has(Quotes::Removed) && !self.is_spreadsheet, QUOTED),
@@ -187,6 +187,8 @@ mod tests {
             (b"/a\t1\n/b\t2\r3\n", 2, MIXED_NEWLINES),
             (b"/a\t1\n/b\tone\\ntwo\n", 2, ESCAPED),
             (b"/a\t\\u{1b}[2J\n", 1, ESCAPED),
+            (b"/cafe\\u{301}\t1\n", 1, ESCAPED),
+            (b"/a\t\xef\xbf\xbd\n", 1, ESCAPED),
             (b"/a \t1\n", 1, PADDED_KEY),
             (b"/a\t1\n\xef\xbb\xbf/b\t2\n", 2, PADDED_KEY),
             (b"/a\tgr\xfcn\n", 1, NOT_UTF8),
