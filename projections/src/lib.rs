@@ -73,7 +73,7 @@ pub use cluster::alarms::alarms;
 pub use cluster::erasures::Retention;
 pub use cluster::machines::Machines;
 pub use cluster::members::{AdvertisedUrls, MemberSettings};
-pub use decide::txn::{compacted, holds};
+pub use decide::txn::{compacted, compacted_by_command, holds};
 pub use etcd_log::Value;
 pub use keys::expiry::ExpiryIndex;
 pub use keys::lease_clock::LeaseClock;

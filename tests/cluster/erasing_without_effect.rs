@@ -62,6 +62,12 @@ fn retention_is_refused_unless_something_compacts() {
     assert_eq!(server.get("/v1/retention").body.trim(), "");
     server.stop("-TERM");
 
+    // A new identity makes the earlier revisions unreadable, but compacts only once.
+    run(&["recover", "--force-new-cluster", "-d", dir.path().to_str().unwrap()]);
+    let server = Server::start(dir.path());
+    assert_eq!(fail(&server, "retain /s/ 0").0, Some(1));
+    server.stop("-TERM");
+
     let server = start_compacting(dir.path());
     let printed = run(&["retain", "/s/", "0", "-u", &server.url]);
     assert_eq!(printed, "earlier values of /s/* are erased after 0\n");

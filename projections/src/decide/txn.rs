@@ -147,9 +147,13 @@ fn can_attach(tree: &KeyTree, id: LeaseId, key: &KeyPath) -> bool {
 
 /// Returns the first revision that clients of etcd v3 can read; `None` if nothing was compacted.
 pub fn compacted(tree: &KeyTree) -> Option<Revision> {
-    let by_command =
-        tree.value(&compacted_key()).and_then(|it| it.as_str()?.parse().ok().map(Revision));
-    by_command.max(tree.revision_counter().restored())
+    compacted_by_command(tree).max(tree.revision_counter().restored())
+}
+
+/// Returns the revision of the last compaction, unless a restore has made later ones unreadable.
+pub fn compacted_by_command(tree: &KeyTree) -> Option<Revision> {
+    let revision = Revision(tree.value(&compacted_key())?.as_str()?.parse().ok()?);
+    (Some(revision) > tree.revision_counter().restored()).then_some(revision)
 }
 
 /// Decides a compaction.

@@ -43,7 +43,7 @@ pub enum KeyError {
     NeverExisted(KeyPath),
     /// An erasure names a directory, and would leave the keys in it.
     #[error(
-        "{} is a directory, so nothing was erased; for the keys in it, run etcd erase {}/ --prefix",
+        "{} is or may have been a directory, so nothing was erased; for a key of that name, add --exact; for the keys in it, run etcd erase {}/ --prefix",
         Printable(.0),
         Printable(.0.escaped().trim_end_matches('/'))
     )]

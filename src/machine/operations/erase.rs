@@ -56,7 +56,7 @@ impl Client {
         self.node.inner.past.erasable(range, before, now, left).await
     }
 
-    /// Returns whether some keys below a key have a value, or have an earlier one in the history that is kept.
+    /// Returns whether some keys below a key have a value, or may have an earlier one in the history that is kept.
     ///
     /// # Errors
     ///
@@ -72,8 +72,11 @@ impl Client {
         if self.node.current().state.tree().count(&range) > 0 {
             return Ok(true);
         }
-        // A history that cannot be searched must not prevent an erasure.
-        Ok(self.node.inner.past.has_replaced(range, left / 2).await == Ok(true))
+        match self.node.inner.past.has_replaced(range, left / 2).await {
+            Ok(has_values) => Ok(has_values),
+            // A history that cannot be searched must not prevent the erasure of what is clearly a key.
+            Err(_) => Ok(self.node.current().state.tree().value(key).is_none()),
+        }
     }
 
     /// Returns whether a retention setting of so many seconds would erase nothing, because nothing compacts.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use etcd_base::util::lock::lock;
 use etcd_cluster::authentication::Principal;
 use etcd_log::{Command, Erase, EraseBound, KeyRange, RaftIndex, Revision};
-use etcd_projections::{Position, Retention, compacted};
+use etcd_projections::{KeyTree, Position, Retention, compacted, compacted_by_command};
 use etcd_storage::backup::BackupTask;
 use tokio::time::{Instant, sleep};
 
@@ -130,20 +130,29 @@ impl Node {
         lock(&self.inner.compactions).note(compacted(tree), tree.revision(), Instant::now());
     }
 
-    /// Returns whether a setting of so many seconds cannot be enforced, because nothing compacts.
+    /// Returns whether a new setting of so many seconds could not be enforced, because nothing compacts.
     pub(super) fn lacks_compaction(&self, seconds: u64) -> bool {
-        let now = self.current();
-        let tree = now.state.tree();
-        let age = Duration::from_secs(seconds);
-        // A mirror waits for no compaction.
-        tree.mirror().is_none()
-            && lock(&self.inner.compactions).are_missing(compacted(tree), age, Instant::now())
+        self.are_compactions_missing(compacted_by_command, seconds)
     }
 
     /// Returns whether this machine leads, and has a setting that it cannot enforce.
     pub(super) fn is_retention_stalled(&self) -> bool {
         let settings = self.current().state.tree().retention();
-        let shortest = settings.iter().map(|setting| setting.seconds).min();
-        self.inner.consensus.leads() && shortest.is_some_and(|age| self.lacks_compaction(age))
+        let Some(shortest) = settings.iter().map(|it| it.seconds).min() else { return false };
+        // A restore counts as a compaction here, so that clients have time for their first one.
+        self.inner.consensus.leads() && self.are_compactions_missing(compacted, shortest)
+    }
+
+    fn are_compactions_missing(
+        &self,
+        last_compaction: fn(&KeyTree) -> Option<Revision>,
+        seconds: u64,
+    ) -> bool {
+        let now = self.current();
+        let tree = now.state.tree();
+        let age = Duration::from_secs(seconds);
+        // A mirror waits for no compaction.
+        tree.mirror().is_none()
+            && lock(&self.inner.compactions).are_missing(last_compaction(tree), age, Instant::now())
     }
 }

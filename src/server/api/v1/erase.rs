@@ -80,7 +80,7 @@ pub(super) async fn erase(
     {
         let key = key.escaped();
         let text = format!(
-            "{key} is a directory, so nothing is erased; for the keys in it, send prefix={key}/"
+            "{key} is or may have been a directory, so nothing is erased; send prefix={key}/ for the keys in it, or exact={key} for a key of that name"
         );
         return Err(Problem::new(ErrorCode::NotAFile, text));
     }
