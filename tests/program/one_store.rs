@@ -122,6 +122,20 @@ fn default_address_and_directory_of_different_clusters_are_refused() {
 }
 
 #[test]
+fn abandoned_copy_of_the_running_store_is_not_read() {
+    let home = Home::new();
+    home.abandon_default();
+    succeeds(Command::new("cp").args(["-a", "default.etcd", "moved"]).current_dir(&home.dir));
+    let _server = home.start("moved", "");
+    for line in OF_FILES {
+        assert_refused(&mut home.command(line), &["default.etcd", &home.port]);
+        let url = format!("127.0.0.1:{}", home.port);
+        assert_refused(home.command(line).env("ETCD_CLI_URL", url), &["default.etcd"]);
+    }
+    assert!(succeeds(&mut home.command("log history /name")).contains("moved"));
+}
+
+#[test]
 fn variable_for_a_directory_names_the_store_of_all_commands() {
     for variable in ["ETCD_CLI_DATA_DIR", "ETCD_DATA_DIR"] {
         let home = Home::new();
@@ -257,13 +271,16 @@ fn started_command_gets_no_password() {
     let root = server.client_as("root", ROOT);
     assert_eq!(root.ask("PUT", "/v1/auth/users/root", &[("password", "hidden")]).status, 200);
     let login = "root:hidden";
-    fs::write(home.dir.path().join("child"), "echo $(env | grep ^ETCD_CLI_)").unwrap();
+    fs::write(home.dir.path().join("child"), "echo $(env | grep -e ^ETCD_CLI_ -e hidden)").unwrap();
 
     for starter in STARTERS {
         let mut by_flag = home.command(&starter.replace("FLAGS", &format!("--user {login}")));
         let mut by_variable = home.command(&starter.replace("FLAGS", ""));
         by_variable.env("ETCD_CLI_USER", login);
-        for command in [&mut by_flag, &mut by_variable] {
+        let flags = format!("--etcdctl-env -u 127.0.0.1:{}", home.port);
+        let mut as_etcdctl = home.command(&starter.replace("FLAGS", &flags));
+        as_etcdctl.env("ETCDCTL_USER", "root").env("ETCDCTL_PASSWORD", "hidden");
+        for command in [&mut by_flag, &mut by_variable, &mut as_etcdctl] {
             assert_eq!(first_line(command), format!("ETCD_CLI_URL=127.0.0.1:{}", home.port));
         }
     }

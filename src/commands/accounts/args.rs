@@ -19,8 +19,8 @@ use crate::shared::{KeyName, TrustError};
 
 /// The default target of these commands.
 const DEFAULT_TARGET: &str = "\
-Without -u or -d, the command goes to the machine in ./default.etcd, with the
-permissions of root.";
+Unless -u, -d or ETCD_CLI_* name a store, the command goes to the machine in
+./default.etcd as root, or else to 127.0.0.1:4001.";
 
 /// An example that sets up authentication from the beginning.
 const FIRST_STEPS: &str = "\
@@ -33,8 +33,8 @@ Create a user who can write below /app:
   etcd auth enable
   curl -u alice 127.0.0.1:4001/v1/keys/app/a -d value=1
 
-Without -u or -d, the command goes to the machine in ./default.etcd, with the
-permissions of root.";
+Unless -u, -d or ETCD_CLI_* name a store, the command goes to the machine in
+./default.etcd as root, or else to 127.0.0.1:4001.";
 
 #[derive(Debug, Subcommand)]
 #[command(after_help = FIRST_STEPS)]

@@ -25,8 +25,8 @@ a leaked one first:
 
 Exit status: 4 if KEY is a directory, or has a history only with --exact.
 
-Without -u or -d, the command goes to the machine in ./default.etcd, with the
-permissions of root.")]
+Unless -u, -d or ETCD_CLI_* name a store, the command goes to the machine in
+./default.etcd as root, or else to 127.0.0.1:4001.")]
 pub(crate) struct EraseArgs {
     /// Key whose earlier values are erased
     #[arg(value_name = "KEY", value_parser = NonEmptyStringValueParser::new())]
@@ -57,8 +57,8 @@ command lists the settings:
   etcd retain /registry/secrets/ 0
   etcd retain /registry/leases/ forever
 
-Without -u or -d, the command goes to the machine in ./default.etcd, with the
-permissions of root.")]
+Unless -u, -d or ETCD_CLI_* name a store, the command goes to the machine in
+./default.etcd as root, or else to 127.0.0.1:4001.")]
 pub(crate) struct RetainArgs {
     /// Beginning of the keys, as it is written
     #[arg(value_name = "PREFIX", value_parser = parse_prefix, requires = "age")]

@@ -8,7 +8,8 @@
 //! | `ETCD_DATA_DIR`, if it has a machine | that directory |
 //! | nothing | the default address and the implied directory, which must not be of different clusters |
 //!
-//! The *implied directory* is `ETCD_DATA_DIR`, or `default.etcd`.
+//! The *implied directory* is `ETCD_DATA_DIR`, or `default.etcd`. If its cluster runs without it, it may be an abandoned
+//! copy, and is not used.
 //!
 //! Not here: how `ETCD_CLI_URL` and the credentials become flags (`connection.rs`).
 
@@ -91,6 +92,19 @@ pub enum StoreError {
         served: ClusterId,
         /// The implied directory.
         dir: PathBuf,
+    },
+    /// The cluster runs without the directory, which may be an abandoned copy.
+    #[error(
+        "cannot tell which store is meant: {address} serves the cluster of {}, but no machine runs in that directory; {advice}",
+        dir.display()
+    )]
+    Abandoned {
+        /// The address.
+        address: String,
+        /// The implied directory.
+        dir: PathBuf,
+        /// How to name one of them.
+        advice: &'static str,
     },
     /// The cluster at the address is unknown, so the directory may be of another one.
     #[error(
@@ -231,9 +245,12 @@ fn default_store(dir: PathBuf, trust: &TrustArgs, access: Access) -> Result<Stor
             Err(StoreError::TwoClusters { address, served, dir, stored, advice })
         }
         _ if access == Access::Client => Ok(at_address),
-        (Probed::Cluster(_), Some(_)) | (Probed::NoMachine, _) => Ok(Store::Directory(dir)),
-        (Probed::Unknown, _) if is_in_use(&dir) => Ok(Store::Directory(dir)),
-        (_, None) if access == Access::Owner => Ok(at_address),
+        (Probed::NoMachine, _) => Ok(Store::Directory(dir)),
+        (Probed::Cluster(_), Some(_)) | (Probed::Unknown, _) if is_in_use(&dir) => {
+            Ok(Store::Directory(dir))
+        }
+        (Probed::Cluster(_), _) | (_, None) if access == Access::Owner => Ok(at_address),
+        (Probed::Cluster(_), Some(_)) => Err(StoreError::Abandoned { address, dir, advice }),
         (Probed::Cluster(served), None) => Err(StoreError::NoDirectory { address, served, dir }),
         (Probed::Unknown, _) => Err(StoreError::Unconfirmed { address, dir, advice }),
     }
@@ -260,8 +277,9 @@ fn directory_at(
         (Some(served), Some(stored)) if served != stored => {
             Err(StoreError::TwoClusters { address, served, dir, stored, advice })
         }
-        (Some(_), Some(_)) => Ok(dir),
         _ if is_named => Ok(dir),
+        (Some(_), Some(_)) if is_in_use(&dir) => Ok(dir),
+        (Some(_), Some(_)) => Err(StoreError::Abandoned { address, dir, advice }),
         (Some(served), None) => Err(StoreError::NoDirectory { address, served, dir }),
         (None, _) => Err(StoreError::Unconfirmed { address, dir, advice }),
     }

@@ -53,7 +53,7 @@ pub(crate) struct TrustArgs {
     /// variables ETCDCTL_*
     #[arg(id = "etcdctl_env", long = "etcdctl-env", verbatim_doc_comment)]
     #[arg(help_heading = CONNECTION)]
-    _etcdctl_env: bool,
+    pub etcdctl_env: bool,
 }
 
 impl TrustArgs {

@@ -93,7 +93,7 @@ CLIENTS  address for clients
 INDEX    index of the last command that it has applied
 LAG      number of commands that it is behind the most advanced machine
 
-Without -u or -d, the command goes to the machine at 127.0.0.1:4001.";
+Unless -u, -d or ETCD_CLI_* name a store, the command goes to 127.0.0.1:4001.";
 
 impl MachineCommand {
     pub(crate) fn run(self) -> Result<(), Box<dyn Error>> {

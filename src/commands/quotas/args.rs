@@ -19,8 +19,8 @@ refused. A write that makes its key smaller, or a delete, is always accepted:
   etcd quota set /app 100MiB
   etcd quota list
 
-Without -u or -d, the command goes to the machine in ./default.etcd, with the
-permissions of root.")]
+Unless -u, -d or ETCD_CLI_* name a store, the command goes to the machine in
+./default.etcd as root, or else to 127.0.0.1:4001.")]
 pub(crate) enum QuotaCommand {
     /// List all quotas, and how much of each is used
     List {

@@ -21,16 +21,27 @@ use crate::flags::trust_args::TrustArgs;
 /// The paths that mean another file in each process.
 const OWN_DESCRIPTORS: [&str; 3] = ["/dev/stdin", "/dev/fd", "/proc/self"];
 
-/// The long names of flags, with the values that their variables get.
+/// The variables of etcdctl that may have a password.
+const ETCDCTL_LOGIN: [&str; 2] = ["ETCDCTL_USER", "ETCDCTL_PASSWORD"];
+
+/// The connection that a started command gets.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Inherited(Vec<(&'static str, OsString)>);
+pub(crate) struct Inherited {
+    /// The long names of flags, with the values that their variables get.
+    values: Vec<(&'static str, OsString)>,
+    /// Whether this command has logged in with the variables of etcdctl.
+    uses_etcdctl_login: bool,
+}
 
 impl Inherited {
     /// Returns the variables for a store, and the credentials for it.
     pub(crate) fn of(store: &Store, trust: &TrustArgs) -> Self {
+        let uses_etcdctl_login = trust.etcdctl_env;
         let urls = match store {
             Store::Addresses(urls) => urls,
-            Store::Directory(dir) => return Self(vec![(DATA_DIR, absolute_text(dir))]),
+            Store::Directory(dir) => {
+                return Self { values: vec![(DATA_DIR, absolute_text(dir))], uses_etcdctl_login };
+            }
         };
         let mut values = vec![("url", urls.join(",").into())];
         for (flag, path) in [
@@ -51,7 +62,7 @@ impl Inherited {
             values.push(("user", user.into()));
             values.push(("password-file", absolute_text(path)));
         }
-        Self(values)
+        Self { values, uses_etcdctl_login }
     }
 
     /// Replaces the connection in the environment of a command.
@@ -59,7 +70,12 @@ impl Inherited {
         for flag in FLAGS {
             command.env_remove(variable_of(flag));
         }
-        for (flag, value) in &self.0 {
+        if self.uses_etcdctl_login {
+            for variable in ETCDCTL_LOGIN {
+                command.env_remove(variable);
+            }
+        }
+        for (flag, value) in &self.values {
             command.env(variable_of(flag), value);
         }
     }
