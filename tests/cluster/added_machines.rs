@@ -40,8 +40,8 @@ impl Newcomer {
     /// Starts the machine, which must be refused. Returns the arguments of the command that it advises.
     fn remedy(&self, flags: &[&str]) -> String {
         let error = self.launch(flags).wait_for_log("etcd: ");
-        let (_, remedy) = error.split_once("run as root: etcd ").expect(&error);
-        remedy.to_owned()
+        let (_, remedy) = error.split_once("on a running machine, run etcd ").expect(&error);
+        remedy.strip_suffix(" -d DIR").expect(&error).to_owned()
     }
 }
 
@@ -143,7 +143,7 @@ fn founder_joins_once_although_authentication_was_enabled_before() {
     cluster.servers[2].take().unwrap().wait();
     fs::remove_dir_all(cluster.dir(2)).unwrap();
     cluster.launch(2, &[]);
-    cluster.wait_for_log(2, "run as root: etcd machine add");
+    cluster.wait_for_log(2, "run etcd machine add");
 }
 
 #[test]

@@ -58,7 +58,7 @@ pub enum JoinError {
     },
     /// The machine has to be added first.
     #[error(
-        "authentication is enabled, and no member was added with this machine's peer URL; run as root: etcd machine add {url}{}",
+        "the keys need credentials, and no member was added with this machine's peer URL; on a running machine, run etcd machine add {url}{} -d DIR",
         if *role == MemberRole::Replica { " --replica" } else { "" }
     )]
     NotAdded {
@@ -184,7 +184,9 @@ impl Members {
                 return Err(JoinError::Rejected(machine.name));
             }
         }
-        change.write(machine).await.map(|()| joined)
+        change.write(machine.clone()).await?;
+        self.note_joined(&machine).await;
+        Ok(joined)
     }
 
     /// Returns whether a new machine with this role may take the name of a member. That one may be left

@@ -7,6 +7,7 @@
 //! | accepts machines without TLS | only those that were added |
 //! | requires TLS | any that it accepts, unless joins are *restricted* |
 //!
+//! A closed mirror on a port without TLS also admits only those.
 //! `--restrict-joins` overrides both. A cluster that is created with etcd's flags is restricted, as etcd is:
 //!
 //! ```text
@@ -118,6 +119,9 @@ impl Members {
     /// Returns whether a machine that was not added is refused now.
     fn refuses_strangers(&self) -> bool {
         let policy = self.join_policy();
+        if self.published.summary().is_closed_mirror {
+            return policy.accepts_plain && policy.flag != Some(false);
+        }
         let by_default = || policy.accepts_plain || self.has_logged_restriction();
         self.published.access().is_enabled() && policy.flag.unwrap_or_else(by_default)
     }
@@ -209,15 +213,19 @@ impl Members {
         false
     }
 
-    /// Returns whether a machine is a founder that is not in the log. It is so only once.
-    async fn take_awaited_founder(&self, machine: &Machine) -> bool {
-        let awaited = lock(&self.inner.awaited_founders).clone();
+    /// Returns the URLs of the founder that a machine is, if the log does not have that one yet.
+    async fn awaited_founder(&self, machine: &Machine) -> Option<Vec<Arc<str>>> {
+        let mut awaited = lock(&self.inner.awaited_founders).clone();
         let matching = awaited.iter().map(|urls| peer_urls::lead_to(urls, &machine.peer_url));
-        let Some(at) = join_all(matching).await.into_iter().position(|is_it| is_it) else {
-            return false;
-        };
-        lock(&self.inner.awaited_founders).retain(|urls| *urls != awaited[at]);
-        true
+        let at = join_all(matching).await.into_iter().position(|is_it| is_it)?;
+        Some(awaited.swap_remove(at))
+    }
+
+    /// Notes that a machine has joined. A founder is admitted only once.
+    pub(super) async fn note_joined(&self, machine: &Machine) {
+        if let Some(founder) = self.awaited_founder(machine).await {
+            lock(&self.inner.awaited_founders).retain(|urls| *urls != founder);
+        }
     }
 
     /// Checks that a machine may become a member: it was added, it takes the place of a member without a
@@ -230,7 +238,7 @@ impl Members {
     ) -> Result<(), JoinError> {
         let is_at_its_url =
             |known: &Machine| peer_urls::is_same(&known.peer_url, &machine.peer_url);
-        if self.take_awaited_founder(machine).await
+        if self.awaited_founder(machine).await.is_some()
             || machines.settings(machine.node).is_some()
             || machines.get(&machine.name).is_some_and(is_at_its_url)
         {

@@ -73,7 +73,7 @@ pub(crate) enum MachineCommand {
 
 const ADD: &str = "\
 Examples:
-  etcd machine add 10.0.0.4:7001
+  etcd machine add 10.0.0.4:7001 -d /var/lib/etcd
   etcd -n node4 -a 10.0.0.4 -C 10.0.0.1:7001
 
 With authentication, and without TLS between machines, only a machine that
