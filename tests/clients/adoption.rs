@@ -78,6 +78,20 @@ fn single_member_of_etcd_3_4_is_adopted_once() {
 }
 
 #[test]
+#[ignore = "slow_clients: needs etcd 3.4"]
+fn own_snapshot_does_not_go_back_in_revisions_by_way_of_that_tool() {
+    let site = Site::new(&["a"]);
+    let lost = Server::start(&site.path("lost"));
+    save_and_change(&site, &lost);
+    let last = revision(&Caller::of(&lost.url).put("/a", "last"));
+    lost.kill();
+    restore(&site, &require(&ETCD_3_4).join("etcdctl"), "--data-dir output");
+
+    let server = Server::start(&site.path("output"));
+    assert!(revision(&Caller::of(&server.url).put("/a", "next")) > last);
+}
+
+#[test]
 #[ignore = "slow_clients: builds etcd 3.7"]
 fn single_member_of_etcd_3_7_is_adopted_once() {
     let folder = require(&ETCD_3_7);

@@ -80,8 +80,12 @@ fn check_past(server: &Server) {
     for start in [format!("index={first}"), format!("after={}", first - 1)] {
         assert_eq!(fields(server, &format!("/v1/watch/app?{start}"), "value"), ["new"]);
     }
-    for (at, value) in [(3, "first"), (4, "saved"), (5, "saved"), (first, "saved")] {
+    for (at, value) in [(3, "first"), (4, "saved"), (first, "saved")] {
         assert_eq!(fields(server, &format!("/v1/keys/app/a?at={at}"), "value"), [value], "{at}");
+    }
+    // The lost cluster has had another value there.
+    for path in ["/v1/keys/app/a?at=5", "/v1/diff/app?from=5"] {
+        assert_eq!(server.get(path).status, 410, "{path}");
     }
     assert_eq!(fields(server, "/v1/history/app/a", "value"), ["first", "saved", "new"]);
     assert_eq!(fields(server, "/v1/history/app/a?from=77", "value"), ["new"]);

@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
 
-use etcd_log::Ttl;
+use etcd_log::{Revision, Ttl};
 use etcd_machine::etcd_client::{CallError, Endpoint};
-use etcd_storage::etcd_files::snapshot::{KeyRecord, is_written_by_etcd};
+use etcd_storage::etcd_files::snapshot::{KeyRecord, is_of_this_store};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -83,7 +83,7 @@ impl Expected {
         })?;
         let (leases, accounts) = (snapshot.leases()?, Accounts::of_snapshot(&mut snapshot)?);
         let named_leases = keys.values().map(|key| key.lease).collect();
-        let keeps_revision = is_written_by_etcd(&mut snapshot)?;
+        let keeps_revision = !is_of_this_store(&mut snapshot, Revision(revision))?;
         Ok(Self { revision, keeps_revision, keys, leases, named_leases, accounts })
     }
 

@@ -40,6 +40,9 @@ pub enum PastError {
     /// The state of the earlier pages of a listing is one that a restore has lost, or one of another cluster.
     #[error("the earlier pages show a state that is not in the history of this cluster")]
     OtherHistory,
+    /// A restore has skipped the index, so a state that it names is lost.
+    #[error("the cluster was restored, and has no state at {0}")]
+    Skipped(Index),
     /// A mirror does not know the keys of its source at the point in time.
     #[error("{moment} is within a gap of the mirror")]
     InGap {

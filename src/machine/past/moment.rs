@@ -62,7 +62,7 @@ impl Reached {
 
 impl Past {
     /// Returns the position of the state at a point in time, but not after the newest position of
-    /// the request. Refuses a state that a gap of a mirror hides.
+    /// the request. Refuses a state that a restore has lost, or that a gap of a mirror hides.
     pub(super) fn position_at(
         &self,
         events: &EventStore,
@@ -70,6 +70,11 @@ impl Past {
         reached: &Reached,
     ) -> Result<Position, PastError> {
         let position = self.bound_at(events, moment, reached)?;
+        if let PointInTime::Index(index) = moment
+            && position.index > index
+        {
+            return Err(PastError::Skipped(index));
+        }
         reached.gaps.check_outside(moment, reached.now, position)?;
         Ok(position)
     }

@@ -28,7 +28,7 @@ use etcd_log::{
 use etcd_projections::{Commit, KeyRevisions, State, compacted, is_reserved};
 use etcd_server::api::RequestLimits;
 use etcd_storage::etcd_files::snapshot::{
-    KeyRecord, RestoredSettings, SnapshotReader, is_written_by_etcd,
+    KeyRecord, RestoredSettings, SnapshotReader, is_of_this_store,
 };
 
 use crate::shared::new_cluster::skip_after;
@@ -117,7 +117,7 @@ pub(super) fn convert(
     }
     let leases = snapshot.leases()?;
     let mut log = Log { state: State::new(1), time, commands: Vec::new(), bytes: 0, sink };
-    let has_skip = !is_written_by_etcd(snapshot)?;
+    let has_skip = is_of_this_store(snapshot, survey.last)?;
     // The revision jumps with a new identity.
     let first_cluster = if has_skip { ClusterId::random() } else { cluster };
     log.append(Command::Sync { cluster: first_cluster, format: LogFormat::NEWEST })?;

@@ -13,7 +13,7 @@
 //! The clock may be behind the numbers that are known, or absurdly far ahead. The numbers then rise by a billion, and
 //! by a part that follows the clock, so that two restores still differ.
 //!
-//! Limits: with a wrong clock, a restore may continue below an earlier one that its backup does not know.
+//! Limits: with a wrong clock, now or at an earlier restore, a restore may continue below an earlier one that its backup does not know.
 
 use std::num::NonZeroU64;
 

@@ -261,6 +261,7 @@ impl From<PastError> for Failure {
         match error {
             PastError::Gone { .. }
             | PastError::OtherHistory
+            | PastError::Skipped(_)
             | PastError::InGap { .. }
             | PastError::Erased(_) => COMPACTED,
             PastError::NotReached { .. } => FUTURE_REVISION,

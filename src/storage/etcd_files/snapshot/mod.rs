@@ -10,6 +10,7 @@
 //! meta     finishedCompactRev, …                      a revision
 //! auth, authUsers, authRoles                          see `accounts`
 //! eventSourcedSettings                                see `settings`
+//! eventSourcedOrigin   revision                       that of the snapshot, if this store has written it
 //! ```
 //!
 //! Numbers in keys are big-endian, values are protobuf. Only whole files are written and read, once and in
@@ -30,12 +31,13 @@ pub use accounts::passwords_without_bcrypt;
 pub use key_record::KeyRecord;
 pub use page::is_database as is_snapshot;
 pub use reader::{SnapshotKey, SnapshotReader, read_snapshot};
-pub use settings::{RestoredSettings, SnapshotSettings, is_written_by_etcd};
+pub use settings::{RestoredSettings, SnapshotSettings, is_of_this_store};
 pub use writer::SnapshotWriter;
 
 const KEYS: &str = "key";
 const LEASES: &str = "lease";
 const META: &str = "meta";
+const ORIGIN: &str = "eventSourcedOrigin";
 
 /// The keys in `meta` for the last compaction: when it was complete, and when it began.
 const COMPACTIONS: [&str; 2] = ["finishedCompactRev", "scheduledCompactRev"];

@@ -16,7 +16,9 @@
 use std::io::{self, Read, Seek};
 use std::num::NonZeroU64;
 
-use etcd_log::{Command, Grant, LogTime, RoleChange, TokenChange, Ttl, UserChange, UserName};
+use etcd_log::{
+    Command, Grant, LogTime, Revision, RoleChange, TokenChange, Ttl, UserChange, UserName,
+};
 use etcd_projections::{Access, KeyTree, Quotas, Token};
 use serde::{Deserialize, Serialize};
 
@@ -24,7 +26,7 @@ use super::accounts::SnapshotAccounts;
 use super::page_reader::damaged;
 use super::page_writer::PageWriter;
 use super::reader::SnapshotReader;
-use super::{COMPACTIONS, META};
+use super::{COMPACTIONS, META, ORIGIN};
 
 const BUCKET: &str = "eventSourcedSettings";
 
@@ -198,8 +200,24 @@ impl RestoredSettings {
     }
 }
 
-/// Returns whether etcd or one of its tools has written to a snapshot. Otherwise it is one of this store.
-pub fn is_written_by_etcd(snapshot: &mut SnapshotReader<impl Read + Seek>) -> io::Result<bool> {
+/// Returns whether the keys of a snapshot that ends at a revision are those of this store. They still are after
+/// etcd's tool has restored it, but not once etcd has written another revision.
+pub fn is_of_this_store(
+    snapshot: &mut SnapshotReader<impl Read + Seek>,
+    last: Revision,
+) -> io::Result<bool> {
+    let mut is_unchanged = false;
+    if snapshot.database.find_bucket(ORIGIN)?.is_some() {
+        snapshot.database.bucket(ORIGIN, &mut |_, revision| {
+            is_unchanged = revision == last.0.to_be_bytes();
+            Ok(())
+        })?;
+    }
+    Ok(is_unchanged || !is_written_by_etcd(snapshot)?)
+}
+
+/// Returns whether etcd or one of its tools has written to a snapshot.
+fn is_written_by_etcd(snapshot: &mut SnapshotReader<impl Read + Seek>) -> io::Result<bool> {
     // etcd records its Raft index there, from the restore on.
     let mut is_of_etcd = false;
     snapshot.database.bucket(META, &mut |name, _| {

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
-use std::iter::empty;
+use std::iter::{empty, once};
 
 use etcd_base::v3_messages::KeyValue;
 use etcd_log::{KeyRange, LeaseId, LogTime, Revision};
@@ -14,7 +14,7 @@ use ring::digest::{Context, SHA256};
 
 use super::page_writer::{Layout, PAGE, PageWriter, Pair};
 use super::settings::SnapshotSettings;
-use super::{COMPACTIONS, KEYS, LEASES, LeaseRecord, META};
+use super::{COMPACTIONS, KEYS, LEASES, LeaseRecord, META, ORIGIN};
 
 /// The other buckets that etcd expects.
 const EMPTY_BUCKETS: [&str; 4] = ["alarm", "cluster", "members", "members_removed"];
@@ -86,6 +86,8 @@ impl<'t> SnapshotWriter<'t> {
         // etcd continues after the compacted revision, even if the last one has only deleted keys.
         let compacted = |name: &str| (name.into(), revision_key(self.revision, 0));
         database.bucket(META, COMPACTIONS.into_iter().map(compacted))?;
+        let revision = (b"revision".into(), self.revision.0.to_be_bytes().into());
+        database.bucket(ORIGIN, once(revision))?;
         self.settings.write(&mut database)?;
         for name in EMPTY_BUCKETS {
             database.bucket(name, empty())?;

@@ -41,6 +41,7 @@ impl Problem {
                 let text = format!("{subject}: {moment} Is No Longer Kept; The Oldest Is {oldest}");
                 Self::new(ErrorCode::HistoryExpired, text)
             }
+            PastError::Skipped(_) => Self::new(ErrorCode::HistoryExpired, error.to_string()),
             PastError::OtherHistory => {
                 Self::new(ErrorCode::HistoryExpired, format!("{error}; list again without start="))
             }
