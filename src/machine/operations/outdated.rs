@@ -5,7 +5,6 @@
 use std::time::Duration;
 
 use etcd_cluster::members::ListedElsewhere;
-use etcd_log::Index;
 use etcd_storage::backup::{BackupTask, LaterBackup};
 use futures_util::FutureExt as _;
 use futures_util::future::{OptionFuture, join3};
@@ -15,7 +14,7 @@ use super::Node;
 /// How long a start waits for the backup and for the addresses of `-C`. A later response still stops the machine.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long a new cluster waits for a notice from another one: three heartbeats of the default length.
+/// How long a start waits for a notice from a cluster: three heartbeats of the default length.
 const NOTICE_WAIT: Duration = Duration::from_millis(300);
 
 /// Why a sole member must not serve its store.
@@ -41,9 +40,9 @@ impl Node {
             return Ok(());
         }
         let members = &self.inner.members;
-        // With `-C`, a new machine has just asked.
-        let is_new = self.inner.published.index() == Index(0) && members.hints.is_empty();
-        let notice = (is_new && may_be_expected).then(|| tokio::time::sleep(NOTICE_WAIT));
+        // Without `-C`, it learns whom to ask only from a notice.
+        let awaits_notice = may_be_expected && members.hints.is_empty();
+        let notice = awaits_notice.then(|| tokio::time::sleep(NOTICE_WAIT));
         let backup = self.continuous_backup().map(BackupTask::until_compared);
         let checks = join3(
             members.ask_listed_addresses(),

@@ -243,6 +243,21 @@ fn mirror_with_credentials_is_closed_until_it_has_authentication() {
 
 #[test]
 #[ignore = "slow_clients: needs etcd 3.4"]
+fn closed_mirror_admits_only_added_machines_without_tls() {
+    let mut pair = with_files(require(&ETCD_3_4));
+    restart_mirror(&mut pair, &format!("{AS_ALICE} --peer-plain-too"));
+    pair.etcd().put("/a", "first");
+    until_value(&pair, "first");
+
+    let peer = format!("127.0.0.1:{}", pair.server().ports().1);
+    let joiner = pair.dir.path().join("j");
+    let join = ["-c", "0", "-s", "0", "-C", &peer, "-d", joiner.to_str().unwrap()];
+    let error = permanent_refusal(&join);
+    assert!(error.contains("run etcd machine add"), "{error}");
+}
+
+#[test]
+#[ignore = "slow_clients: needs etcd 3.4"]
 fn peer_port_stays_closed_without_the_flags_of_its_certificates() {
     let folder = require(&ETCD_3_4);
     let (mut pair, ca) = (with_files(folder), Ca::new());

@@ -481,11 +481,11 @@ fn commands_and_routes() -> BTreeSet<String> {
         }
     }
 
-    let paths = include_str!("../../docs/reference/openapi.yaml").lines();
+    let paths = include_str!("../../../docs/reference/openapi.yaml").lines();
     let paths = paths.filter_map(|line| line.strip_prefix("  /")?.strip_suffix(':'));
     all.extend(paths.map(|path| format!("/{}", path.split('{').next().unwrap())));
 
-    let methods = include_str!("../../src/server/api/v3/methods.rs").lines();
+    let methods = include_str!("../../../src/server/api/v3/methods.rs").lines();
     let methods = methods.filter_map(|line| line.split_once(" [\"")?.1.split('"').next());
     all.extend(methods.map(|path| format!("/v3{path}")));
     all
