@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use etcd_cluster::consensus::{CheckpointHeader, Role};
 use etcd_cluster::peers::{
-    Handler, Incoming, Landmark, PeerRefusal, ProposalError, Request, Response, Standing,
-    decode_vote,
+    Handler, HistoryRequest, Incoming, Landmark, PeerRefusal, ProposalError, Request, Response,
+    Standing, decode_vote,
 };
 use etcd_cluster::publishing::published::Published;
 use etcd_cluster::reads_and_writes::precedence::has_space;
@@ -32,7 +32,7 @@ impl Handler for Node {
         request: Request,
         mut incoming: Incoming<'_>,
     ) -> Result<Response, PeerRefusal> {
-        let Inner { consensus, members, past, .. } = &*self.inner;
+        let Inner { consensus, members, .. } = &*self.inner;
         self.accept(&request, &incoming)?;
         consensus.until_ready_for(&request).await;
         let sender = incoming.from;
@@ -92,9 +92,7 @@ impl Handler for Node {
             Request::Outline { entry, is_linearizable } => {
                 Ok(Response::Outline(Box::new(members.outline(entry, is_linearizable).await)))
             }
-            Request::History(requested) => {
-                self.while_open(past.serve_events(&mut incoming, requested)).await
-            }
+            Request::History(requested) => self.serve_events(&mut incoming, requested).await,
             Request::Offer => self.inner.upkeep.offer(),
             Request::Fetch { part, erased } => {
                 self.while_open(self.inner.upkeep.serve_part(&mut incoming, part, erased)).await
@@ -122,6 +120,14 @@ impl Node {
 
     async fn report_unreachable(&self, leader: NodeId) -> Response {
         Response::OnlyHears(self.inner.consensus.is_leader_unreachable(leader).await)
+    }
+
+    async fn serve_events(
+        &self,
+        incoming: &mut Incoming<'_>,
+        requested: HistoryRequest,
+    ) -> Result<Response, PeerRefusal> {
+        self.while_open(self.inner.past.serve_events(incoming, requested)).await
     }
 
     async fn remove_for(
