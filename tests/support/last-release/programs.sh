@@ -16,6 +16,8 @@ rm -r "$old/released/tests"
 sed -i 's/^name = .*/name = "released"/' "$old/released/Cargo.toml"
 # It refuses to compile beside a newer log format, which the oracle does not use.
 grep -rlZ 'NEWEST.0 == FOLDED' "$old/released/src" | xargs -0 sed -i 's/NEWEST.0 == FOLDED/NEWEST.0 >= FOLDED/'
+# Only its fold is compared. Its read models use a hidden method of the log that has changed since.
+find "$old/released/src" -name feed.rs -exec sed -i 's/place.is_recording()/false/' {} +
 cp tests/support/last-release/oracle.rs "$old/projections/tests"
 mkdir "$old/projections/tests/random_log"
 cp projections/tests/projections/random_log.rs "$old/projections/tests/random_log/mod.rs"
@@ -44,6 +46,8 @@ cp --parents src/*/Cargo.toml "$old"
 for folder in "$old/src" "$old"/src/*/; do
   echo '//! Empty.' >"$folder/lib.rs"
 done
+# So the helpers of its tests get their cryptography from rustls.
+sed -i 's/etcd_base::tls::provider()/Arc::new(rustls::crypto::ring::default_provider())/' "$old"/tests/support/*.rs
 cat >"$old/tests/program/main.rs" <<'END'
 //! The tests of the examples.
 mod examples;
