@@ -83,12 +83,12 @@ fn own_snapshot_does_not_go_back_in_revisions_by_way_of_that_tool() {
     let site = Site::new(&["a"]);
     let lost = Server::start(&site.path("lost"));
     save_and_change(&site, &lost);
-    let last = revision(&Caller::of(&lost.url).put("/a", "last"));
+    let newest = revision(&Caller::of(&lost.url).put("/a", "last"));
     lost.kill();
     restore(&site, &require(&ETCD_3_4).join("etcdctl"), "--data-dir output");
 
     let server = Server::start(&site.path("output"));
-    assert!(revision(&Caller::of(&server.url).put("/a", "next")) > last);
+    assert!(revision(&Caller::of(&server.url).put("/a", "next")) > newest);
 }
 
 #[test]

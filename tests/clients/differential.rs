@@ -216,6 +216,10 @@ fn users_roles_and_permissions_are_those_of_etcd() {
             let method = choices.of(&["kv/range", "kv/put", "kv/deleterange"]);
             let mut request = choices.keys();
             request["prev_kv"] = json!(choices.one_in(2));
+            if method == "kv/put" {
+                // A put has no such field, and only etcd would ignore it.
+                request.as_object_mut().unwrap().remove("range_end");
+            }
             permitted += u64::from(compare(&alice, method, &request).get("message").is_none());
         }
         assert!((count / 10..count * 9 / 10).contains(&permitted), "{permitted} of {count}");

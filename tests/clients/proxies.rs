@@ -97,7 +97,7 @@ fn listing_behind_nginx_is_complete_or_an_error() {
     let path = "/v1/keys/d?recursive=true";
     let get = || agent(WAIT_TIMEOUT).get(format!("http://127.0.0.1:{port}{path}")).call();
     let whole = server.get(path).body;
-    assert!(Reply::read(get()).unwrap().body == whole);
+    assert!(Reply::read(get()).unwrap().body == whole, "the proxy has changed the listing");
 
     let begun = get();
     server.kill();

@@ -197,7 +197,7 @@ fn last_release_serves_a_replacement_that_is_compatible_with_it() {
     let released = require(&LAST_RELEASE);
     let home = Home::new(&COMPATIBLE);
     for dir in replace_compatibly(&home) {
-        let server = Server::start_command(program(&released, &COMPATIBLE[..4]).arg("-d").arg(dir));
+        let server = Server::start_command(program(released, &COMPATIBLE[..4]).arg("-d").arg(dir));
         home.seen.assert_is_below(Seen::after_writes(&server, 1), "with the last release");
     }
 }

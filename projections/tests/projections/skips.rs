@@ -9,8 +9,8 @@ use etcd_log::{
 use etcd_projections::{Commit, Skipped, State};
 
 fn skip_by(indexes: u64, events: u64, revisions: u64) -> Command {
-    let [indexes, events, revisions] =
-        [indexes, events, revisions].map(|length| NonZeroU64::new(length).unwrap());
+    let [indexes, events, revisions] = [indexes, events, revisions]
+        .map(|length| NonZeroU64::new(length).expect("a length is not 0"));
     Command::SkipBy(SkipLengths { indexes, events, revisions })
 }
 
@@ -19,11 +19,11 @@ fn sync(cluster: u64) -> Command {
 }
 
 fn set() -> Command {
-    Command::Set { key: KeyPath::clean("/a").unwrap(), value: "1".into(), ttl: None }
+    Command::Set { key: KeyPath::clean("/a").expect("a short key"), value: "1".into(), ttl: None }
 }
 
 fn run(state: &mut State, command: Command) -> Commit {
-    state.commit(&Batch::new(LogTime(1), vec![command])).pop().unwrap()
+    state.commit(&Batch::new(LogTime(1), vec![command])).pop().expect("a command has a commit")
 }
 
 fn numbers(state: &State) -> [u64; 3] {

@@ -1,6 +1,6 @@
 //! The problems of requests about the past.
 
-use etcd_log::Index;
+use etcd_log::{Index, LogTime};
 use etcd_machine::operations::{PastError, PointInTime, Unavailable, WriteError};
 use etcd_projections::Gap;
 use hyper::header::HeaderName;
@@ -23,14 +23,7 @@ impl Problem {
     pub(crate) fn past(subject: &str, error: PastError) -> Self {
         match error {
             PastError::NotReached { moment, newest, now } => {
-                let end = match moment {
-                    PointInTime::Index(_) => format!("The Newest Is {}", newest.index.0),
-                    _ => format!("The Time Is {now}"),
-                };
-                Self::new(
-                    ErrorCode::NotReached,
-                    format!("{subject}: {moment} Is Not Reached; {end}"),
-                )
+                Self::not_reached(subject, moment, newest.index, now)
             }
             PastError::FutureRevision { revision, newest } => {
                 let [moment, newest] = [revision, newest].map(PointInTime::Revision);
@@ -95,6 +88,14 @@ impl Problem {
             }
             PastError::Write(error) => error.into(),
         }
+    }
+
+    fn not_reached(subject: &str, moment: PointInTime, newest: Index, now: LogTime) -> Self {
+        let end = match moment {
+            PointInTime::Index(_) => format!("The Newest Is {}", newest.0),
+            _ => format!("The Time Is {now}"),
+        };
+        Self::new(ErrorCode::NotReached, format!("{subject}: {moment} Is Not Reached; {end}"))
     }
 
     fn in_gap(subject: &str, moment: PointInTime, gap: &Gap) -> Self {

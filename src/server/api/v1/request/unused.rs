@@ -45,10 +45,10 @@ impl Fields {
         }
         let Some(name) = self.positions().find(|name| !takes(name)) else { return Ok(()) };
 
-        let taken = POSITIONS.iter().filter(|name| takes(name)).map(|name| format!("{name}="));
-        let taken = taken.collect::<Vec<_>>().join(", ");
+        let fields = POSITIONS.iter().filter(|name| takes(name)).map(|name| format!("{name}="));
+        let fields = fields.collect::<Vec<_>>().join(", ");
         let advice =
-            if taken.is_empty() { "omit it".to_owned() } else { format!("it takes {taken}") };
+            if fields.is_empty() { "omit it".to_owned() } else { format!("it takes {fields}") };
         Err(Problem::invalid(format!("this request does not take the position {name}=; {advice}")))
     }
 
