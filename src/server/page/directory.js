@@ -53,6 +53,6 @@ export class Directory {
     const label = this.key === ALL ? key : name(key) || key;
     return el("tr", { "data-row": key },
       el("td.key", button({ className: "plain key", onclick: () => this.go({ key }) }, shown(label, 200), dir ? "/" : "")),
-      el("td.value.key", dir ? faint("span", "directory") : peek({ value, erased }, PEEK)), cell);
+      el("td.value.key", value === undefined && !erased ? faint("span", "directory") : peek({ value, erased }, PEEK)), cell);
   }
 }

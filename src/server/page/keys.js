@@ -51,9 +51,9 @@ async function part(directory, fields, signal) {
   const answer = await ask("GET", "/v1/list/", { ...fields, exact: directory }, signal);
   const found = new Map();
   // Only a space separates the objects. No string contains this text, since its quotes would be escaped.
-  for (const { Key, Value, Type } of JSON.parse(`[${(await answer.text()).replaceAll('} {"Key":', '},{"Key":')}]`)) {
+  for (const { Key, Value, Erased, Type } of JSON.parse(`[${(await answer.text()).replaceAll('} {"Key":', '},{"Key":')}]`)) {
     const key = below(directory) + Key;
-    if (key !== ALL) found.set(key, { key, dir: false, ...found.get(key), ...(Type === "d" ? { dir: true } : { value: Value }) });
+    if (key !== ALL) found.set(key, { key, dir: false, ...found.get(key), ...(Type === "d" ? { dir: true } : { value: Value, erased: Erased }) });
   }
   return { found: [...found.values()], next: nextPart(answer), logged: answer.headers.get("x-etcd-time") };
 }

@@ -203,7 +203,7 @@ export class Tree {
     },
     el("span.mark", { ariaHidden: "true" }, node.dir ? (node.open ? "▾" : "▸") : "·"),
     el("span", { className: `name key${hasSlash ? " slash" : ""}` }, el("span", { dir: "ltr" }, shown(label, 200))),
-    node.dir ? null : el("span.value.key", node.value === "" ? "" : peek(node, PEEK)));
+    node.value === undefined && !node.erased ? null : el("span.value.key", node.value === "" ? "" : peek(node, PEEK)));
     if (node.dir) row.setAttribute("aria-expanded", String(node.open));
     return place(row, at, node.level);
   }

@@ -57,7 +57,8 @@ impl<'a> Records<'a> {
     /// Decodes the next record.
     pub(super) fn next(&mut self) -> Result<Entry<'a>, Malformed> {
         let (mut tag, mut origin) = (self.byte()?, Origin::default());
-        let (mut revisions, mut leases, mut skip) = (None, [None; 2], None);
+        let (mut revisions, mut leases) = (None, [None; 2]);
+        let mut skip = None;
         let (mut previous, mut forms) = (None, [Form::Text; 2]);
         while tag == ORIGIN {
             match self.byte()? {
