@@ -375,9 +375,8 @@ fn encrypted_backup_is_cleaned_with_the_private_key() {
     leak(&server);
     server.stop("-TERM");
     run(&["backup", "make", text(&place), "-d", text(&dir), "--recipient", &recipient]);
-    assert!(
-        try_run(&["backup", "make", text(&place), "-d", text(&dir)]).1.contains("is encrypted")
-    );
+    // This one takes the key of the last start.
+    run(&["backup", "make", text(&place), "-d", text(&dir)]);
     let private = fs::read_to_string(&key).unwrap();
     let (_, refused) = try_run(&["backup", "make", text(&place), "--recipient", &private]);
     assert!(refused.contains("a public key") && !refused.contains("SECRET"), "{refused}");
