@@ -10,8 +10,15 @@ use crate::support::{Server, eventually};
 /// With their directories, more than 100,000.
 const KEYS: u64 = 34_000;
 
+/// Returns the range of the keys in a directory.
+fn range_below(directory: &str) -> Value {
+    json!({"key": bytes(&format!("{directory}/")), "range_end": bytes(&format!("{directory}0"))})
+}
+
 fn below(directory: &str) -> Value {
-    json!({"key": bytes(&format!("{directory}/")), "range_end": bytes(&format!("{directory}0")), "count_only": true})
+    let mut request = range_below(directory);
+    request["count_only"] = json!(true);
+    request
 }
 
 fn fill(caller: &Caller) {
@@ -36,7 +43,7 @@ fn many_keys_are_deleted_and_come_back_with_one_revision_each() {
     let (full, _) = now();
 
     // On a busy computer, the response may time out. Only then may a read precede the deletion.
-    let (status, response) = caller.call("kv/deleterange", &below("/deep"));
+    let (status, response) = caller.call("kv/deleterange", &range_below("/deep"));
     if status != 200 {
         assert_eq!(response["error"], "etcdserver: request timed out");
         eventually("the deletion", || {
@@ -60,7 +67,7 @@ fn restore_of_many_bytes_is_staged_through_a_follower_once_the_format_permits_it
         let caller = Caller::of(&server.url);
         (0..9).for_each(|key| drop(caller.put(&format!("/big/{key}"), &value)));
         let index = server.get("/v1/keys/").header("x-etcd-index").to_owned();
-        caller.succeed("kv/deleterange", &below("/big"));
+        caller.succeed("kv/deleterange", &range_below("/big"));
         let path = format!("/v1/restore/big?at={index}");
         [(); 2].map(|()| server.ask("POST", &path, &[("idempotency-key", "once")]))
     };

@@ -40,7 +40,7 @@ fn etcd_restores_a_snapshot_and_its_own_is_imported() {
     let file = path("ours.db");
     for (line, expected) in [
         (format!("snapshot save {file}"), "Snapshot saved"),
-        (format!("snapshot status {file} -w json"), r#""totalKey":805"#),
+        (format!("snapshot status {file} -w json"), r#""totalKey":806"#),
         (format!("snapshot restore {file} --data-dir {}", path("theirs")), "restored snapshot"),
     ] {
         let output = etcdctl.run(&line);

@@ -245,7 +245,7 @@ fn mirror_with_credentials_is_closed_until_it_has_authentication() {
 #[ignore = "slow_clients: needs etcd 3.4"]
 fn closed_mirror_admits_only_added_machines_without_tls() {
     let mut pair = with_files(require(&ETCD_3_4));
-    restart_mirror(&mut pair, &format!("{AS_ALICE} --peer-plain-too"));
+    restart_mirror(&mut pair, &format!("{AS_ALICE} --peer-auto-tls --peer-plain-too"));
     pair.etcd().put("/a", "first");
     until_value(&pair, "first");
 
