@@ -36,6 +36,7 @@ pub(crate) struct CompatibleArg {
     /// Keep the log readable for RELEASE (such as
     /// 0.9.0), so that an upgrade can be undone
     #[arg(long = "compatible-with", value_name = "RELEASE", verbatim_doc_comment)]
+    #[arg(help_heading = "During an upgrade")]
     pub release: Option<Release>,
 }
 
