@@ -209,6 +209,7 @@ fn users_roles_and_permissions_are_those_of_etcd() {
             if method == "auth/role/grant" {
                 // etcd does not always replace the earlier permission on a range, but keeps both.
                 let mut earlier = request["perm"].clone();
+                earlier.as_object_mut().unwrap().remove("permType");
                 earlier["role"] = request["name"].clone();
                 compare(&root, "auth/role/revoke", &earlier);
             }
