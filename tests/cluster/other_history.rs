@@ -124,7 +124,8 @@ fn member_with_lost_writes_gets_no_checkpoint_from_a_trimmed_leader() {
 
 /// Returns a cluster whose majority has lost writes. With `needs_checkpoint`, it has then written too much for appends.
 fn mixed_cluster(programs: &[Option<&Path>], needs_checkpoint: bool) -> Cluster {
-    let mut cluster = Cluster::start_programs(programs, &SMALL);
+    let flags = [&SMALL[..], &["--compatible-with", "0.8.0"]].concat();
+    let mut cluster = Cluster::start_programs(programs, &flags);
     lose_writes(&mut cluster);
     if needs_checkpoint {
         write_history(cluster.server(1));
