@@ -41,7 +41,7 @@ class GoneError(Exception):
 
 def open_table(path: str) -> sqlite3.Connection:
     # The table has all values, so only its owner may read it.
-    os.close(os.open(path, os.O_CREAT, 0o600))
+    os.umask(0o077)
     database = sqlite3.connect(path)
     database.executescript(SCHEMA)
     return database
