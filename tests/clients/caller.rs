@@ -48,6 +48,10 @@ impl Caller {
         Self { agent: agent_of(5 * WAIT_TIMEOUT, None, None), url: url.to_owned() }
     }
 
+    pub(crate) fn url(&self) -> &str {
+        &self.url
+    }
+
     /// Returns a client of the same server with credentials.
     pub(crate) fn with(&self, credentials: &Credentials) -> Self {
         Self { agent: agent_of(5 * WAIT_TIMEOUT, None, Some(credentials)), ..self.clone() }

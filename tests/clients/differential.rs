@@ -2,11 +2,18 @@
 
 use std::collections::BTreeSet;
 
+use http_body_util::{BodyExt as _, Full};
+use hyper::Request;
+use hyper::client::conn::http2::Builder;
+use hyper_util::rt::TokioExecutor;
+use prost::Message as _;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::clients::caller::{Caller, bytes, list, number, revision};
 use crate::clients::choices::Choices;
+use crate::clients::grpc::{field, number_field};
+use crate::clients::http2::{WATCH, connect_with, framed};
 use crate::clients::take_over::restore;
 use crate::support::Server;
 use crate::support::etcd3::Etcd;
@@ -185,16 +192,53 @@ fn restored_snapshot_continues_as_etcd_does() {
 #[ignore = "tools: builds etcd 3.7"]
 fn watches_of_a_stream_get_the_ids_that_etcd_gives() {
     with_both(|both, _, _| {
-        let create = |id: i64| json!({"create_request": {"key": bytes("/a"), "watch_id": id}});
-        let cancel = |id: i64| json!({"cancel_request": {"watch_id": id}});
+        let create = |id| field(1, [field(1, "/a"), number_field(7, id)].concat());
+        let cancel = |id| field(2, number_field(1, id));
         let requests = [create(0), create(2), cancel(0), create(0), cancel(0), create(0)];
-        let requests = requests.map(|request| request.to_string()).join("\n");
-        let [theirs, ours] = both.map(|caller| {
-            caller.stream("watch", &requests).take(5).map(masked).collect::<Vec<_>>()
-        });
+        let [theirs, ours] = both.map(|caller| watch_responses(caller.url(), &requests, 5));
         assert_eq!(ours, theirs);
-        assert_eq!(number(&ours[4]["watch_id"]), 3);
+        assert_eq!(ours[4], WatchResponse { watch_id: 3, created: true, canceled: false });
     });
+}
+
+/// What a response of a watch says about its id.
+#[derive(Clone, PartialEq, prost::Message)]
+struct WatchResponse {
+    #[prost(int64, tag = "2")]
+    watch_id: i64,
+    #[prost(bool, tag = "3")]
+    created: bool,
+    #[prost(bool, tag = "4")]
+    canceled: bool,
+}
+
+/// Sends requests on one stream of gRPC, and returns its first responses. The gateway of etcd cannot do that: over
+/// HTTP/1.1, it drops what it has not read of a body when it sends the first response.
+fn watch_responses(url: &str, requests: &[Vec<u8>], count: usize) -> Vec<WatchResponse> {
+    let body: Vec<u8> = requests.iter().flat_map(|request| framed(request)).collect();
+    let request = Request::post(format!("{url}{WATCH}")).header("content-type", "application/grpc");
+    let request = request.body(Full::from(body)).unwrap();
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let mut sender = connect_with(url, &Builder::new(TokioExecutor::new())).await;
+        let mut body = sender.send_request(request).await.unwrap().into_body();
+        let mut received = Vec::new();
+        while decode_whole_frames(&received).len() < count {
+            let frame = body.frame().await.unwrap().unwrap();
+            received.extend(frame.into_data().unwrap());
+        }
+        decode_whole_frames(&received)
+    })
+}
+
+fn decode_whole_frames(mut bytes: &[u8]) -> Vec<WatchResponse> {
+    let mut responses = Vec::new();
+    while let Some(([_, length @ ..], rest)) = bytes.split_first_chunk::<5>()
+        && let Some((message, rest)) = rest.split_at_checked(u32::from_be_bytes(*length) as usize)
+    {
+        responses.push(WatchResponse::decode(message).unwrap());
+        bytes = rest;
+    }
+    responses
 }
 
 #[test]
