@@ -1,7 +1,7 @@
 //! Keys that no path names, as clients of etcd v3 write them, in every command.
 
-use std::fs;
 use std::process::Stdio;
+use std::{fs, thread};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -289,4 +289,28 @@ fn star_in_a_setting_is_literal_and_has_a_warning() {
     }
     quiet(run(&server, "role revoke dev /app/*"));
     quiet(run(&server, "role grant dev read /app"));
+}
+
+/// Each of these listings takes two requests.
+#[test]
+fn listing_shows_one_state_while_a_client_writes() {
+    let dir = TempDir::new().unwrap();
+    let server = Server::start(dir.path());
+    let write = |value: u32| {
+        let value = STANDARD.encode(value.to_string());
+        let puts = ["/a", "b", "/c/d", "/c/d/e"]
+            .map(|key| json!({"request_put": {"key": STANDARD.encode(key), "value": value}}));
+        call(&server, "kv/txn", &json!({"success": puts}));
+    };
+    write(0);
+    thread::scope(|scope| {
+        let listing = scope.spawn(|| {
+            for line in ["list --values", "list /c/d --values"].repeat(10) {
+                let out = quiet(run(&server, line));
+                let values: Vec<_> = out.lines().filter_map(|it| it.split_once('\t')).collect();
+                assert!(values.len() == 2 && values[0].1 == values[1].1, "{line}: {out}");
+            }
+        });
+        (1..).take_while(|_| !listing.is_finished()).for_each(write);
+    });
 }

@@ -7,7 +7,7 @@ use etcd_base::decode::{Decoded, MAX_OUTPUT_BYTES, Secrets};
 use etcd_base::util::point_in_time::PointInTime;
 use etcd_base::util::printable::{Printable, is_printable};
 use etcd_base::util::scope::Scope;
-use etcd_follow::{Client, ClientError, Lines, Method, Request, StatusCode};
+use etcd_follow::{Client, ClientError, Lines, Method, Request, Response, StatusCode};
 use etcd_log::{Erased, Index, KeyPath, LogTime, Value, decode_value};
 use etcd_projections::{TreeEntry, is_reserved};
 use etcd_server::api::v1::json;
@@ -16,8 +16,11 @@ use serde::Deserialize;
 use super::error::KeyError;
 use super::lookup::check_unused_prefix;
 use crate::log::{HistoryQuery, remote, write_json_lines};
-use crate::shared::client::{lines, read_request};
+use crate::shared::client::{lines, read_request, streamed};
 use crate::shared::sentence::sentence;
+
+/// The headers that are equal for responses of one state.
+const POSITION_HEADERS: [&str; 2] = ["x-etcd-index", "x-etcd-event"];
 
 /// The format of a value or a listing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -155,17 +158,53 @@ pub(crate) async fn list(
         // As JSON, this is the input of an import.
         return each_key(client, &query.scope, query.at, |line| write_node(line, query, out)).await;
     }
-    let root = query.scope.key().is_top().then(KeyPath::root);
-    for directory in root.iter().chain([query.scope.key()]) {
-        let mut nodes = nodes(client, &Scope::Subtree(directory.clone()), query.at, false).await?;
-        if nodes.is_array().await? {
-            write_children(nodes, query, out).await?;
-        } else if let Some(value) = nodes.next().await? {
-            write_node(&value, query, out)?;
-            list_below_value(client, directory, query, out).await?;
-        }
+    if query.scope.key().is_top() {
+        return list_top(client, query, out).await;
     }
-    Ok(())
+    let nodes = nodes(client, &query.scope, query.at, false).await?;
+    list_directory(client, (query.scope.key(), nodes), query, out).await
+}
+
+/// Prints the children of `/`, and then the keys that do not begin with a slash. These are two listings of one state.
+async fn list_top(
+    client: &mut Client,
+    query: &ListQuery,
+    out: &mut dyn Write,
+) -> Result<(), KeyError> {
+    let root = KeyPath::root();
+    let of_root = respond(client, &Scope::Subtree(root.clone()), query.at, false).await?;
+    // Its own connection lets the first response wait.
+    let mut second = client.clone();
+    let mut of_top = respond(&mut second, &query.scope, query.at, false).await?;
+    let mut query = query.clone();
+    if POSITION_HEADERS.iter().any(|name| of_top.header(name) != of_root.header(name)) {
+        query.at = of_root.header("x-etcd-time").parse().ok();
+        of_top = respond(&mut second, &query.scope, query.at, false).await?;
+    }
+    list_directory(client, (&root, of_root.into_lines()), &query, out).await?;
+    list_directory(&mut second, (query.scope.key(), of_top.into_lines()), &query, out).await
+}
+
+/// Prints the response for a key: its children, or its value and its children.
+async fn list_directory(
+    client: &mut Client,
+    (key, mut nodes): (&KeyPath, Lines),
+    query: &ListQuery,
+    out: &mut dyn Write,
+) -> Result<(), KeyError> {
+    if nodes.is_array().await? {
+        return write_children(nodes, query, out).await;
+    }
+    let Some(value) = nodes.next().await? else { return Ok(()) };
+    let request = Request::for_key(Method::GET, "/v1/keys", key).query("recursive", true);
+    match lines(client, request.query_some("at", query.at)).await {
+        // The key was deleted meanwhile, or the user may read only its value.
+        Err(ClientError::Refused {
+            status: StatusCode::NOT_FOUND | StatusCode::FORBIDDEN | StatusCode::UNAUTHORIZED,
+            ..
+        }) => write_node(&value, query, out),
+        subtree => write_value_and_children(key, subtree?, query, out).await,
+    }
 }
 
 /// Passes the line of each key of a scope to a function.
@@ -186,28 +225,22 @@ async fn each_key(
     Ok(())
 }
 
-/// Prints the children of a key that has a value, too. The API returns them only with the subtree.
-async fn list_below_value(
-    client: &mut Client,
+/// Prints the value of a key and its children. The API returns both of one state only with the subtree.
+async fn write_value_and_children(
     parent: &KeyPath,
+    mut nodes: Lines,
     query: &ListQuery,
     out: &mut dyn Write,
 ) -> Result<(), KeyError> {
-    let request = Request::for_key(Method::GET, "/v1/keys", parent).query("recursive", true);
-    let mut nodes = match lines(client, request.query_some("at", query.at)).await {
-        // The key was deleted meanwhile, or the user may read only its value.
-        Err(ClientError::Refused {
-            status: StatusCode::NOT_FOUND | StatusCode::FORBIDDEN | StatusCode::UNAUTHORIZED,
-            ..
-        }) => return Ok(()),
-        nodes => nodes?,
-    };
     let (prefix, mut last) = (parent.before_children(), None);
     while let Some(line) = nodes.next().await? {
         let ListedKey { key, index, .. } =
             serde_json::from_slice(&line).map_err(|error| ending(&line, error))?;
-        let below = key.as_str().strip_prefix(prefix.as_str()).filter(|_| key != *parent);
-        let Some(below) = below else { continue };
+        if key == *parent {
+            write_node(&line, query, out)?;
+            continue;
+        }
+        let Some(below) = key.as_str().strip_prefix(prefix.as_str()) else { continue };
         let Some((name, _)) = below.split_once('/').filter(|_| !parent.is_parent_of(&key)) else {
             write_node(&line, query, out)?;
             continue;
@@ -255,12 +288,22 @@ async fn nodes(
     at: Option<PointInTime>,
     recursive: bool,
 ) -> Result<Lines, KeyError> {
+    Ok(respond(client, scope, at, recursive).await?.into_lines())
+}
+
+/// As [`nodes`], with the headers of the response.
+async fn respond(
+    client: &mut Client,
+    scope: &Scope,
+    at: Option<PointInTime>,
+    recursive: bool,
+) -> Result<Response, KeyError> {
     let (key, mut request) = (scope.key(), read_request("/v1/keys", scope).query_some("at", at));
     if recursive {
         // Without their expirations, a copy would keep locks and registrations for ever.
         request = request.query("recursive", true).query("leases", true);
     }
-    lines(client, request).await.map_err(|error| match (KeyError::of_client(error, key), at) {
+    streamed(client, request).await.map_err(|error| match (KeyError::of_client(error, key), at) {
         (KeyError::NotFound(key), Some(at)) => KeyError::NotFoundAt { key, at },
         (error, _) => error,
     })

@@ -84,7 +84,9 @@ export async function children(directory, { at, limit, start = "" }, signal = un
   if (root.next !== null) return { ...root, next: `/${root.next}` };
   try {
     // The first entry is `/` itself.
-    const others = await part(ALL, { at, limit: Math.max(limit - root.found.length, 0) + 1 }, signal);
+    const rest = Math.max(limit - root.found.length, 0) + 1;
+    let others = await part(ALL, { at, limit: rest }, signal);
+    if (others.logged !== root.logged) others = await part(ALL, { at: root.logged, limit: rest }, signal);
     return { ...root, found: root.found.concat(others.found), next: others.next };
   } catch (error) {
     if (error.status === 403) return root;
