@@ -2,7 +2,7 @@
 //!
 //! Times between the newest logged time and the current time refer to the newest state.
 //!
-//! An index that a restore has skipped refers to the state that was restored.
+//! An index that a restore has skipped names no state. As the end of a span, it refers to the restore.
 
 use etcd_base::util::point_in_time::Fixed;
 use etcd_log::{Index, LogTime};
@@ -60,6 +60,14 @@ impl Reached {
     }
 }
 
+/// Refuses an index that a restore has skipped, given the position that was found for it. Its state is lost.
+pub(super) fn check_not_skipped(moment: PointInTime, found: Position) -> Result<(), PastError> {
+    match moment {
+        PointInTime::Index(index) if found.index > index => Err(PastError::Skipped(index)),
+        _ => Ok(()),
+    }
+}
+
 impl Past {
     /// Returns the position of the state at a point in time, but not after the newest position of
     /// the request. Refuses a state that a restore has lost, or that a gap of a mirror hides.
@@ -70,11 +78,7 @@ impl Past {
         reached: &Reached,
     ) -> Result<Position, PastError> {
         let position = self.bound_at(events, moment, reached)?;
-        if let PointInTime::Index(index) = moment
-            && position.index > index
-        {
-            return Err(PastError::Skipped(index));
-        }
+        check_not_skipped(moment, position)?;
         reached.gaps.check_outside(moment, reached.now, position)?;
         Ok(position)
     }

@@ -62,7 +62,7 @@ use crate::past::deadline::Deadline;
 use crate::past::error::PastError;
 use crate::past::handle::Past;
 use crate::past::mirror_gaps::{KnownGaps, check_complete};
-use crate::past::moment::{PointInTime, Reached};
+use crate::past::moment::{PointInTime, Reached, check_not_skipped};
 use crate::past::reader::Reader;
 
 use lost::plan_lost;
@@ -372,7 +372,11 @@ impl Past {
     ) -> Result<Option<(Position, Position)>, PastError> {
         let (from, to, by, begin) = match &query.undone {
             Undone::Lost(_) => return Ok(None),
-            Undone::After(at) => (*at, None, &None, self.bound_at(events, *at, reached)?),
+            Undone::After(at) => {
+                let begin = self.bound_at(events, *at, reached)?;
+                check_not_skipped(*at, begin)?;
+                (*at, None, &None, begin)
+            }
             Undone::Commands { from, to, by } => {
                 (*from, *to, by, self.position_before(events, *from, reached)?)
             }
