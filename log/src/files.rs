@@ -69,6 +69,8 @@ pub fn write_durably(
 /// ```text
 /// write NAME.tmp ─▶ sync it ─▶ name it NAME ─▶ sync the directory
 /// ```
+///
+/// On Linux, the draft of a file that must be new has no name, so that a process that is killed leaves nothing.
 #[derive(Clone, Copy, Debug)]
 pub struct DurableFile<'p> {
     path: &'p Path,
@@ -98,6 +100,16 @@ impl<'p> DurableFile<'p> {
     ///
     /// If the operating system reports an error. The temporary file is removed.
     pub fn write(self, write: impl FnOnce(&File) -> io::Result<()>) -> Result<(), IoError> {
+        #[cfg(target_os = "linux")]
+        if !self.replaces
+            && let Some(draft) = UnnamedDraft::create(directory_of(self.path), self.mode)
+        {
+            write(&draft.file).map_err(IoError::at("write", self.path))?;
+            draft.file.sync_all().map_err(IoError::at("sync", self.path))?;
+            draft.name(self.path).map_err(IoError::at("create", self.path))?;
+            return sync_dir(directory_of(self.path));
+        }
+
         let draft = self.path.with_added_extension("tmp");
         let written = self.write_draft(&draft, write).and_then(|()| self.publish(&draft));
         if written.is_err() {
@@ -135,6 +147,36 @@ impl<'p> DurableFile<'p> {
     }
 }
 
+/// A file that ends with the process, unless it gets a name.
+#[cfg(target_os = "linux")]
+struct UnnamedDraft {
+    file: File,
+    /// Its entry in `/proc`, by which a user without privileges can name it.
+    link: PathBuf,
+}
+
+#[cfg(target_os = "linux")]
+impl UnnamedDraft {
+    /// Returns `None` if the file system has no such files, or `/proc` is not mounted.
+    fn create(dir: &Path, mode: u32) -> Option<Self> {
+        use std::os::fd::AsRawFd as _;
+
+        use rustix::fs::OFlags;
+
+        let flags = OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC;
+        let file = File::from(rustix::fs::open(dir, flags, mode.into()).ok()?);
+        let link = PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()));
+        link.exists().then_some(Self { file, link })
+    }
+
+    /// Fails if a file has that name.
+    fn name(&self, path: &Path) -> io::Result<()> {
+        use rustix::fs::{AtFlags, CWD, linkat};
+
+        Ok(linkat(CWD, &self.link, CWD, path, AtFlags::SYMLINK_FOLLOW)?)
+    }
+}
+
 /// Returns whether an error means that the file system has no hard links, like those of many USB
 /// sticks.
 fn lacks_hard_links(error: &io::Error) -> bool {
@@ -144,4 +186,26 @@ fn lacks_hard_links(error: &io::Error) -> bool {
 /// Returns the directory that has the name of a file.
 fn directory_of(path: &Path) -> &Path {
     path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use std::io::Write as _;
+
+    use super::*;
+
+    #[test]
+    fn new_file_has_no_name_until_it_is_complete() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("new");
+        let write = |text: &str, names_meanwhile: usize| {
+            DurableFile::at(&path).only_new().write(|mut draft| {
+                assert_eq!(fs::read_dir(dir.path())?.count(), names_meanwhile);
+                draft.write_all(text.as_bytes())
+            })
+        };
+        write("first", 0).unwrap();
+        assert_eq!(write("second", 1).unwrap_err().source.kind(), io::ErrorKind::AlreadyExists);
+        assert_eq!(fs::read_to_string(&path).unwrap(), "first");
+    }
 }
