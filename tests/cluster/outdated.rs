@@ -4,7 +4,9 @@ use std::fs;
 use std::net::TcpListener;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Instant;
 
+use etcd_cluster::consensus::Timing;
 use etcd_cluster::peers::{Peers, Request, Response, Sockets};
 use etcd_log::{ClusterId, NodeId};
 use tempfile::TempDir;
@@ -107,6 +109,19 @@ fn founder_without_its_directory_stops_at_each_start_until_it_joins() {
         assert_founder_stops(&mut cluster, "has created a new cluster");
     }
     join_again(&mut cluster);
+}
+
+/// A cluster that has lost its leader with that directory calls only after an election timeout.
+#[test]
+fn founder_without_its_directory_serves_nothing_within_an_election_timeout() {
+    let mut cluster = Cluster::start(1, &[]);
+    cluster.kill(0);
+    fs::remove_dir_all(cluster.dir(0)).unwrap();
+    let started = Instant::now();
+    cluster.launch(0, &[]);
+    cluster.wait(0);
+    let (_shortest, longest) = Timing::default().election;
+    assert!(started.elapsed() > longest);
 }
 
 #[test]

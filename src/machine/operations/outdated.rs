@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use etcd_cluster::members::ListedElsewhere;
+use etcd_log::Revision;
 use etcd_storage::backup::{BackupTask, LaterBackup};
 use futures_util::FutureExt as _;
 use futures_util::future::{OptionFuture, join3};
@@ -14,8 +15,15 @@ use super::Node;
 /// How long a start waits for the backup and for the addresses of `-C`. A later response still stops the machine.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long a start waits for a notice from a cluster: three heartbeats of the default length.
-const NOTICE_WAIT: Duration = Duration::from_millis(300);
+/// How long a start waits for a notice from the leader of a cluster: three heartbeats of the default length.
+const LEADER_NOTICE_WAIT: Duration = Duration::from_millis(300);
+
+/// How long it waits if it may have lost its directory: a heartbeat more than the longest default election timeout.
+/// The cluster may have lost its leader with it, and then calls only for an election.
+const CANDIDATE_NOTICE_WAIT: Duration = Duration::from_millis(1300);
+
+/// The revision of a store in which no key was ever written.
+const UNUSED_REVISION: Revision = Revision(1);
 
 /// Why a sole member must not serve its store.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -42,7 +50,9 @@ impl Node {
         let members = &self.inner.members;
         // Without `-C`, it learns whom to ask only from a notice.
         let awaits_notice = may_be_expected && members.hints.is_empty();
-        let notice = awaits_notice.then(|| tokio::time::sleep(NOTICE_WAIT));
+        let is_unused = self.inner.published.now().state.tree().revision() == UNUSED_REVISION;
+        let notice_wait = if is_unused { CANDIDATE_NOTICE_WAIT } else { LEADER_NOTICE_WAIT };
+        let notice = awaits_notice.then(|| tokio::time::sleep(notice_wait));
         let backup = self.continuous_backup().map(BackupTask::until_compared);
         let checks = join3(
             members.ask_listed_addresses(),
