@@ -20,7 +20,7 @@
 //!
 //! ```
 //! use etcd_log::{KeyPath, Recording};
-//! use etcd_projections::{Change, State, TreeNode};
+//! use etcd_projections::{Change, State};
 //!
 //! // Two batches of a log: a key with a time to live of five seconds; six seconds later, nothing.
 //! let log = r#"
@@ -31,13 +31,12 @@
 //! let (mut state, key) = (State::new(10), KeyPath::clean("/a")?);
 //!
 //! state.commit(&batches[0]);
-//! let holds = state.tree().get(&key);
-//! assert!(matches!(holds, Some(TreeNode::File { value, .. }) if &**value == "b"));
+//! assert_eq!(state.tree().value(&key), Some(&"b".into()));
 //!
 //! // The logged time advances, and the key expires: an event without a command.
 //! state.commit(&batches[1]);
-//! assert_eq!(state.tree().get(&key), None);
-//! let last = state.ring().last().expect("a set, and an expiry");
+//! assert_eq!(state.tree().value(&key), None);
+//! let last = state.ring().newest().expect("a set, and an expiry");
 //! assert!(matches!(last.change, Change::Expire { .. }));
 //! assert_eq!((last.index.0, last.number.0), (1, 2));
 //!

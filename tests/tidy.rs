@@ -107,7 +107,6 @@ const FOLDERS_OF_THE_LOG: Order<'_> = &[
     &["history"],
     &["wal"],
     &["copied_file"],
-    &["copier"],
     &["testing"],
     &["lib"],
 ];
@@ -123,19 +122,11 @@ const FOLDERS_OF_PROJECTIONS: Order<'_> = &[
     &["replay"],
     &["redaction"],
     &["read_model"],
-    &["compat"],
     &["lib"],
 ];
 
-/// What deprecated items need in the types that they belong to.
+/// Permitted upward imports: unit tests need a state.
 const UPWARDS_IN_PROJECTIONS: &[(&str, &str)] = &[
-    ("keys/tree.rs", "compat/mod.rs"),
-    ("keys/watch_ring.rs", "compat/mod.rs"),
-    ("replay.rs", "compat/replay.rs"),
-    ("requests/mod.rs", "compat/mod.rs"),
-    ("state/mod.rs", "compat/methods.rs"),
-    ("state/snapshot.rs", "compat/mod.rs"),
-    // Unit tests, which need a state.
     ("accounts/quotas.rs", "state/mod.rs"),
     ("cluster/identity.rs", "state/mod.rs"),
     ("decide/mod.rs", "state/mod.rs"),
@@ -168,7 +159,6 @@ const FILES_OF_FOLLOW: Order<'_> = &[
 /// Permitted upward imports, as pairs of a file and what it imports: tests share their fixtures.
 const UPWARDS_IN_THE_LOG: &[(&str, &str)] = &[
     ("archive/sealed/reader.rs", "testing/fixtures.rs"),
-    ("copier/tests.rs", "testing/fixtures.rs"),
     ("segments/tail.rs", "testing/fixtures.rs"),
     ("wal/archiver.rs", "testing/fixtures.rs"),
     ("wal/backfill.rs", "testing/fixtures.rs"),
@@ -238,6 +228,15 @@ fn sources_have_no_debug_assertions() {
         for word in ["debug_assert!", "debug_assert_", "debug_assertions"] {
             assert!(!code.contains(word), "{}: {word}", path.display());
         }
+    }
+}
+
+/// What is replaced is deleted: see `CONTRIBUTING.md`.
+#[test]
+fn no_item_is_deprecated() {
+    for path in ["src", "log/src", "projections/src", "follow/src"].into_iter().flat_map(files) {
+        let text = fs::read_to_string(&path).unwrap();
+        assert!(!text.contains("#[deprecated"), "{}", path.display());
     }
 }
 

@@ -7,16 +7,15 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use etcd_log::{ClusterId, EventNumber, KeyPath};
-use etcd_projections::{Event, TreeEvent};
+use etcd_projections::TreeEvent;
 use futures_util::stream::BoxStream;
 use hyper::header::HeaderValue;
 use rustls::ClientConfig;
-use tokio_stream::{Stream, StreamExt as _};
+use tokio_stream::Stream;
 
 use crate::client::Client;
 use crate::error::{Fault, FollowError};
 use crate::following::Following;
-use crate::line::with_texts;
 use crate::listing::Listing;
 use crate::resuming::{OnFault, Source, resume};
 
@@ -52,8 +51,8 @@ pub struct Follower {
 
 /// The stream of events: each event once, in order. It waits for new events and ends after an
 /// error. Cancelling a wait loses no event.
-pub struct Events<E = Event> {
-    events: BoxStream<'static, Result<Arc<E>, FollowError>>,
+pub struct Events {
+    events: BoxStream<'static, Result<Arc<TreeEvent>, FollowError>>,
 }
 
 impl Follower {
@@ -71,7 +70,7 @@ impl Follower {
     }
 
     /// Follows only the keys that begin with these bytes, such as `session:`. The event numbers have gaps, as with
-    /// [`Self::prefix`]. Machines of version 0.6 or earlier count as unavailable.
+    /// [`Self::prefix`].
     pub fn byte_prefix(self, prefix: KeyPath) -> Self {
         Self { is_bytes: !prefix.is_top(), prefix, ..self }
     }
@@ -111,17 +110,11 @@ impl Follower {
         Self { on_fault: Some(Arc::new(report)), ..self }
     }
 
-    /// Returns the stream of events, with their values as text. It connects when it is first polled.
+    /// Returns the stream of events. It connects when it is first polled.
     ///
-    /// An erased value has no text. So a set of one is left out; a later event has replaced that value. As a
-    /// previous value, it reads like `(erased in #5)`.
+    /// A value of the past may be erased: check [`Value::is_erased`](etcd_log::Value::is_erased) before you
+    /// use it.
     pub fn events(self) -> Events {
-        self.tree_events().with_texts()
-    }
-
-    /// As [`Self::events`], but with values as bytes, and with every event. Check
-    /// [`Value::is_erased`](etcd_log::Value::is_erased) before you use a value.
-    pub fn tree_events(self) -> Events<TreeEvent> {
         Events { events: resume(self.following(), self.source()) }
     }
 
@@ -138,7 +131,7 @@ impl Follower {
     pub async fn listing_and_events(self) -> Result<(Listing, Events), FollowError> {
         let (mut following, mut source) = (self.following(), self.source()?);
         let listing = following.list(&mut source).await?;
-        Ok((listing, Events { events: resume(following, Ok(source)) }.with_texts()))
+        Ok((listing, Events { events: resume(following, Ok(source)) }))
     }
 
     /// Returns what a stream is read from.
@@ -171,25 +164,15 @@ impl From<Client> for Follower {
     }
 }
 
-impl Events<TreeEvent> {
-    fn with_texts(self) -> Events {
-        let events = self.events.filter_map(|event| match event {
-            Ok(event) => Some(Ok(Arc::new(with_texts(&event)?))),
-            Err(error) => Some(Err(error)),
-        });
-        Events { events: Box::pin(events) }
-    }
-}
-
-impl<E> Stream for Events<E> {
-    type Item = Result<Arc<E>, FollowError>;
+impl Stream for Events {
+    type Item = Result<Arc<TreeEvent>, FollowError>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         self.events.as_mut().poll_next(context)
     }
 }
 
-impl<E> fmt::Debug for Events<E> {
+impl fmt::Debug for Events {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Events").finish_non_exhaustive()
     }

@@ -10,7 +10,7 @@
 //! A line omits an erased value, and names the erasure in `erased` or `prevErased`.
 
 use etcd_log::{Erased, EventNumber, Index, KeyPath, LogTime, UserName, Value};
-use etcd_projections::{Change, Event, TreeChange, TreeEvent};
+use etcd_projections::{TreeChange, TreeEvent};
 use serde::Deserialize;
 
 use crate::error::Fault;
@@ -63,66 +63,47 @@ fn placeholder(erased: &Erased) -> Value {
     Value::from("").erase(erased)
 }
 
-/// Returns an event with its values as text; `None` if it sets an erased value, which a later event has replaced.
-/// The text of an erased previous value names the erasure.
-pub(crate) fn with_texts(event: &TreeEvent) -> Option<Event> {
-    if event.change.value().is_some_and(Value::is_erased) {
-        return None;
-    }
-    let mut with_texts = Event::from(event);
-    if let Some(erased) = event.change.prev().filter(|prev| prev.is_erased())
-        && let Change::Set { prev: Some(prev), .. }
-        | Change::Delete { prev, .. }
-        | Change::Expire { prev, .. } = &mut with_texts.change
-    {
-        *prev = erased.to_string().into();
-    }
-    Some(with_texts)
-}
-
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use super::*;
 
-    fn read_with(fields: &str) -> Result<Event, Fault> {
+    fn read_with(fields: &str) -> Result<TreeEvent, Fault> {
         let time = r#""time":"1970-01-01T00:00:02.000000000+00:00""#;
-        let event = read(format!(r#"{{{fields},"index":6,"event":5,{time},"new":1}}"#).as_bytes())?;
-        Ok(Event::from(&event))
+        read(format!(r#"{{{fields},"index":6,"event":5,{time},"new":1}}"#).as_bytes())
     }
 
     #[test]
     fn each_kind_of_event_is_read() {
         let deadline = LogTime(1_500_000_000);
         let expiration = r#""expiration":"1970-01-01T01:00:01.500000000+01:00","ttl":4"#;
-        let (value, prev): (Arc<str>, Arc<str>) = ("bar".into(), "old".into());
+        let value = Value::from("bar");
+        let prev = Value::from("old");
         let cases = [
             (
                 r#""action":"SET","key":"/a","value":"bar","newKey":true"#.to_owned(),
-                Change::Set { value: Arc::clone(&value), prev: None, deadline: None },
+                TreeChange::Set { value: value.clone(), prev: None, deadline: None },
             ),
             (
                 format!(
                     r#""action":"SET","key":"/a","prevValue":"old","value":"bar",{expiration}"#
                 ),
-                Change::Set { value, prev: Some(Arc::clone(&prev)), deadline: Some(deadline) },
+                TreeChange::Set { value, prev: Some(prev.clone()), deadline: Some(deadline) },
             ),
             (
                 r#""action":"DELETE","key":"/a","prevValue":"old""#.to_owned(),
-                Change::Delete { prev: Arc::clone(&prev), deadline: None },
+                TreeChange::Delete { prev: prev.clone(), deadline: None },
             ),
-            (r#""action":"DELETE","key":"/a","dir":true"#.to_owned(), Change::DeleteDir),
+            (r#""action":"DELETE","key":"/a","dir":true"#.to_owned(), TreeChange::DeleteDir),
             (
                 format!(r#""action":"EXPIRE","key":"/a","prevValue":"old",{expiration}"#),
-                Change::Expire { prev, deadline },
+                TreeChange::Expire { prev, deadline },
             ),
         ];
         for (fields, change) in cases {
             let read = read_with(&fields).unwrap();
             let key = KeyPath::clean("/a").unwrap();
             let (number, index, time) = (EventNumber(5), Index(6), LogTime(2_000_000_000));
-            assert_eq!(read, Event { number, index, time, key, change, by: None });
+            assert_eq!(read, TreeEvent { number, index, time, key, change, by: None });
         }
         let read = read_with(r#""action":"DELETE","key":"/a","dir":true,"by":"alice""#).unwrap();
         assert_eq!(read.by.map(|user| user.to_string()).as_deref(), Some("alice"));

@@ -4,9 +4,7 @@
 //! {"action":"GET","key":"/app/port","value":"80","index":41}
 //! ```
 
-use std::sync::Arc;
-
-use etcd_log::{ClusterId, EventNumber, KeyPath, LogTime};
+use etcd_log::{ClusterId, EventNumber, KeyPath, LogTime, Value};
 use serde::Deserialize;
 
 /// The keys of a prefix after an event.
@@ -29,9 +27,14 @@ pub struct ListedKey {
     #[serde(deserialize_with = "KeyPath::deserialize_escaped")]
     pub key: KeyPath,
     /// The value.
-    #[serde(default)]
-    pub value: Arc<str>,
+    #[serde(default = "empty")]
+    pub value: Value,
     /// The time at which it expires, as logged time; `None` if it does not expire.
     #[serde(rename = "expiration")]
     pub deadline: Option<LogTime>,
+}
+
+/// A line omits an empty value.
+fn empty() -> Value {
+    Value::from("")
 }

@@ -13,9 +13,9 @@ use crate::types::{Entry, Index, RaftIndex};
 /// A file of a copy, whose footer has been verified.
 #[derive(Clone, Debug)]
 pub struct CopiedFile {
-    pub(crate) sealed: Sealed,
+    sealed: Sealed,
     /// The path of the file.
-    pub(crate) path: PathBuf,
+    path: PathBuf,
 }
 
 impl CopiedFile {
@@ -141,7 +141,7 @@ impl CopyWriter {
     ///
     /// If the entry does not follow the last one.
     pub fn push(&mut self, entry: &Entry) -> Result<(), LogError> {
-        self.file.push_entry(entry).map(drop)
+        self.file.push_entry(entry)
     }
 
     /// Returns the last command so far.
@@ -155,7 +155,7 @@ impl CopyWriter {
     ///
     /// If the file cannot be written.
     pub fn finish(mut self) -> Result<CopiedFile, LogError> {
-        Ok(CopiedFile { sealed: self.file.pause()?, path: self.draft })
+        Ok(CopiedFile { sealed: self.file.end()?, path: self.draft })
     }
 }
 

@@ -64,7 +64,6 @@
 //! | `history` | [`History`]: the history of a log as one stream of batches, opened by path |
 //! | `wal` | [`Wal`]: the write-ahead log, with the threads that write, seal and delete |
 //! | `copied_file` | [`CopiedFile`] and [`CopyWriter`]: single sealed files, for backups |
-//! | `copier` | [`Copier`]: incremental copies of the settled log |
 //! | `testing` | simulated disks, and utilities for tests |
 //!
 //! Not here: whether a command succeeds, and the state that results from it. See the crate
@@ -108,8 +107,6 @@ mod wal;
 
 mod copied_file;
 
-mod copier;
-
 #[cfg(any(test, feature = "simulated-disk"))]
 #[expect(clippy::unwrap_used, reason = "it is for tests, which fail by panicking")]
 mod testing;
@@ -119,7 +116,6 @@ pub use archive::sealed::{
     FORMAT as SEALED_FILE_FORMAT, UNCHAINED_FORMAT as UNCHAINED_FILE_FORMAT,
 };
 pub use copied_file::{CopiedFile, CopyWriter};
-pub use copier::Copier;
 pub use error::{Damage, Gap, LogError};
 pub use files::{DurableFile, IoError, create_dir_durably, sync_dir, write_durably};
 #[doc(hidden)]
@@ -158,11 +154,3 @@ pub use types::{
 pub use wal::Wal;
 pub use wal::backfill::{Backfill, BackfillError};
 pub use wal::options::WalOptions;
-
-/// The former name of [`IdempotentCommand`].
-#[deprecated(since = "0.2.0", note = "renamed to IdempotentCommand")]
-pub type Asked = IdempotentCommand;
-
-/// The former name of [`AuthenticatedCommand`].
-#[deprecated(since = "0.2.0", note = "renamed to AuthenticatedCommand")]
-pub type Authored = AuthenticatedCommand;

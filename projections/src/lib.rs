@@ -6,7 +6,7 @@
 //!                └─▶ a commit for each command and each expiry ─▶ read models
 //! ```
 //!
-//! A *projection* is computed from the log, one step at a time. Those of the store are in `pipeline.rs`, and
+//! A [`Projection`] is computed from the log, one step at a time. Those of the store are in `pipeline.rs`, and
 //! `state/fold.rs` feeds them. A [`Commit`] says what one command or expiry did. To fold commits into a projection of your
 //! own, implement [`ReadModel`].
 //!
@@ -42,8 +42,7 @@
 
 #![deny(clippy::wildcard_enum_match_arm)]
 
-// In reading order: each module imports only those above it, but for what `compat` adds to their
-// types. The blank lines keep rustfmt from sorting them.
+// In reading order: each module imports only those above it. The blank lines keep rustfmt from sorting them.
 mod model;
 
 mod keys;
@@ -58,13 +57,11 @@ mod pipeline;
 
 mod state;
 
-pub mod replay;
+mod replay;
 
 mod redaction;
 
 mod read_model;
-
-mod compat;
 
 pub use accounts::access::{Access, Token, User};
 pub use accounts::quotas::{Quota, Quotas};
@@ -87,7 +84,7 @@ pub use model::cluster_value::ClusterValue;
 pub use model::commit::{Commit, StepResult, Success, TxnResult};
 pub use model::denied::{Denied, Permission};
 pub use model::erasure::{Erasure, Erasures};
-pub use model::event::{TreeChange, TreeEvent};
+pub use model::event::{TreeChange, TreeChange as Change, TreeEvent, TreeEvent as Event};
 pub use model::key_change::{KeyChange, Refresh, Undo};
 pub use model::key_value::{Key, KeyState};
 pub use model::mirror::{Gap, GapBound, Mirror, Verified};
@@ -100,8 +97,8 @@ pub use model::system_keys::{
     Account, CLUSTER_KEY, account_of, is_reserved, lease_key, lease_of_key, machine_key,
     member_key, quota_key,
 };
-pub use model::text_event::{Change, Event};
 pub use model::unknown::unknown_variant;
+pub use pipeline::{Projection, Step};
 #[doc(hidden)]
 pub use read_model::Delivery;
 pub use read_model::{
@@ -116,25 +113,3 @@ pub use state::deletions::{deletes_many, deletions};
 pub use state::partial::{PartialState, ValueStore};
 pub use state::snapshot::{CheckpointItem, RestoreError, SnapshotHeader};
 pub use state::{Diverged, State};
-
-// The former names of enums. Variants can be imported through these, but not through a deprecated
-// type alias.
-#[doc(hidden)]
-#[expect(deprecated, reason = "programs of earlier versions use them")]
-pub use compat::{outcome::OutcomeKind as What, rejection::RecordedOutcome as Came};
-#[doc(hidden)]
-pub use model::denied::Permission as Wanted;
-
-#[expect(deprecated, reason = "programs of earlier versions use them")]
-pub use compat::{
-    BatchRevisions,
-    functions::{
-        AccountChanges, Decided, check_readable, decide, decide_step, evaluate, keys_of_lease,
-        later, lease, lease_count, leases,
-    },
-    items::{SnapshotItem, StateItem},
-    outcome::{Outcome, OutcomeKind, Projection, of_commands},
-    rejection::{FirstAnswer, RecordedOutcome, Rejection},
-    replay::{Resuming, replay, replay_with},
-    text::{Child, KeyValue, TreeNode},
-};

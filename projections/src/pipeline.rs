@@ -38,8 +38,10 @@ use crate::model::key_change::{KeyChange, Undo};
 use crate::model::revisions::{EventRevisions, KeyRevisions};
 use crate::requests::Requests;
 
-/// A value that is computed from the log, one event at a time.
-pub(crate) trait Projection {
+/// A part of the [`State`](crate::State) that is computed from the log, one event at a time.
+///
+/// Only the state feeds its projections. One of your own implements [`ReadModel`](crate::ReadModel).
+pub trait Projection {
     /// Folds in the next event.
     fn fold(&mut self, _step: &mut Step<'_>) {}
 
@@ -110,7 +112,8 @@ impl Projections {
 }
 
 /// An event on its way through the pipeline.
-pub(crate) struct Step<'s> {
+#[derive(Debug)]
+pub struct Step<'s> {
     change: KeyChange,
     details: Details,
     /// The hash of the password or token that the event concerns. No key has it.
@@ -118,7 +121,7 @@ pub(crate) struct Step<'s> {
 }
 
 /// What the fold knows of an event's key, besides its value.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Details {
     /// The lease that the key had before.
     pub(crate) released: Option<LeaseId>,
@@ -136,7 +139,8 @@ impl<'s> Step<'s> {
         Self { change, details, secret }
     }
 
-    fn event(&self) -> &TreeEvent {
+    /// Returns the event.
+    pub fn event(&self) -> &TreeEvent {
         self.change.event()
     }
 }
@@ -174,19 +178,11 @@ impl Projection for WatchRing {
     fn forget(&mut self, erasure: &Erasure) {
         self.erase(erasure);
     }
-
-    fn end_commit(&mut self, commit: &Commit) {
-        self.position = commit.position;
-    }
 }
 
 impl Projection for ExpiryIndex {
     fn fold(&mut self, step: &mut Step<'_>) {
         self.apply(step.event());
-    }
-
-    fn end_commit(&mut self, commit: &Commit) {
-        self.position = commit.position;
     }
 }
 
@@ -194,19 +190,11 @@ impl Projection for Machines {
     fn fold(&mut self, step: &mut Step<'_>) {
         self.apply(step.event());
     }
-
-    fn end_commit(&mut self, commit: &Commit) {
-        self.position = commit.position;
-    }
 }
 
 impl Projection for Access {
     fn fold(&mut self, step: &mut Step<'_>) {
         self.apply(step.event(), step.secret);
-    }
-
-    fn end_commit(&mut self, commit: &Commit) {
-        self.position = commit.position;
     }
 }
 

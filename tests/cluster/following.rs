@@ -172,7 +172,7 @@ fn follower_leaves_a_partitioned_machine() {
     eventually("all events are received", || {
         let events = received.events.lock().unwrap();
         let last = events.last().map(|event| event.change.clone());
-        matches!(last, Some(Change::Set { value, .. }) if &*value == "9")
+        matches!(last, Some(Change::Set { value, .. }) if value.as_bytes() == b"9")
     });
     assert!(received.has_left(&urls[0]));
     let numbers: Vec<_> =
@@ -201,7 +201,7 @@ fn follower_starts_at_the_given_position() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let mut after = Follower::new([&*server.url]).start(Start::After(EventNumber(3))).events();
     let second = next(&runtime, &mut after);
-    assert!(matches!(&second.change, Change::Set { value, .. } if &**value == "b"));
+    assert!(matches!(&second.change, Change::Set { value, .. } if value.as_bytes() == b"b"));
     let mut below = Follower::new([&*server.url]).prefix(second.key.clone()).events();
     assert_eq!(next(&runtime, &mut below).number, EventNumber(3));
     assert_eq!(next(&runtime, &mut below), second);

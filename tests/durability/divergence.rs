@@ -1,8 +1,4 @@
 //! Diverged machines: one whose state contradicts the log stops, and the others continue.
-#![expect(
-    deprecated,
-    reason = "these items also lose the revisions, so that the next write diverges"
-)]
 
 use std::io::{BufRead as _, BufReader};
 use std::path::Path;
@@ -12,7 +8,7 @@ use etcd_cluster::peers::{
     CallError, HistoryRequest, PeerRefusal, Peers, Request, Response, Sockets,
 };
 use etcd_log::{EventNumber, Index, KeyPath, NodeId};
-use etcd_projections::{SnapshotItem, State};
+use etcd_projections::{CheckpointItem, KeyRevisions, State};
 use etcd_storage::checkpoint::{Checkpoint, CheckpointStore};
 
 use crate::support::cluster::Cluster;
@@ -37,14 +33,20 @@ fn remove_key(dir: &Path, lost: &str) {
     store.write(&without(checkpoint, lost)).unwrap();
 }
 
-/// A checkpoint without one of its keys.
+/// A checkpoint without one of its keys. It also loses the revisions, so that the next write diverges.
 pub(crate) fn without(checkpoint: Checkpoint, lost: &str) -> Checkpoint {
     let Checkpoint { applied, membership, state } = checkpoint;
-    let is_lost = |item: &SnapshotItem| matches!(item, SnapshotItem::File { key, .. } if key.as_str() == lost);
-    let pieces: Vec<SnapshotItem> = state.snapshot_items().filter(|item| !is_lost(item)).collect();
+    let pieces = state.checkpoint_items().filter_map(|item| match item {
+        CheckpointItem::File { key, .. } if key.as_str() == lost => None,
+        CheckpointItem::File { key, value, deadline, .. } => {
+            Some(CheckpointItem::File { key, value, deadline, revisions: KeyRevisions::default() })
+        }
+        CheckpointItem::Revision(_) => None,
+        other => Some(other),
+    });
     let mut summary = state.snapshot_header();
     summary.nodes -= 1;
-    let state = State::from_snapshot(&summary, pieces, RING).unwrap();
+    let state = State::from_checkpoint(&summary, pieces, RING).unwrap();
     Checkpoint { applied, membership, state }
 }
 

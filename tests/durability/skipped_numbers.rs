@@ -163,8 +163,8 @@ async fn follower_starts_again_from_the_current_keys() {
     let missed = follower.clone().start(Start::After(EventNumber(5))).events().next().await;
     assert!(matches!(missed, Some(Err(FollowError::Gone { .. }))), "{missed:?}");
     let (listing, mut events) = follower.listing_and_events().await.unwrap();
-    let keys: Vec<_> = listing.keys.iter().map(|it| (it.key.as_str(), &*it.value)).collect();
-    assert_eq!(keys, [("/app/a", "saved")]);
+    let keys: Vec<_> = listing.keys.iter().map(|it| (it.key.as_str(), it.value.as_str())).collect();
+    assert_eq!(keys, [("/app/a", Some("saved"))]);
     assert_eq!(listing.cluster.to_string(), server.cluster());
     let index = set(&server, "new");
     assert_eq!(events.next().await.unwrap().unwrap().index.0, index);

@@ -151,20 +151,24 @@ fn feed_has_an_action_for_an_erased_value() {
 }
 
 #[tokio::test]
-async fn follower_has_no_text_for_an_erased_value() {
+async fn follower_marks_each_erased_value() {
     timeout::begin();
     let (_dir, server) = start();
     let follower = Follower::new([&server.url]).start(Start::After(EventNumber(3)));
 
-    let changes = follower.clone().events().map(|event| event.unwrap().change.clone());
-    let changes: Vec<_> = changes.take(2).collect().await;
+    let events: Vec<_> = follower.events().map(Result::unwrap).take(4).collect().await;
+    let changes: Vec<_> = events.iter().map(|event| &event.change).collect();
     assert!(
-        matches!(&changes[..], [Change::Delete { prev, .. }, Change::Set { value, .. }]
-            if prev.starts_with("(erased ") && &**value == "current"),
+        matches!(
+            changes[..],
+            [
+                Change::Set { value: first, .. },
+                Change::Set { value: second, prev: Some(replaced), .. },
+                Change::Delete { prev: deleted, .. },
+                Change::Set { value: current, .. },
+            ] if [first, second, replaced, deleted].into_iter().all(StoredValue::is_erased)
+                && current.as_bytes() == b"current"
+        ),
         "{changes:?}"
     );
-
-    let second = follower.tree_events().skip(1).next().await.unwrap().unwrap();
-    let values = [second.change.prev(), second.change.value()];
-    assert!(values.iter().all(|value| value.is_some_and(StoredValue::is_erased)), "{second:?}");
 }

@@ -1,9 +1,5 @@
 //! What a simulated machine keeps across its restarts: its identity, its files and its clock, and the
 //! faults that change them.
-#![expect(
-    deprecated,
-    reason = "these items also lose the revisions, so that the next write diverges"
-)]
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU16, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -11,7 +7,7 @@ use std::time::Duration;
 
 use etcd_base::util::clock::Clock;
 use etcd_log::{ClusterId, KeyPath, LogFormat, LogTime, NodeId, RaftIndex};
-use etcd_projections::{SnapshotItem, State, TreeEntry};
+use etcd_projections::{CheckpointItem, KeyRevisions, State, TreeEntry};
 use etcd_storage::checkpoint::{Checkpoint, CheckpointStore};
 use tempfile::TempDir;
 use tokio::time::Instant;
@@ -164,14 +160,19 @@ impl MachineStorage {
             |key: &KeyPath| matches!(state.tree().entry(key), Some(TreeEntry::File { .. }));
         let there: Vec<_> = keys.into_iter().filter(is_there).collect();
         let lost = (!there.is_empty()).then(|| dice.pick(&there).clone())?;
-        let is_lost = |item: &SnapshotItem| match item {
-            SnapshotItem::File { key, .. } => *key == lost,
-            _ => false,
-        };
-        let pieces: Vec<_> = state.snapshot_items().filter(|item| !is_lost(item)).collect();
+        // The revisions are lost too, so that the next write diverges.
+        let pieces = state.checkpoint_items().filter_map(|item| match item {
+            CheckpointItem::File { key, .. } if key == lost => None,
+            CheckpointItem::File { key, value, deadline, .. } => {
+                let revisions = KeyRevisions::default();
+                Some(CheckpointItem::File { key, value, deadline, revisions })
+            }
+            CheckpointItem::Revision(_) => None,
+            other => Some(other),
+        });
         let mut summary = state.snapshot_header();
         summary.nodes -= 1;
-        let state = State::from_snapshot(&summary, pieces, self.config.ring).unwrap();
+        let state = State::from_checkpoint(&summary, pieces, self.config.ring).unwrap();
         store.write(&Checkpoint { applied, membership, state }).unwrap();
         Some(lost)
     }

@@ -73,10 +73,7 @@ fn events(log: &Path) -> Vec<Arc<Event>> {
     let mut state = State::new(1);
     let batches = History::open(log).unwrap().into_iter();
     let commits = batches.flat_map(|batch| state.commit_next(&batch.unwrap()).unwrap());
-    commits
-        .flat_map(|commit| commit.changes)
-        .map(|change| Arc::new(change.event().as_ref().into()))
-        .collect()
+    commits.flat_map(|commit| commit.changes).map(|change| Arc::clone(change.event())).collect()
 }
 
 /// Writes an exported log: keys that are set, deleted, and expire.

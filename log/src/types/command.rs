@@ -480,18 +480,6 @@ impl Command {
         }
     }
 
-    /// The former name of [`Self::inner`].
-    #[deprecated(note = "use `inner`")]
-    pub fn wanted(&self) -> &Self {
-        self.inner()
-    }
-
-    /// The former name of [`Self::inner_mut`].
-    #[deprecated(note = "use `inner_mut`")]
-    pub fn wanted_mut(&mut self) -> &mut Self {
-        self.inner_mut()
-    }
-
     /// Returns the maximum number of keys that the command changes.
     pub fn changes(&self) -> usize {
         match self.inner() {

@@ -84,17 +84,9 @@ impl Restore {
     /// that a restore can undo it. They are part of the log format.
     pub const MAX_CHANGES: usize = 20_000;
 
-    /// The former name of [`Self::MAX_CHANGES`].
-    #[deprecated(note = "use `MAX_CHANGES`")]
-    pub const MOST_CHANGES: usize = Self::MAX_CHANGES;
-
     /// The maximum encoded size of a restore, in bytes: that of any command, without the request id
     /// around it.
     pub const MAX_BYTES: usize = (8 << 20) - (4 << 10);
-
-    /// The former name of [`Self::MAX_BYTES`].
-    #[deprecated(note = "use `MAX_BYTES`")]
-    pub const MOST_BYTES: usize = Self::MAX_BYTES;
 
     /// Returns the directory that contains all changes: the key, or the directory of all keys.
     pub fn scope(&self) -> KeyPath {

@@ -139,10 +139,6 @@ impl Txn {
     /// them takes half a second. It is part of the log format.
     pub const MAX_CHANGES: usize = 100_000;
 
-    /// The former name of [`Self::MAX_CHANGES`].
-    #[deprecated(note = "use `MAX_CHANGES`")]
-    pub const MOST_CHANGES: usize = Self::MAX_CHANGES;
-
     /// Creates a transaction without conditions.
     pub fn of(then: Vec<TxnStep>) -> Self {
         Self { then, ..Self::default() }

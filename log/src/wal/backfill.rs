@@ -106,12 +106,6 @@ impl Backfill {
         (self.next, self.upto.index)
     }
 
-    /// The former name of [`Self::missing_range`].
-    #[deprecated(note = "renamed to missing_range")]
-    pub fn wanted(&self) -> (RaftIndex, RaftIndex) {
-        self.missing_range()
-    }
-
     /// Sets the oldest entry of the source, and the last command before it. Afterwards
     /// [`Self::missing_range`] returns the entry to continue with.
     ///

@@ -28,14 +28,12 @@ use imbl::OrdMap;
 use crate::accounts::values::{RoleValue, TokenValue, UserValue};
 use crate::model::denied::{Denied, Permission};
 use crate::model::event::{TreeChange, TreeEvent};
-use crate::model::position::Position;
 use crate::model::system_keys::{Account, account_of};
 use crate::model::unknown::unknown_variant;
 
 /// The users, roles and tokens. Cloning is O(1).
 #[derive(Clone, Debug, Default)]
 pub struct Access {
-    pub(crate) position: Position,
     changed: EventNumber,
     enabled: bool,
     pub(crate) last_disabled: Option<EventNumber>,
@@ -272,12 +270,11 @@ impl Access {
     /// Restores the projection from its keys and the hashes of passwords and tokens. Returns `None`
     /// if they are inconsistent.
     pub(crate) fn restore<'a>(
-        position: Position,
         changed: EventNumber,
         keys: impl IntoIterator<Item = (&'a KeyPath, &'a str, Option<LogTime>)>,
         secrets: impl IntoIterator<Item = (KeyPath, SecretHash)>,
     ) -> Option<Self> {
-        let mut access = Self { position, changed, ..Self::default() };
+        let mut access = Self { changed, ..Self::default() };
         let mut secrets: OrdMap<KeyPath, SecretHash> = secrets.into_iter().collect();
         for (key, value, until) in keys {
             access.set(key, value, until, secrets.remove(key))?;

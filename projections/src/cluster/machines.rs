@@ -15,13 +15,11 @@ use etcd_log::{Machine, MemberRole, NodeId};
 use super::members::MemberSettings;
 use crate::keys::tree::KeyTree;
 use crate::model::event::{TreeChange, TreeEvent};
-use crate::model::position::Position;
 use crate::model::system_keys::{is_machine, member_directories, member_of};
 
 /// The registered machines of the cluster.
 #[derive(Clone, Debug, Default)]
 pub struct Machines {
-    pub(crate) position: Position,
     by_name: Arc<BTreeMap<Arc<str>, Machine>>,
     settings: Arc<BTreeMap<NodeId, MemberSettings>>,
 }
@@ -71,7 +69,7 @@ impl Machines {
                 by_name.insert(Arc::from(key.name()), decode(key.name(), value));
             }
         }
-        Self { position: tree.position, by_name: Arc::new(by_name), settings: Arc::new(settings) }
+        Self { by_name: Arc::new(by_name), settings: Arc::new(settings) }
     }
 
     pub(crate) fn apply(&mut self, event: &TreeEvent) {

@@ -18,13 +18,11 @@ use itertools::Itertools as _;
 use super::lease_offset::LeaseOffset;
 use super::tree::KeyTree;
 use crate::model::event::{TreeChange, TreeEvent};
-use crate::model::position::Position;
 use crate::model::system_keys::{LEASE_OFFSET_KEY, lease_key_bytes, lease_of_key};
 
 /// The deadlines of keys, in order.
 #[derive(Clone, Debug, Default)]
 pub struct ExpiryIndex {
-    pub(crate) position: Position,
     keys: Deadlines<KeyPath>,
     /// The keys of leases are apart, since the offset moves them all.
     leases: Deadlines<LeaseId>,
@@ -89,11 +87,7 @@ impl ExpiryIndex {
 
     /// Returns the index of a tree.
     pub(crate) fn of(tree: &KeyTree) -> Self {
-        let mut index = Self {
-            position: tree.position,
-            lease_offset: LeaseOffset::of(tree),
-            ..Self::default()
-        };
+        let mut index = Self { lease_offset: LeaseOffset::of(tree), ..Self::default() };
         for (key, file) in tree.files().filter(|(_, file)| file.node.deadline().is_some()) {
             index.set(key, file.node.deadline());
         }

@@ -28,7 +28,6 @@ use std::sync::Arc;
 
 use etcd_log::{Index, KeyPath, LogFormat, LogTime, Revision, Value};
 
-use crate::compat::LentNodes;
 use crate::keys::attachments::Attachments;
 use crate::keys::directories::Directories;
 use crate::keys::lease_offset::LeaseOffset;
@@ -99,8 +98,6 @@ pub struct KeyTree {
     pub(super) lease_offset: LeaseOffset,
     /// The state of a mirror, likewise.
     mirror: Option<Arc<Mirror>>,
-    /// What deprecated methods have lent out since the last change.
-    pub(crate) lent: LentNodes,
 }
 
 impl KeyTree {
@@ -248,7 +245,6 @@ impl KeyTree {
 
     /// Replaces the value of a file, without a revision.
     pub(crate) fn swap_value(&mut self, key: &KeyPath, other: Value) {
-        self.lent.clear();
         if let Some(File { node: TreeEntry::File { value, .. }, .. }) =
             self.files.get_mut(key.as_bytes())
         {
@@ -280,7 +276,6 @@ impl KeyTree {
 
     /// Applies an event or a refresh. Returns the data that is needed to undo it, without the leases.
     pub(crate) fn apply(&mut self, event: &TreeEvent) -> (Undo, EventRevisions) {
-        self.lent.clear();
         let mut gap = None;
         if event.key.as_bytes() == CLUSTER_KEY.as_bytes()
             && let Some(value) = event.change.value()
@@ -324,8 +319,7 @@ impl KeyTree {
         self.undo_event(refresh.event(), refresh.undo(), EventRevisions::default());
     }
 
-    pub(crate) fn undo_event(&mut self, event: &TreeEvent, undo: Undo, revisions: EventRevisions) {
-        self.lent.clear();
+    fn undo_event(&mut self, event: &TreeEvent, undo: Undo, revisions: EventRevisions) {
         self.revisions.undo(event, revisions, self.revision_gap(event));
         self.attachments.follow(event, true);
         let is_of_value =

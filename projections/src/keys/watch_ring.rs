@@ -20,17 +20,16 @@ use std::sync::Arc;
 use etcd_log::{EventNumber, Index, Revision};
 use imbl::Vector;
 
-use crate::compat::LentEvents;
 use crate::model::erasure::Erasure;
 use crate::model::event::TreeEvent;
 use crate::model::key_change::{KeyChange, Undo};
-use crate::model::position::Position;
 use crate::model::revisions::EventRevisions;
 
 /// The latest events.
 #[derive(Clone, Debug)]
 pub struct WatchRing {
-    pub(crate) position: Position,
+    /// The number of the last event, whether it is in the ring or not.
+    last: EventNumber,
     capacity: usize,
     changes: Vector<KeyChange>,
     /// The last change of which only the event is known.
@@ -39,8 +38,6 @@ pub struct WatchRing {
     bytes: usize,
     /// The index of the newest event that was dropped from the ring; 0 if there is none.
     dropped: Index,
-    /// What deprecated methods have lent out since the last change.
-    pub(crate) lent: LentEvents,
 }
 
 impl WatchRing {
@@ -59,16 +56,13 @@ impl WatchRing {
     /// If `capacity` is zero.
     pub fn new(capacity: usize) -> Self {
         assert!(capacity > 0, "a ring holds at least one event");
-        let (position, dropped) = (Position::default(), Index::default());
-        let (changes, incomplete) = (Vector::new(), EventNumber(0));
         Self {
-            position,
+            last: EventNumber(0),
             capacity,
-            changes,
-            incomplete,
+            changes: Vector::new(),
+            incomplete: EventNumber(0),
             bytes: 0,
-            dropped,
-            lent: LentEvents::default(),
+            dropped: Index(0),
         }
     }
 
@@ -140,11 +134,11 @@ impl WatchRing {
     /// Restores a ring from its events. Keeps the newest ones that fit.
     pub(crate) fn restore(
         capacity: usize,
-        position: Position,
+        last: EventNumber,
         dropped: Index,
         events: impl IntoIterator<Item = Arc<TreeEvent>>,
     ) -> Self {
-        let mut ring = Self { position, dropped, ..Self::new(capacity) };
+        let mut ring = Self { last, dropped, ..Self::new(capacity) };
         events.into_iter().for_each(|event| ring.push_event(event));
         ring
     }
@@ -160,7 +154,7 @@ impl WatchRing {
     }
 
     fn first_number(&self) -> EventNumber {
-        self.oldest().map_or(self.position.event.next(), |event| event.number)
+        self.oldest().map_or(self.last.next(), |event| event.number)
     }
 
     fn first_complete(&self) -> EventNumber {
@@ -194,9 +188,8 @@ impl WatchRing {
 
     /// Adds the next change.
     pub(crate) fn apply(&mut self, change: KeyChange) {
-        let (next, event) = (self.position.event.next(), change.event());
-        self.position = event.position();
-        self.lent.clear();
+        let (next, event) = (self.last.next(), change.event());
+        self.last = event.number;
         if event.number == next {
             return self.push(change);
         }
@@ -204,16 +197,9 @@ impl WatchRing {
         (self.changes, self.bytes, self.dropped) = (Vector::new(), 0, event.index);
     }
 
-    /// Adds the next change, of which only the event is known.
-    pub(crate) fn apply_event(&mut self, event: Arc<TreeEvent>) {
-        self.incomplete = event.number;
-        self.apply(KeyChange::new(event, Undo::default(), EventRevisions::default()));
-    }
-
     /// Erases values in the events.
     pub(crate) fn erase(&mut self, erasure: &Erasure) {
         let mut replaced = BTreeSet::new();
-        self.lent.clear();
         for at in (0..self.changes.len()).rev() {
             let (change, event) = (&self.changes[at], self.changes[at].event());
             if event.number <= erasure.upto.event

@@ -30,7 +30,8 @@ impl TreeEvent {
     /// Returns whether this is the next event after a number. Numbers are consecutive, except at a
     /// [skip](etcd_log::Batch::skip).
     pub fn follows(&self, last: EventNumber) -> bool {
-        follows(self.skip(), self.number, last)
+        let step = self.skip().map_or(1, |lengths| lengths.events.get());
+        self.number.0.checked_sub(last.0) == Some(step)
     }
 
     /// Returns the lengths of the skip that has made the event, if one has.
@@ -120,12 +121,6 @@ impl TreeChange {
             Self::DeleteDir => None,
         }
     }
-}
-
-/// Returns whether the event with this number, which may be that of a skip, is the next one after `last`.
-pub(super) fn follows(skip: Option<SkipLengths>, number: EventNumber, last: EventNumber) -> bool {
-    let step = skip.map_or(1, |lengths| lengths.events.get());
-    number.0.checked_sub(last.0) == Some(step)
 }
 
 /// Computes the deadline of a key that is set at `time`.

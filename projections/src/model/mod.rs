@@ -14,5 +14,4 @@ pub(crate) mod request;
 pub(crate) mod revisions;
 pub(crate) mod skipped;
 pub(crate) mod system_keys;
-pub(crate) mod text_event;
 pub(crate) mod unknown;

@@ -27,12 +27,7 @@ impl Position {
         Self { index, ..self.after_clock(time, makes_event) }
     }
 
-    /// Returns the position after a [`Command::Skip`](etcd_log::Command::Skip).
-    pub fn after_skip(self, time: LogTime) -> Self {
-        self.after_skip_by(SkipLengths::default(), time)
-    }
-
-    /// Returns the position after a skip of any lengths.
+    /// Returns the position after a [skip](etcd_log::Batch::skip).
     pub fn after_skip_by(self, lengths: SkipLengths, time: LogTime) -> Self {
         Self {
             index: Index(self.index.0.saturating_add(lengths.indexes.get())),

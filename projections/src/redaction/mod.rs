@@ -20,7 +20,7 @@ use etcd_log::{Batch, Check, Command, Digest, Index, KeyPath, RequestHash, Value
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 
 use crate::model::erasure::{Erasure, Erasures};
-use crate::model::request::{RecordedResult, RequestRecord};
+use crate::model::request::RecordedResult;
 use crate::state::State;
 use crate::state::snapshot::{CheckpointItem, RestoreError, SnapshotHeader};
 
@@ -65,8 +65,7 @@ impl Redaction {
         match item {
             CheckpointItem::File { key, .. } => is_covered(key),
             CheckpointItem::Event(event) => is_covered(&event.key),
-            CheckpointItem::Request(stored) => {
-                let record = RequestRecord::from(&**stored);
+            CheckpointItem::Request(record) => {
                 if let (RecordedResult::Succeeded(event), 0 | 1) = (&record.result, record.changed)
                 {
                     return erasures.of_key(&event.key).is_some();
@@ -149,11 +148,9 @@ impl Redaction {
                     *value = value.erase(&erasure.command);
                 }
             }
-            CheckpointItem::Request(stored) => {
-                let mut record = RequestRecord::from(&**stored);
+            CheckpointItem::Request(record) => {
                 if record.index <= self.upto {
-                    record.erase();
-                    *stored = Arc::new((&record).into());
+                    Arc::make_mut(record).erase();
                 }
             }
             CheckpointItem::Staged(part) => {

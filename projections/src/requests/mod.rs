@@ -32,7 +32,6 @@ use etcd_log::{IdempotentCommand, Index, LogTime, RequestId, UserName};
 use imbl::Vector;
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::compat::LentRecord;
 use crate::model::commit::Commit;
 use crate::model::event::{TreeChange, TreeEvent};
 use crate::model::position::Position;
@@ -41,22 +40,15 @@ use crate::model::request::{RecordedResult, RequestRecord, Requested};
 use crate::model::system_keys::attachment_of;
 use id_index::IdIndex;
 
-/// A record, and the form in which a deprecated method has lent it out.
-#[derive(Clone, Debug)]
-pub(crate) struct Entry {
-    pub(crate) record: RequestRecord,
-    pub(crate) lent: LentRecord,
-}
-
 /// The request ids and the recorded results of their commands.
 #[derive(Clone, Debug, Default)]
 pub struct Requests {
-    pub(crate) position: Position,
+    position: Position,
     /// The index from ids to commands.
     first: IdIndex,
     /// The records, oldest first.
-    pub(crate) entries: Vector<Arc<Entry>>,
-    /// The number of the oldest entries whose results have been evicted.
+    pub(crate) records: Vector<Arc<RequestRecord>>,
+    /// The number of the oldest records whose results have been evicted.
     evicted: usize,
     /// The total length of the texts in the other results, in bytes.
     bytes: usize,
@@ -87,29 +79,20 @@ impl Requests {
         id: &RequestId,
         time: LogTime,
     ) -> Option<&RequestRecord> {
-        self.entry(by, id, time).map(|entry| &entry.record)
+        self.last(by, id).filter(|record| !has_lapsed(record, time))
     }
 
-    pub(crate) fn entry(
-        &self,
-        by: Option<&UserName>,
-        id: &RequestId,
-        time: LogTime,
-    ) -> Option<&Entry> {
-        self.last(by, id).filter(|entry| !has_lapsed(&entry.record, time))
-    }
-
-    /// Returns the latest entry of an id that applies to a user, whether it has expired or not.
-    fn last(&self, by: Option<&UserName>, id: &RequestId) -> Option<&Entry> {
-        let entry = |by| {
+    /// Returns the latest record of an id that applies to a user, whether it has expired or not.
+    fn last(&self, by: Option<&UserName>, id: &RequestId) -> Option<&RequestRecord> {
+        let find = |by| {
             let index = self.first.get(hash(by, id))?;
-            let at = self.entries.binary_search_by_key(&index, |entry| entry.record.index).ok()?;
-            Some(&*self.entries[at]).filter(|entry| entry.record.request.id == *id)
+            let at = self.records.binary_search_by_key(&index, |record| record.index).ok()?;
+            Some(&*self.records[at]).filter(|record| record.request.id == *id)
         };
-        let Some(user) = by else { return entry(None) };
-        let is_by = |entry: &&Entry, by| entry.record.request.by.as_ref() == by;
-        let own = entry(by).filter(|entry| is_by(entry, Some(user)));
-        own.or_else(|| entry(None).filter(|entry| is_by(entry, None)))
+        let Some(user) = by else { return find(None) };
+        let is_by = |record: &&RequestRecord, by| record.request.by.as_ref() == by;
+        let own = find(by).filter(|record| is_by(record, Some(user)));
+        own.or_else(|| find(None).filter(|record| is_by(record, None)))
     }
 
     /// Refuses a command unless its request id is new.
@@ -125,7 +108,7 @@ impl Requests {
             }
             Some(_) => Err(Refusal::RequestIdUsed),
             None => {
-                let lapsed = self.last(by, &asked.id).map_or(Index(0), |entry| entry.record.index);
+                let lapsed = self.last(by, &asked.id).map_or(Index(0), |record| record.index);
                 let is_forgotten = asked.since < self.forgotten.max(lapsed);
                 if is_forgotten { Err(Refusal::RequestForgotten) } else { Ok(()) }
             }
@@ -139,24 +122,24 @@ impl Requests {
 
     /// Returns all records, oldest first.
     pub fn records(&self) -> impl Iterator<Item = &RequestRecord> {
-        self.entries.iter().map(|entry| &entry.record)
+        self.records.iter().map(Arc::as_ref)
     }
 
     /// Returns the number of ids.
     pub fn len(&self) -> usize {
-        self.entries.len()
+        self.records.len()
     }
 
     /// Returns whether there are no ids.
     pub fn is_empty(&self) -> bool {
-        self.entries.is_empty()
+        self.records.is_empty()
     }
 
     /// Restores the ids from their records, oldest first. Returns `None` if their order is invalid.
     pub(crate) fn restore(
         position: Position,
         forgotten: Index,
-        records: impl IntoIterator<Item = RequestRecord>,
+        records: impl IntoIterator<Item = Arc<RequestRecord>>,
     ) -> Option<Self> {
         let mut requests = Self { position, forgotten, ..Self::default() };
         let mut last = (forgotten, LogTime::default());
@@ -189,11 +172,7 @@ impl Requests {
     }
 
     /// Records the first event or the refusal of the last command.
-    pub(crate) fn record(
-        &mut self,
-        request: &Arc<Requested>,
-        result: Result<&Arc<TreeEvent>, &Refusal>,
-    ) {
+    fn record(&mut self, request: &Arc<Requested>, result: Result<&Arc<TreeEvent>, &Refusal>) {
         let (result, changed) = match result {
             Ok(event) => (RecordedResult::Succeeded(Arc::clone(event)), changed(event)),
             Err(refusal) if refusal.is_recorded() => (RecordedResult::Refused(refusal.clone()), 0),
@@ -201,36 +180,34 @@ impl Requests {
         };
         let Position { index, time, .. } = self.position;
         // The records are searched by index.
-        assert!(
-            self.entries.back().is_none_or(|last| last.record.index < index),
-            "not after {index}"
-        );
-        self.push(RequestRecord { request: Arc::clone(request), index, time, result, changed });
+        assert!(self.records.back().is_none_or(|last| last.index < index), "not after {index}");
+        let request = Arc::clone(request);
+        self.push(Arc::new(RequestRecord { request, index, time, result, changed }));
     }
 
     /// Counts an event, if it is a further one of the last recorded command. An expiry has the index of
     /// that command too, and a later time.
-    pub(crate) fn count(&mut self, event: &TreeEvent) {
-        let last = self.entries.back().map(|last| (last.record.index, last.record.time));
+    fn count(&mut self, event: &TreeEvent) {
+        let last = self.records.back().map(|last| (last.index, last.time));
         if changed(event) > 0 && last == Some((event.index, event.time)) {
-            let last = self.record_mut(self.entries.len() - 1);
+            let last = self.record_mut(self.records.len() - 1);
             last.changed = last.changed.saturating_add(1);
         }
     }
 
     /// Evicts ids that are too old or too many, and results that exceed the size limit.
-    pub(crate) fn evict(&mut self) {
-        while let Some(oldest) = self.entries.front().map(|entry| &entry.record) {
-            if self.entries.len() <= Self::MAX_IDS && !has_lapsed(oldest, self.position.time) {
+    fn evict(&mut self) {
+        while let Some(oldest) = self.records.front() {
+            if self.records.len() <= Self::MAX_IDS && !has_lapsed(oldest, self.position.time) {
                 break;
             }
             self.bytes -= oldest.result.size();
             self.evicted = self.evicted.saturating_sub(1);
             self.forgotten = oldest.index;
-            self.entries.pop_front();
+            self.records.pop_front();
         }
         while self.bytes > Self::MAX_BYTES {
-            let size = self.entries[self.evicted].record.result.size();
+            let size = self.records[self.evicted].result.size();
             if size > 0 {
                 self.record_mut(self.evicted).result = RecordedResult::Evicted;
                 self.bytes -= size;
@@ -243,13 +220,13 @@ impl Requests {
     pub(crate) fn erase(&mut self, upto: Index) {
         let count = self.records().take_while(|record| record.index <= upto).count();
         for at in 0..count {
-            self.bytes -= self.entries[at].record.result.size();
+            self.bytes -= self.records[at].result.size();
             self.record_mut(at).erase();
         }
         self.evicted = self.evicted.max(count);
     }
 
-    fn push(&mut self, record: RequestRecord) {
+    fn push(&mut self, record: Arc<RequestRecord>) {
         self.bytes += record.result.size();
         let Requested { id, by, .. } = &*record.request;
         self.first.insert(hash(None, id), record.index, self.forgotten);
@@ -257,15 +234,13 @@ impl Requests {
             self.first.insert(hash(by.as_ref(), id), record.index, self.forgotten);
         }
         if record.result == RecordedResult::Evicted {
-            self.evicted = self.entries.len() + 1;
+            self.evicted = self.records.len() + 1;
         }
-        self.entries.push_back(Arc::new(Entry { record, lent: LentRecord::default() }));
+        self.records.push_back(record);
     }
 
     fn record_mut(&mut self, at: usize) -> &mut RequestRecord {
-        let entry = Arc::make_mut(&mut self.entries[at]);
-        entry.lent = LentRecord::default();
-        &mut entry.record
+        Arc::make_mut(&mut self.records[at])
     }
 }
 

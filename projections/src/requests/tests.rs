@@ -172,9 +172,7 @@ fn restored_requests_are_equal_or_refused() {
     for wrong in wrong {
         let mut items = items.clone();
         let CheckpointItem::Request(response) = &mut items[first + 1] else { panic!("{first}") };
-        let mut record = RequestRecord::from(&**response);
-        wrong(&mut record);
-        *response = Arc::new((&record).into());
+        wrong(Arc::make_mut(response));
         let refused = State::from_checkpoint(&header, items, 1).map(drop);
         assert_eq!(refused, Err(RestoreError::Order));
     }

@@ -101,8 +101,8 @@ fn to_state_item(item: CheckpointItem) -> Option<StateItem> {
         CheckpointItem::File { key, value, deadline, revisions } => {
             StateItem::Key { key, value, deadline, revisions: revisions.into() }
         }
-        CheckpointItem::Request(stored) => {
-            let RequestRecord { request, index, time, .. } = RequestRecord::from(&*stored);
+        CheckpointItem::Request(record) => {
+            let RequestRecord { request, index, time, .. } = Arc::unwrap_or_clone(record);
             let Requested { id, hash, by, .. } = Arc::unwrap_or_clone(request);
             StateItem::Request { id, hash, by, index, time }
         }
@@ -128,7 +128,7 @@ fn to_checkpoint_item(item: StateItem) -> CheckpointItem {
             let request = Arc::new(Requested { id, hash, at: None, by });
             let result = RecordedResult::Evicted;
             let record = RequestRecord { request, index, time, result, changed: 0 };
-            CheckpointItem::Request(Arc::new((&record).into()))
+            CheckpointItem::Request(Arc::new(record))
         }
         StateItem::Secret { key, hash } => CheckpointItem::Secret { key, hash },
         StateItem::Stage { index, time, stage } => {

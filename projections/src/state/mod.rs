@@ -14,6 +14,7 @@ mod leases;
 mod mirror;
 pub(crate) mod partial;
 pub(crate) mod snapshot;
+mod stored_request;
 mod trail;
 mod validate;
 
@@ -25,7 +26,6 @@ use etcd_log::{Batch, Check, ClusterId, Digest, Index, LogFormat, RaftIndex, Sec
 use crate::accounts::access::Access;
 use crate::accounts::quotas::Quotas;
 use crate::cluster::machines::Machines;
-use crate::compat::LastBatch;
 use crate::keys::expiry::ExpiryIndex;
 use crate::keys::placeholders::ComparedPlaceholder;
 use crate::keys::staged::Staged;
@@ -99,8 +99,6 @@ pub struct State {
     staged: Staged,
     digester: Digester,
     trail: Trail,
-    /// What a deprecated method has left to be taken.
-    pub(crate) last_batch: LastBatch,
 }
 
 impl State {
@@ -117,7 +115,6 @@ impl State {
             staged: Staged::default(),
             digester: Digester::default(),
             trail: Trail::default(),
-            last_batch: LastBatch::default(),
         }
     }
 
@@ -153,7 +150,6 @@ impl State {
 
     /// Drops the oldest events of the watch ring, until the others have about `max_bytes`. The newest one stays.
     pub fn shorten_ring(&mut self, max_bytes: usize) {
-        self.projections.ring.lent.clear();
         self.projections.ring.shorten(max_bytes);
     }
 

@@ -14,7 +14,6 @@ use serde::{Deserialize, Serialize};
 use crate::accounts::access::Access;
 use crate::accounts::quotas::Quotas;
 use crate::cluster::machines::Machines;
-use crate::compat::StoredRequest;
 use crate::keys::expiry::ExpiryIndex;
 use crate::keys::placeholders::Placeholders;
 use crate::keys::revisions::{RevisionCounter, has_revisions};
@@ -101,7 +100,7 @@ pub enum CheckpointItem {
     /// An event in the ring.
     Event(Arc<TreeEvent>),
     /// The recorded result of a command with a request id.
-    Request(Arc<StoredRequest>),
+    Request(#[serde(with = "super::stored_request")] Arc<RequestRecord>),
     /// The hash of a password or token.
     Secret {
         /// The key of the user or token.
@@ -193,8 +192,11 @@ impl State {
         });
         let nodes = directories.chain(files);
         let events = self.ring().events().map(|event| CheckpointItem::Event(Arc::clone(event)));
-        let requests =
-            self.requests().records().map(|it| CheckpointItem::Request(Arc::new(it.into())));
+        let requests = self
+            .requests()
+            .records
+            .iter()
+            .map(|record| CheckpointItem::Request(Arc::clone(record)));
         let secret = |(key, hash): (KeyPath, &SecretHash)| CheckpointItem::Secret {
             key,
             hash: hash.clone(),
@@ -239,7 +241,7 @@ impl State {
                     return Some((key, TreeEntry::Directory, KeyRevisions::default()));
                 }
                 CheckpointItem::Event(event) => events.push(event),
-                CheckpointItem::Request(first) => requests.push(RequestRecord::from(&*first)),
+                CheckpointItem::Request(record) => requests.push(record),
                 CheckpointItem::Secret { key, hash } => secrets.push((key, hash)),
                 CheckpointItem::Revision(found) => counter = found,
                 CheckpointItem::Staged(part) => staged.add(part),
@@ -257,10 +259,10 @@ impl State {
         check("passwords and tokens", secrets.len(), header.secrets)?;
         let expiry = ExpiryIndex::of(&tree);
         let machines = Machines::of(&tree);
-        let ring = WatchRing::restore(ring_capacity, position, header.dropped, events);
+        let ring = WatchRing::restore(ring_capacity, position.event, header.dropped, events);
         let requests = Requests::restore(position, header.forgotten, requests);
         let requests = requests.ok_or(RestoreError::Order)?;
-        let access = Access::restore(position, header.access, account_values(&tree), secrets);
+        let access = Access::restore(header.access, account_values(&tree), secrets);
         let mut access = access.ok_or(RestoreError::Secrets)?;
         access.last_disabled = last_disabled;
         let quotas = Quotas::restore(&tree);

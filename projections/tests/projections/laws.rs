@@ -1,9 +1,5 @@
 //! Properties that hold for every log, tested with random ones.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-#![expect(
-    deprecated,
-    reason = "the laws hold for commits, and for the outcomes that are cut from them"
-)]
 
 use std::sync::Arc;
 
@@ -11,10 +7,7 @@ use etcd_log::{
     Batch, Check, Command, Digest, IdempotentCommand, Index, KeyPath, LogTime, RaftIndex,
     RequestHash, Restore, RestoreChange, TestAndSet, Ttl,
 };
-use etcd_projections::{
-    KeyTree, Outcome, OutcomeKind, Position, Projection as _, Rejection, SnapshotItem, State,
-    TreeNode, of_commands,
-};
+use etcd_projections::{CheckpointItem, Commit, KeyTree, Position, Refusal, State, TreeEntry};
 use proptest::prelude::*;
 
 use crate::timeout;
@@ -122,26 +115,22 @@ fn log() -> impl Strategy<Value = Vec<Batch>> {
 }
 
 fn restored(state: &State) -> State {
-    let items: Vec<SnapshotItem> = state.snapshot_items().collect();
+    let items: Vec<CheckpointItem> = state.checkpoint_items().collect();
     // Serialized as in a checkpoint.
     let text = serde_json::to_string(&items).unwrap();
-    let items: Vec<SnapshotItem> = serde_json::from_str(&text).unwrap();
-    State::from_snapshot(&state.snapshot_header(), items, RING).unwrap()
+    let items: Vec<CheckpointItem> = serde_json::from_str(&text).unwrap();
+    State::from_checkpoint(&state.snapshot_header(), items, RING).unwrap()
 }
 
 /// Returns the state without one key.
 fn without(state: &State, lost: &KeyPath) -> State {
-    let is_lost = |item: &SnapshotItem| match item {
-        SnapshotItem::File { key, .. } => key == lost,
-        SnapshotItem::Directory { .. }
-        | SnapshotItem::Event(_)
-        | SnapshotItem::Request(_)
-        | SnapshotItem::Secret { .. } => false,
-    };
-    let items: Vec<SnapshotItem> = state.snapshot_items().filter(|item| !is_lost(item)).collect();
+    let is_lost =
+        |item: &CheckpointItem| matches!(item, CheckpointItem::File { key, .. } if key == lost);
+    let items: Vec<CheckpointItem> =
+        state.checkpoint_items().filter(|item| !is_lost(item)).collect();
     let mut header = state.snapshot_header();
     header.nodes = items.len() - header.events - header.requests;
-    State::from_snapshot(&header, items, RING).unwrap()
+    State::from_checkpoint(&header, items, RING).unwrap()
 }
 
 fn other_key() -> KeyPath {
@@ -156,31 +145,46 @@ fn check_at(entry: Option<RaftIndex>, state: &State) -> Check {
 fn assert_equal(left: &State, right: &State) {
     assert_eq!(left.position(), right.position());
     assert_eq!(left.digest(), right.digest());
-    assert!(left.tree().iter().eq(right.tree().iter()));
-    assert!(left.ring().iter().eq(right.ring().iter()));
+    assert!(left.tree().entries().eq(right.tree().entries()));
+    assert!(left.ring().events().eq(right.ring().events()));
     assert!(left.expiry().iter().eq(right.expiry().iter()));
-    assert!(left.requests().iter().eq(right.requests().iter()));
+    assert!(left.requests().records().eq(right.requests().records()));
 }
 
-/// All outcomes of a log, and the trees before the first and after each of them.
-fn history(log: &[Batch]) -> (Vec<Outcome>, Vec<KeyTree>) {
+/// The commits of each batch with the tree before them, and the last tree. Each command gets a batch of its own.
+fn history(log: &[Batch]) -> (Vec<(KeyTree, Vec<Commit>)>, KeyTree) {
     let mut state = State::new(RING);
-    let outcomes: Vec<_> = log.iter().flat_map(|batch| state.apply(batch)).collect();
-    let mut tree = KeyTree::default();
-    let mut trees = vec![tree.clone()];
-    for outcome in &outcomes {
-        tree.fold(outcome);
-        trees.push(tree.clone());
+    let mut steps = Vec::new();
+    for batch in log {
+        let singles = batch.commands.iter().map(|command| vec![command.clone()]);
+        for commands in std::iter::once(Vec::new()).chain(singles) {
+            let before = state.tree().clone();
+            steps.push((before, state.commit(&Batch::new(batch.time, commands))));
+        }
     }
-    (outcomes, trees)
+    (steps, state.tree().clone())
+}
+
+/// Undoes what commits did to the selected keys.
+pub(crate) fn undo(tree: &mut KeyTree, commits: &[Commit], is_selected: impl Fn(&KeyPath) -> bool) {
+    for commit in commits.iter().rev() {
+        for change in commit.changes.iter().rev().filter(|change| is_selected(&change.event().key))
+        {
+            tree.undo_change(change);
+        }
+        if let Some(refresh) = commit.refresh().filter(|refresh| is_selected(&refresh.event().key))
+        {
+            tree.undo_refresh(refresh);
+        }
+    }
 }
 
 /// The nodes at a key and below it.
-fn below(tree: &KeyTree, key: &KeyPath) -> Vec<(KeyPath, TreeNode)> {
+fn below(tree: &KeyTree, key: &KeyPath) -> Vec<(KeyPath, TreeEntry)> {
     let (mut found, mut open) = (Vec::new(), vec![key.clone()]);
     while let Some(key) = open.pop() {
-        found.extend(tree.get(&key).map(|node| (key.clone(), node.clone())));
-        open.extend(tree.children(&key).map(|(child, _)| child));
+        found.extend(tree.entry(&key).map(|node| (key.clone(), node.clone())));
+        open.extend(tree.entries_in(&key).map(|(child, _)| child));
     }
     found
 }
@@ -189,14 +193,10 @@ proptest! {
     /// Undoing all events in reverse order restores every earlier tree.
     #[test]
     fn undoing_restores_each_earlier_tree(log in log()) {
-        let (outcomes, mut trees) = history(&log);
-        let mut tree = trees.pop().unwrap();
-        for outcome in outcomes.iter().rev() {
-            if let Some(event) = outcome.effect() {
-                tree.undo(event, outcome.undo);
-            }
-            let before = trees.pop().unwrap();
-            prop_assert!(tree.iter().eq(before.iter()), "before {:?}", outcome);
+        let (steps, mut tree) = history(&log);
+        for (before, commits) in steps.iter().rev() {
+            undo(&mut tree, commits, |_| true);
+            prop_assert!(tree.entries().eq(before.entries()), "before {:?}", commits);
             prop_assert_eq!(tree.len(), before.len());
         }
         prop_assert!(tree.is_empty());
@@ -205,14 +205,10 @@ proptest! {
     /// Undoing only the events at or below a key restores this part of every earlier tree.
     #[test]
     fn undoing_below_a_key_restores_each_earlier_subtree(log in log(), key in key()) {
-        let (outcomes, mut trees) = history(&log);
-        let mut tree = trees.pop().unwrap();
-        for outcome in outcomes.iter().rev() {
-            if let Some(event) = outcome.effect().filter(|event| key.covers(&event.key)) {
-                tree.undo(event, outcome.undo);
-            }
-            let before = trees.pop().unwrap();
-            prop_assert_eq!(below(&tree, &key), below(&before, &key), "before {:?}", outcome);
+        let (steps, mut tree) = history(&log);
+        for (before, commits) in steps.iter().rev() {
+            undo(&mut tree, commits, |changed| key.covers(changed));
+            prop_assert_eq!(below(&tree, &key), below(before, &key), "before {:?}", commits);
         }
     }
 
@@ -227,7 +223,7 @@ proptest! {
             if number == at {
                 from_checkpoint = restored(&from_checkpoint);
             }
-            prop_assert_eq!(whole.apply(batch), from_checkpoint.apply(batch));
+            prop_assert_eq!(whole.commit(batch), from_checkpoint.commit(batch));
         }
         assert_equal(&whole, &from_checkpoint);
         assert_equal(&whole, &restored(&whole));
@@ -249,24 +245,21 @@ proptest! {
         for (at, (command, later)) in commands.iter().enumerate() {
             time = LogTime(time.0 + later * 1_000_000_000);
             let batch = Batch::new(time, vec![command.clone()]);
-            once.apply(&batch);
-            often.apply(&batch);
+            once.commit(&batch);
+            often.commit(&batch);
             let known = &commands[..=at];
             for again in again.iter().skip(at).step_by(3).take(3) {
                 let (repeated, _) = again.get(known);
-                let outcomes = often.apply(&Batch::new(time, vec![repeated.clone()]));
-                let is_told = matches!(
-                    &outcomes[..],
-                    [Outcome { what: OutcomeKind::Rejection(Rejection::Repeated(_)), .. }]
-                );
-                prop_assert!(is_told, "{:?}", outcomes);
+                let commits = often.commit(&Batch::new(time, vec![repeated.clone()]));
+                let is_told = matches!(&commits[..], [Commit { result: Err(Refusal::Repeated(_)), .. }]);
+                prop_assert!(is_told, "{:?}", commits);
             }
         }
-        prop_assert!(once.tree().iter().eq(often.tree().iter()));
+        prop_assert!(once.tree().entries().eq(often.tree().entries()));
         prop_assert_eq!(once.position().event, often.position().event);
         let responses = |state: &State| {
-            let came = state.requests().iter().map(|first| (Arc::clone(&first.requested), first.changed));
-            came.collect::<Vec<_>>()
+            let records = state.requests().records().map(|first| (Arc::clone(&first.request), first.changed));
+            records.collect::<Vec<_>>()
         };
         prop_assert_eq!(responses(&once), responses(&often));
     }
@@ -278,30 +271,27 @@ proptest! {
         let mut state = State::new(RING);
         for batch in &log {
             let mut before = state.position();
-            let outcomes = state.apply(batch);
-            let responses = of_commands(before.index, &outcomes).count();
-            prop_assert_eq!(responses, batch.commands.len());
             let mut commands = batch.commands.iter();
-            let mut command: Option<&Command> = None;
-            for Outcome { position, what, .. } in &outcomes {
-                let by_command = position.index.0 - before.index.0;
-                let by_event = u64::from(matches!(what, OutcomeKind::Event(_)));
-                match by_command {
-                    // Another event of the same command, or an expiry before all commands.
-                    0 => {
-                        let required = command.map(Command::inner);
-                        let is_long = |command: &Command| {
-                            matches!(command, Command::Restore(_) | Command::DeleteTree { .. })
-                        };
-                        prop_assert!(required.is_none_or(is_long));
-                    }
-                    1 => command = commands.next(),
-                    _ => prop_assert!(false, "{} behind {}", position.index, before.index),
-                }
-                prop_assert_eq!(position.event.0, before.event.0 + by_event);
+            for commit in state.commit(batch) {
+                let position = commit.position;
+                let command = if commit.is_of_command() { commands.next() } else { None };
+                prop_assert_eq!(position.index.0, before.index.0 + u64::from(command.is_some()));
                 prop_assert!(position.time >= before.time);
-                before = *position;
+
+                let is_long = matches!(
+                    command.map(Command::inner),
+                    Some(Command::Restore(_) | Command::DeleteTree { .. })
+                );
+                prop_assert!(commit.changes.len() <= 1 || is_long);
+                for change in &commit.changes {
+                    before.event = before.event.next();
+                    prop_assert_eq!(change.event().number, before.event);
+                    prop_assert_eq!(change.event().index, position.index);
+                }
+                prop_assert_eq!(position.event, before.event);
+                before = position;
             }
+            prop_assert_eq!(commands.next(), None);
             prop_assert_eq!(state.position(), before);
         }
     }
@@ -317,7 +307,7 @@ proptest! {
             let Position { index, event, time } = state.position();
             checks.push(Check { entry: None, index, event, time, digest: state.digest() });
             prop_assert!(state.compare(&checks[checks.len() - 1]).is_ok());
-            state.apply(batch);
+            state.commit(batch);
         }
         let mut check = checks[at.index(checks.len())];
         prop_assert!(state.compare(&check).is_ok(), "a check of an earlier position is skipped");
@@ -335,11 +325,11 @@ proptest! {
         let mut entries = (0..).map(RaftIndex);
         let mut state = State::new(RING);
         for batch in &log {
-            state.apply_entry(entries.next().unwrap(), Some(batch));
+            state.commit_entry(entries.next().unwrap(), Some(batch));
         }
-        let lost = state.tree().iter().find_map(|(key, node)| match node {
-            TreeNode::File { .. } => Some(key),
-            TreeNode::Directory => None,
+        let lost = state.tree().entries().find_map(|(key, node)| match node {
+            TreeEntry::File { .. } => Some(key),
+            TreeEntry::Directory => None,
         });
         prop_assume!(lost.is_some());
         let lost = lost.unwrap();
@@ -347,7 +337,7 @@ proptest! {
         let delete = Batch::new(state.position().time, vec![Command::Delete { key: lost }]);
         let entry = entries.next().unwrap();
         for state in [&mut state, &mut other] {
-            state.apply_entry(entry, Some(&delete));
+            state.commit_entry(entry, Some(&delete));
         }
         let check = check_at(Some(entry), &state);
         // A check without an entry is skipped at another position.
@@ -355,8 +345,8 @@ proptest! {
         prop_assert!(other.compare(&unnamed).is_ok());
         let last = entry.0 + later;
         for entry in entries.take(usize::try_from(later).unwrap()) {
-            state.apply_entry(entry, None);
-            other.apply_entry(entry, None);
+            state.commit_entry(entry, None);
+            other.commit_entry(entry, None);
         }
         prop_assert!(state.compare(&check).is_ok());
         prop_assert!(other.compare(&check).is_err());
@@ -367,7 +357,7 @@ proptest! {
         let position = state.position();
         let checking = Batch { check: Some(check), ..Batch::new(position.time, Vec::new()) };
         for (state, checked) in [(&mut state, Some(position)), (&mut forgetful, None)] {
-            state.apply_entry(RaftIndex(last + 1), Some(&checking));
+            state.commit_entry(RaftIndex(last + 1), Some(&checking));
             prop_assert_eq!(state.checked(), checked);
         }
     }
@@ -379,19 +369,19 @@ proptest! {
         timeout::begin();
         let mut state = State::new(RING);
         for batch in &log {
-            state.apply(batch);
+            state.commit(batch);
             let mut of_tree: Vec<_> = state
                 .tree()
-                .iter()
+                .entries()
                 .filter_map(|(key, node)| match node {
-                    TreeNode::File { deadline: Some(deadline), .. } => Some((*deadline, key.clone())),
-                    TreeNode::File { deadline: None, .. } | TreeNode::Directory => None,
+                    TreeEntry::File { deadline: Some(deadline), .. } => Some((*deadline, key.clone())),
+                    TreeEntry::File { deadline: None, .. } | TreeEntry::Directory => None,
                 })
                 .collect();
             of_tree.sort();
             let of_index = state.expiry().iter().map(|(deadline, key)| (deadline, key.clone()));
             prop_assert_eq!(&of_tree, &of_index.collect::<Vec<_>>());
-            prop_assert!(of_tree.iter().all(|(deadline, _)| *deadline > state.position().time));
+            prop_assert!(of_tree.entries().all(|(deadline, _)| *deadline > state.position().time));
         }
     }
 
@@ -401,36 +391,36 @@ proptest! {
         timeout::begin();
         let mut state = State::new(RING);
         for batch in &log {
-            state.apply(batch);
+            state.commit(batch);
         }
-        for (key, _) in state.tree().iter() {
+        for (key, _) in state.tree().entries() {
             let parent = key.parent().expect("the root is not listed");
-            prop_assert_eq!(state.tree().get(&parent), Some(&TreeNode::Directory));
+            prop_assert_eq!(state.tree().entry(&parent), Some(&TreeEntry::Directory));
         }
-        let keys: Vec<_> = state.tree().iter().map(|(key, _)| key).collect();
+        let keys: Vec<_> = state.tree().entries().map(|(key, _)| key).collect();
         prop_assert_eq!(keys.len(), state.tree().len());
         prop_assert!(keys.is_sorted(), "{:?}", keys);
         for directory in keys.iter().chain([&KeyPath::root()]) {
-            let listed = state.tree().children(directory).map(|(key, _)| key);
+            let listed = state.tree().entries_in(directory).map(|(key, _)| key);
             let below = keys.iter().filter(|key| directory.is_parent_of(key));
             prop_assert!(listed.eq(below.cloned()), "children of {}", directory);
         }
     }
 
-    /// `subtree` returns all files below a directory in byte order, from any start.
+    /// `files_below_from` returns all files below a directory in byte order, from any start.
     #[test]
     fn subtree_is_in_byte_order(log in log(), from in key(), top in proptest::option::of(key())) {
         let mut state = State::new(RING);
         for batch in &log {
-            state.apply(batch);
+            state.commit(batch);
         }
-        let top = top.filter(|top| state.tree().get(top) == Some(&TreeNode::Directory));
+        let top = top.filter(|top| state.tree().entry(top) == Some(&TreeEntry::Directory));
         let top = top.unwrap_or_else(KeyPath::root);
         let before = if top.is_root() { "" } else { top.as_str() };
-        let files = state.tree().iter().filter(|(_, node)| **node != TreeNode::Directory);
+        let files = state.tree().entries().filter(|(_, node)| **node != TreeEntry::Directory);
         let mut below: Vec<_> = files.map(|(key, _)| key).filter(|key| top.covers(key)).collect();
         below.sort_by(|left, right| left.as_str().cmp(right.as_str()));
-        let walked = |from: &str| state.tree().subtree(&top, from).map(|(key, _)| key.clone()).collect::<Vec<_>>();
+        let walked = |from: &str| state.tree().files_below_from(&top, from.as_bytes()).map(|(key, _)| key.clone()).collect::<Vec<_>>();
         prop_assert_eq!(walked(""), &below[..]);
         let first = format!("{before}{from}");
         let rest = below.iter().position(|key| key.as_str() >= &*first).unwrap_or(below.len());
@@ -440,16 +430,16 @@ proptest! {
         prop_assert_eq!(walked(&first[before.len() + 1..]), &below[rest..], "from {}", first);
     }
 
-    /// `children_from` returns the last children in order.
+    /// `entries_in_from` returns the last children in order.
     #[test]
     fn children_from_a_name_are_the_last_ones_in_order(log in log(), from in proptest::sample::select(vec!["a", "a-", "b", "z", "ß"])) {
         let mut state = State::new(RING);
         for batch in &log {
-            state.apply(batch);
+            state.commit(batch);
         }
-        for (directory, _) in state.tree().iter().chain([(KeyPath::root(), &TreeNode::Directory)]) {
-            let listed = state.tree().children_from(&directory, from).map(|(key, _)| key);
-            let all = state.tree().children(&directory).map(|(key, _)| key);
+        for (directory, _) in state.tree().entries().chain([(KeyPath::root(), &TreeEntry::Directory)]) {
+            let listed = state.tree().entries_in_from(&directory, from.as_bytes()).map(|(key, _)| key);
+            let all = state.tree().entries_in(&directory).map(|(key, _)| key);
             prop_assert!(listed.eq(all.skip_while(|key| key.name() < from)), "{} in {}", from, directory);
         }
     }

@@ -1,9 +1,5 @@
 //! Properties of logs with transactions and with keys of any text, tested with random ones.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-#![expect(
-    deprecated,
-    reason = "the laws hold for commits, and for the outcomes that are cut from them"
-)]
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,11 +8,10 @@ use etcd_log::{
     Batch, ClusterId, Command, Comparison, Condition, KeyPath, KeyRange, LeaseChange, LeaseId,
     LogFormat, LogTime, PutLease, Revision, Target, Ttl, Txn, TxnStep,
 };
-use etcd_projections::{
-    Change, EventRevisions, KeyRevisions, KeyTree, Outcome, OutcomeKind, Rejection, State,
-    StateItem, TreeNode, keys_of_lease, leases,
-};
+use etcd_projections::{Change, CheckpointItem, KeyRevisions, KeyTree, State, TreeEntry};
 use proptest::prelude::*;
+
+use crate::laws::undo;
 
 const RING: usize = 8;
 
@@ -133,7 +128,7 @@ type Keys = BTreeMap<String, (String, KeyRevisions, Option<LeaseId>)>;
 
 fn keys(tree: &KeyTree) -> Keys {
     let everything = KeyRange::new(b"", None).unwrap();
-    let keys = tree.range(&everything);
+    let keys = tree.keys_in(&everything);
     keys.map(|it| (it.key.to_string(), (it.value.to_string(), it.revisions, it.lease))).collect()
 }
 
@@ -145,42 +140,33 @@ proptest! {
         let (mut whole, mut again) = (State::new(RING), State::new(RING));
         for (number, batch) in log.iter().enumerate() {
             if number == at {
-                let text = serde_json::to_string(&again.items().collect::<Vec<_>>()).unwrap();
-                let items: Vec<StateItem> = serde_json::from_str(&text).unwrap();
-                again = State::from_items(&again.snapshot_header(), items, RING).unwrap();
+                let text = serde_json::to_string(&again.checkpoint_items().collect::<Vec<_>>()).unwrap();
+                let items: Vec<CheckpointItem> = serde_json::from_str(&text).unwrap();
+                again = State::from_checkpoint(&again.snapshot_header(), items, RING).unwrap();
             }
-            prop_assert_eq!(whole.apply(batch), again.apply(batch));
+            prop_assert_eq!(whole.commit(batch), again.commit(batch));
         }
         prop_assert_eq!(whole.digest(), again.digest());
         prop_assert_eq!(whole.tree().revision(), again.tree().revision());
         prop_assert_eq!(keys(whole.tree()), keys(again.tree()));
-        prop_assert!(whole.tree().iter().eq(again.tree().iter()));
+        prop_assert!(whole.tree().entries().eq(again.tree().entries()));
     }
 
     /// Undoing the events restores each earlier tree with its revisions.
     #[test]
     fn undoing_restores_the_revisions(log in log()) {
         let mut state = State::new(RING);
-        let (mut trees, mut events) = (Vec::new(), Vec::new());
+        let mut steps = Vec::new();
         for batch in &log {
-            trees.push(state.tree().clone());
-            let outcomes = state.apply(batch);
-            let revisions = state.take_revisions();
-            let with_revisions = |outcome: Outcome| {
-                let event = outcome.effect()?;
-                let revisions = revisions.of(event.number);
-                Some((Arc::clone(event), outcome.undo, revisions))
-            };
-            events.push(outcomes.into_iter().filter_map(with_revisions).collect::<Vec<_>>());
+            let before = state.tree().clone();
+            steps.push((before, state.commit(batch)));
         }
         let mut tree = state.tree().clone();
-        for (events, before) in events.iter().zip(&trees).rev() {
-            for (event, undo, revisions) in events.iter().rev() {
-                tree.undo_with(event, *undo, *revisions);
-            }
+        for (before, commits) in steps.iter().rev() {
+            undo(&mut tree, commits, |_| true);
             prop_assert_eq!(keys(&tree), keys(before));
             prop_assert_eq!(tree.revision(), before.revision());
-            prop_assert!(tree.iter().eq(before.iter()));
+            prop_assert!(tree.entries().eq(before.entries()));
         }
     }
 
@@ -191,11 +177,10 @@ proptest! {
         let (mut state, mut expected) = (State::new(RING), Keys::new());
         for batch in &log {
             let mut before = state.tree().revision();
-            let outcomes = state.apply(batch);
-            let revisions = state.take_revisions();
-            for outcome in &outcomes {
-                let OutcomeKind::Event(event) = &outcome.what else { continue };
-                let EventRevisions { revision, .. } = revisions.of(event.number);
+            let commits = state.commit(batch);
+            for change in commits.iter().flat_map(|commit| &commit.changes) {
+                let event = change.event();
+                let revision = change.revision();
                 prop_assert!(revision == before || revision == Revision(before.0 + 1));
                 before = revision;
                 if event.key.as_str().starts_with("/_etcd") {
@@ -218,7 +203,7 @@ proptest! {
                 }
             }
             for (key, found) in &mut expected {
-                found.2 = state.tree().key_value(&key.parse_key()).unwrap().lease;
+                found.2 = state.tree().key_ref(&key.parse_key()).unwrap().lease;
             }
             prop_assert_eq!(&keys(state.tree()), &expected);
         }
@@ -229,22 +214,22 @@ proptest! {
     fn leases_and_their_keys_agree(log in log()) {
         let mut state = State::new(RING);
         for batch in &log {
-            state.apply(batch);
+            state.commit(batch);
             let tree = state.tree();
             let mut leased: Vec<_> = keys(tree)
                 .into_iter()
                 .filter_map(|(key, (_, _, lease))| Some((lease?, key)))
                 .collect();
             leased.sort();
-            let of = |id| keys_of_lease(tree, id).into_iter().map(move |key| (id, key.to_string()));
-            prop_assert_eq!(leased, leases(tree).flat_map(of).collect::<Vec<_>>());
-            for id in leases(tree) {
-                prop_assert!(etcd_projections::lease(tree, id).unwrap().deadline > state.position().time);
+            let of = |id| tree.leases().keys(id).into_iter().map(move |key| (id, key.to_string()));
+            prop_assert_eq!(leased, tree.leases().ids().flat_map(of).collect::<Vec<_>>());
+            for id in tree.leases().ids() {
+                prop_assert!(tree.leases().get(id).unwrap().deadline > state.position().time);
             }
             let system = KeyPath::clean("/_etcd/leases").unwrap();
-            let is_empty = |key: &KeyPath| tree.children(key).next().is_none();
-            for (key, node) in tree.children(&system) {
-                prop_assert!(*node != TreeNode::Directory || !is_empty(&key), "{key}");
+            let is_empty = |key: &KeyPath| tree.entries_in(key).next().is_none();
+            for (key, node) in tree.entries_in(&system) {
+                prop_assert!(*node != TreeEntry::Directory || !is_empty(&key), "{key}");
             }
         }
     }
@@ -254,11 +239,11 @@ proptest! {
     fn range_compares_texts(log in log(), range in range()) {
         let mut state = State::new(RING);
         for batch in &log {
-            drop(state.apply(batch));
+            drop(state.commit(batch));
         }
-        let found: Vec<_> = state.tree().range(&range).map(|found| found.key.to_string()).collect();
-        let mut all: Vec<_> = state.tree().iter().filter_map(|(key, _)| {
-            Some(state.tree().key_value(&key)?.key.to_string())
+        let found: Vec<_> = state.tree().keys_in(&range).map(|found| found.key.to_string()).collect();
+        let mut all: Vec<_> = state.tree().entries().filter_map(|(key, _)| {
+            Some(state.tree().key_ref(&key)?.key.to_string())
         }).collect();
         all.sort();
         all.dedup();
@@ -267,25 +252,28 @@ proptest! {
         prop_assert_eq!(found, all);
     }
 
-    /// The outcome of a transaction tells the revision that follows, and the keys before it lead to
+    /// The commit of a transaction tells the revision that follows, and the keys before it lead to
     /// the same result.
     #[test]
     fn transaction_can_be_repeated_on_its_view(log in log(), txn in txn()) {
         let mut state = State::new(RING);
         for batch in &log {
-            drop(state.apply(batch));
+            drop(state.commit(batch));
         }
         let before = keys(state.tree());
         let batch = Batch::new(state.position().time, vec![Command::Txn(txn)]);
-        let outcomes = state.apply(&batch);
-        if let OutcomeKind::Rejection(Rejection::Executed { revision, .. }) = &outcomes[0].what {
-            prop_assert_eq!(*revision, state.tree().revision());
+        let mut commits = Vec::new();
+        state.commit_each(None, Some(&batch), |commit, view| commits.push((commit, view)));
+        prop_assert_eq!(commits.len(), 1);
+        let (commit, view) = &commits[0];
+        prop_assert_eq!(commit.position, state.position());
+        if commit.result.is_ok() {
+            prop_assert_eq!(commit.revision, state.tree().revision());
         } else {
             prop_assert_eq!(&before, &keys(state.tree()));
         }
-        for (index, tree) in state.take_txn_views() {
-            prop_assert_eq!(index, state.position().index);
-            prop_assert_eq!(&before, &keys(&tree));
+        if let Some(view) = view {
+            prop_assert_eq!(&before, &keys(view));
         }
     }
 }

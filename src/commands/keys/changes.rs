@@ -49,7 +49,9 @@ impl Changes {
     #[deny(clippy::wildcard_enum_match_arm)]
     pub(super) fn add_event(&mut self, event: &Event) {
         let (action, value) = match &event.change {
-            Change::Set { value, .. } => ("SET", Some(Arc::clone(value))),
+            // A later event has replaced an erased value.
+            Change::Set { value, .. } if value.is_erased() => return,
+            Change::Set { value, .. } => ("SET", Some(Arc::from(value))),
             Change::Delete { .. } => ("DELETE", None),
             Change::Expire { .. } => ("EXPIRE", None),
             Change::DeleteDir | Change::Refresh { .. } => return,
@@ -131,6 +133,8 @@ fn size_of(change: &KeyChange) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use etcd_log::{Erased, EventNumber, LogTime, Value};
+
     use super::*;
 
     fn key(name: &str) -> KeyPath {
@@ -177,6 +181,24 @@ mod tests {
         changes
             .set_state(vec![(key("/same"), "1".into()), (key("/changed"), "4".into())], Index(9));
         assert_eq!(all(&mut changes), []);
+    }
+
+    #[test]
+    fn command_does_not_run_for_an_erased_value() {
+        let erased =
+            Value::from("x").erase(&Erased { index: Index(9), by: None, retention: false });
+        let mut changes = Changes::default();
+        for (name, value) in [("/erased", erased), ("/kept", Value::from("1"))] {
+            changes.add_event(&Event {
+                number: EventNumber(7),
+                index: Index(7),
+                time: LogTime(1),
+                key: key(name),
+                change: Change::Set { value, prev: None, deadline: None },
+                by: None,
+            });
+        }
+        assert_eq!(all(&mut changes), [("/kept".to_owned(), "SET", Some("1".into()))]);
     }
 
     #[test]

@@ -77,7 +77,7 @@ pub(crate) async fn show(
         }
     };
     out.flush()?;
-    let mut events = follower.tree_events();
+    let mut events = follower.events();
     while let Some(event) = events.next().await.transpose()? {
         if shows(selection, &event) {
             // Streams do not tell what made a change.

@@ -1,33 +1,34 @@
 //! The fold of the last release is the oracle of today's, on random logs. `programs.sh` builds both.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-#![expect(deprecated, reason = "outcomes are what both folds have")]
 
 mod random_log;
 
-use etcd_projections::{Projection as _, Requests};
 use proptest::prelude::*;
 
-/// Returns all that a state shows after a batch. The types of the two folds differ, and their texts do
-/// not.
+/// Applies a batch, and returns all that the state shows then. The types of the two folds differ, and their
+/// texts and bytes do not.
 macro_rules! after {
     ($state:ident, $batch:ident) => {{
-        let (outcomes, revisions) = ($state.apply($batch), $state.take_revisions());
-        let events = outcomes.iter().filter_map(|outcome| outcome.effect());
-        // The last release reports no revision for a skip that follows an expiry in its batch.
-        let events = events.filter(|event| event.key.as_str() != "/_etcd/skipped");
-        let revisions =
-            events.map(|it| (revisions.of(it.number), $state.ring().revisions(it.number)));
-        let revisions = format!("{:?}", revisions.collect::<Vec<_>>());
-        let views: Vec<_> = $state.take_txn_views().iter().map(|(index, _)| *index).collect();
-        let items =
-            serde_json::to_string(&$state.items().collect::<Vec<_>>()).map_err(|it| it.to_string());
-        (
-            format!("{outcomes:?} {:?}", $state.quotas().iter().collect::<Vec<_>>()),
-            revisions,
-            views,
-            items,
-            $state.digest(),
-        )
+        let mut commits = Vec::new();
+        $state.commit_each(None, Some($batch), |commit, view| {
+            commits.push((commit, view.is_some()));
+        });
+        let ring: Vec<_> = $state
+            .ring()
+            .events()
+            .map(|event| $state.ring().changes_since(event.number).and_then(|mut rest| rest.next()))
+            .collect();
+        let quotas: Vec<_> = $state.quotas().iter().collect();
+        let requests: Vec<_> = $state.requests().records().collect();
+        let text = format!("{commits:?} {ring:?} {quotas:?} {requests:?}");
+
+        // A checkpoint cannot store every refusal that a random log has.
+        let checkpoint = ($state.snapshot_header(), $state.checkpoint_items().collect::<Vec<_>>());
+        let json = serde_json::to_string(&checkpoint).ok();
+        let mut packed = Vec::new();
+        if json.is_some() {
+            etcd_log::pack(&mut packed, &checkpoint);
+        }
+        (text, json, packed, $state.digest())
     }};
 }
 
@@ -36,12 +37,10 @@ proptest! {
 
     #[test]
     fn both_folds_agree(log in random_log::log()) {
-        let (mut old, mut new) = (released::State::new(8), etcd_projections::State::new(8));
-        let mut requests = Requests::default();
+        let mut old = released::State::new(8);
+        let mut new = etcd_projections::State::new(8);
         for batch in &log {
-            new.clone().apply(batch).iter().for_each(|outcome| requests.fold(outcome));
             prop_assert_eq!(after!(old, batch), after!(new, batch));
-            prop_assert!(requests.iter().eq(new.requests().iter()));
         }
     }
 }

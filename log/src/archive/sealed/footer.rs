@@ -49,11 +49,6 @@ impl Footer {
     pub(crate) fn is_chained(&self) -> bool {
         self.nonce.is_none()
     }
-
-    /// Returns the uncompressed size of the entries, in bytes.
-    pub(super) fn entry_bytes(&self) -> u64 {
-        self.blocks.iter().map(|block| u64::from(block.size)).sum()
-    }
 }
 
 /// The position and the initial state of a block.

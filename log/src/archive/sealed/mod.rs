@@ -81,8 +81,6 @@ pub(crate) struct Sealed {
     pub(crate) path: PathBuf,
     /// The length of the file, in bytes.
     pub(crate) bytes: u64,
-    /// The uncompressed size of its entries, in bytes.
-    pub(crate) entry_bytes: u64,
     /// The hash of its footer.
     pub(crate) hash: Digest,
     /// The footer without the list of blocks, to save memory in large archives.
@@ -103,9 +101,8 @@ pub(crate) fn path(dir: &Path, first: Index, last: Index) -> PathBuf {
 
 impl Sealed {
     fn new(path: PathBuf, bytes: u64, hash: Digest, footer: Footer) -> Self {
-        let entry_bytes = footer.entry_bytes();
         let footer = Footer { blocks: Vec::new(), ..footer };
-        Self { path, bytes, entry_bytes, hash, footer, pinned: None }
+        Self { path, bytes, hash, footer, pinned: None }
     }
 
     /// Dates a fetched file, which is at `path` for now, back to its last entry. Retention goes by the age

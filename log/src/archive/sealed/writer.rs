@@ -114,12 +114,11 @@ impl<'d> SealedWriter<'d> {
         Ok(self)
     }
 
-    /// Appends the next entry, and returns its encoded length.
-    pub(crate) fn push_entry(&mut self, entry: &Entry) -> Result<usize, LogError> {
+    /// Appends the next entry.
+    pub(crate) fn push_entry(&mut self, entry: &Entry) -> Result<(), LogError> {
         let mut payload = Vec::with_capacity(entry.size());
         entry.encode(&mut payload);
-        self.push(&payload)?;
-        Ok(payload.len())
+        self.push(&payload)
     }
 
     /// Appends the next entry, given as the payload of its frame.
@@ -234,30 +233,8 @@ impl<'d> SealedWriter<'d> {
         Ok(sealed)
     }
 
-    /// Completes the file for now, without a sync and under its temporary name. More entries can be
-    /// appended afterwards.
-    ///
-    /// # Errors
-    ///
-    /// If the disk reports an error.
-    ///
-    /// # Panics
-    ///
-    /// As [`Self::finish`].
-    pub(crate) fn pause(&mut self) -> Result<Sealed, LogError> {
-        // The next entries rewrite the last, incomplete block.
-        let (offset, content) = (self.offset, self.content.clone());
-        let (block, raw) = (self.block.clone(), self.raw.clone());
-        let sealed = self.end()?;
-        if block.is_some() {
-            self.footer.blocks.pop();
-        }
-        (self.offset, self.content, self.block, self.raw) = (offset, content, block, raw);
-        Ok(sealed)
-    }
-
-    /// Writes the last block and the footer.
-    fn end(&mut self) -> Result<Sealed, LogError> {
+    /// Writes the last block and the footer, without a sync and under the temporary name.
+    pub(crate) fn end(&mut self) -> Result<Sealed, LogError> {
         self.end_block()?;
         self.footer.content = Digest(self.content.digest128());
         // A file that is trimmed keeps its name.
@@ -270,7 +247,6 @@ impl<'d> SealedWriter<'d> {
         let end = [&*text, &length.to_le_bytes(), &hash.to_le_bytes(), END].concat();
         let bytes = self.offset + end.len() as u64;
         self.file.write_at(&end, self.offset).map_err(IoError::at("write", &self.draft))?;
-        // An earlier, longer footer may extend beyond this end.
         self.file.set_len(bytes).map_err(IoError::at("write", &self.draft))?;
         Ok(Sealed::new(path, bytes, Digest(hash), self.footer.clone()))
     }

@@ -1,7 +1,7 @@
 //! The keys as clients of etcd v3 see them: with revisions and leases, in byte order, and
 //! without directories and the keys of the system.
 
-use etcd_log::{KeyPath, KeyRange, LeaseId, LogTime, Revision, Value};
+use etcd_log::{KeyPath, KeyRange, LeaseId, LogTime, Value};
 
 use super::{File, KeyTree, TreeEntry};
 use crate::model::key_change::KeyChange;
@@ -87,28 +87,12 @@ impl KeyTree {
     /// the keys before it, which then shows what a read after that change sees.
     pub fn redo(&mut self, change: &KeyChange) {
         let event = change.event();
-        self.replace(
-            &event.key,
-            event.change.value().cloned(),
-            change.revisions().lease,
-            change.revision(),
-        );
-    }
-
-    /// Sets or removes the value and the lease of a key, without an event.
-    pub(crate) fn replace(
-        &mut self,
-        key: &KeyPath,
-        value: Option<Value>,
-        lease: Option<LeaseId>,
-        revision: Revision,
-    ) {
-        self.lent.clear();
-        match value {
-            Some(value) => drop(self.set(key, value, None, revision)),
+        let key = &event.key;
+        match event.change.value() {
+            Some(value) => drop(self.set(key, value.clone(), None, change.revision())),
             None => drop(self.files.remove(key.as_bytes())),
         }
-        self.attachments.set(key, lease);
+        self.attachments.set(key, change.revisions().lease);
         self.follow_system_key(key);
     }
 }

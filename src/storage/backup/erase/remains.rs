@@ -8,9 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use etcd_log::{Command, Index, KeyPath, KeyRange, Target, Tested, Txn, TxnStep, Value};
-use etcd_projections::{
-    CheckpointItem, Erasures, RecordedResult, Refusal, RequestRecord, TreeEvent,
-};
+use etcd_projections::{CheckpointItem, Erasures, RecordedResult, Refusal, TreeEvent};
 
 use super::goal::hash_of;
 use super::local_store;
@@ -127,8 +125,8 @@ impl Search<'_> {
         match item {
             CheckpointItem::File { key, value, .. } => self.note_value(key, value),
             CheckpointItem::Event(event) => self.note_event(event),
-            CheckpointItem::Request(stored) => match RequestRecord::from(&**stored).result {
-                RecordedResult::Succeeded(event) => self.note_event(&event),
+            CheckpointItem::Request(record) => match &record.result {
+                RecordedResult::Succeeded(event) => self.note_event(event),
                 // It does not name the key of its values.
                 RecordedResult::Refused(Refusal::TestFailed { .. }) => {
                     self.findings.has_erased = true;
