@@ -12,8 +12,7 @@ use crate::clients::grpc::Grpc;
 use crate::support::cluster::Cluster;
 use crate::support::conditions::until_condition;
 use crate::support::metrics::Metrics;
-use crate::support::require::{RELEASE_0_5, require};
-use crate::support::{Server, StopOnDrop, etcd, etcd_with_memory, eventually, program};
+use crate::support::{Server, StopOnDrop, etcd, etcd_with_memory, eventually};
 
 const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
 const MIB: u64 = 1 << 20;
@@ -203,31 +202,10 @@ fn follower_with_little_memory_limits_the_cluster() {
 }
 
 #[test]
-#[ignore = "earlier_releases: builds 0.5.4"]
-fn machines_of_release_0_5_report_no_limit_and_get_its_refusal() {
-    let released = require(&RELEASE_0_5);
-    let mut cluster = Cluster::start_programs(&[None], &[]);
-    cluster.kill(0);
-    // The format must stay one that this release reads.
-    std::fs::remove_dir_all(cluster.dir(0)).unwrap();
-    cluster.launch(0, &["--plays-format", "8", "--data-limit", "2MiB"]);
-    cluster.wait(0);
-    cluster.set_program(1, Some(released));
-    cluster.add();
-    assert_eq!(cluster.leader(), 0);
-    let old = cluster.server(1);
-    let written = (0..10).take_while(|number| set_large(old, &format!("/a/{number}"))).count();
-    assert_eq!((written, put_error(old)), (4, json!(NO_SPACE)));
-    assert_eq!((delete_below(old, "/a"), put_error(old)), (4, Value::Null));
-}
-
-#[test]
-#[ignore = "earlier_releases: builds 0.5.4"]
-fn store_of_release_0_5_with_400_000_small_keys_takes_more_with_512_mebibytes() {
-    let released = require(&RELEASE_0_5);
+#[ignore = "slow_clients"]
+fn store_with_400_000_small_keys_takes_more_with_512_mebibytes() {
     let (dir, value) = (TempDir::new().unwrap(), "v".repeat(100));
-    let old =
-        Server::start_command(program(released, &["-c", "0", "-s", "0", "-d"]).arg(dir.path()));
+    let old = Server::start(dir.path());
     let mut client = Grpc::of(&old);
     for group in 0..3125 {
         assert!(client.put((0..128).map(|key| format!("/app/{group}-{key}")), &value));

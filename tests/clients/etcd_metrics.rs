@@ -1,7 +1,5 @@
 //! The metrics of etcd 3.7: which exist here, what they count, and who may read them.
 
-use std::path::Path;
-
 use serde_json::json;
 use tempfile::TempDir;
 
@@ -10,8 +8,7 @@ use crate::clients::http2::{KEY, RANGE, connect, framed, request, status};
 use crate::support::cluster::Cluster;
 use crate::support::etcd3::Etcd;
 use crate::support::metrics::Metrics;
-use crate::support::require::{RELEASE_0_6, require};
-use crate::support::{Credentials, Server, WAIT_TIMEOUT, agent, eventually, program, timeout};
+use crate::support::{Credentials, Server, WAIT_TIMEOUT, agent, etcd, eventually, timeout};
 
 /// The beginnings of the names of etcd's metrics that are omitted, by reason.
 const OMITTED: [(&str, &[&str]); 9] = [
@@ -205,22 +202,21 @@ async fn label_of_a_clients_version_is_never_its_own_text() {
 }
 
 /// Starts a machine of this program, or of another one.
-fn start(other: Option<&Path>, dir: &TempDir, flags: &str) -> Server {
-    let path = other.unwrap_or(Path::new(env!("CARGO_BIN_EXE_etcd")));
+fn start(dir: &TempDir, flags: &str) -> Server {
     let line = format!("-s 0 --name a {flags} -d");
     let args: Vec<_> = line.split_whitespace().collect();
-    Server::start_command(program(path, &args).arg(dir.path()))
+    Server::start_command(etcd(&args).arg(dir.path()))
 }
 
 /// Returns the status of `/metrics` without a user, after a start with each of these flags.
 fn statuses<const N: usize>(dir: &TempDir, flags: [&str; N]) -> [u16; N] {
-    flags.map(|flags| start(None, dir, flags).get("/metrics").status)
+    flags.map(|flags| start(dir, flags).get("/metrics").status)
 }
 
 #[test]
 fn metrics_need_no_user_with_the_flags_of_etcd_and_show_nothing_of_users() {
     let dir = TempDir::new().unwrap();
-    let mut server = start(None, &dir, FLAGS_OF_ETCD);
+    let mut server = start(&dir, FLAGS_OF_ETCD);
     assert!(server.startup_log.iter().any(|line| line.contains("/metrics needs no user")));
     let [root, alice] = Caller::of(&server.url).enable_auth();
     root.put("canary", "canary");
@@ -237,24 +233,13 @@ fn metrics_need_no_user_with_the_flags_of_etcd_and_show_nothing_of_users() {
     assert_eq!(statuses(&dir, [FLAGS_OF_ETCD, &closed, "-c 0"]), [200, 401, 401]);
 }
 
-fn assert_only_the_flag_opens(creator: Option<&Path>, flags: &str) {
+#[test]
+fn metrics_stay_closed_in_a_cluster_that_was_created_with_own_flags() {
     let dir = TempDir::new().unwrap();
-    let server = start(creator, &dir, flags);
+    let server = start(&dir, "-c 0");
     Caller::of(&server.url).enable_auth();
     server.kill();
     let opened = format!("{FLAGS_OF_ETCD} --open-metrics");
     let flags = [&*opened, "-c 0 --open-metrics", FLAGS_OF_ETCD];
     assert_eq!(statuses(&dir, flags), [200, 200, 401]);
-}
-
-#[test]
-fn metrics_stay_closed_in_a_cluster_that_was_created_with_own_flags() {
-    assert_only_the_flag_opens(None, "-c 0");
-}
-
-#[test]
-#[ignore = "earlier_releases: builds 0.6.0"]
-fn metrics_stay_closed_in_a_cluster_of_release_0_6() {
-    let released = require(&RELEASE_0_6);
-    assert_only_the_flag_opens(Some(released), FLAGS_OF_ETCD);
 }

@@ -2,7 +2,6 @@
 //! last release.
 
 use std::fs;
-use std::path::Path;
 use std::process::Command;
 
 use serde_json::json;
@@ -10,7 +9,7 @@ use tempfile::TempDir;
 
 use crate::clients::caller::{Caller, bytes};
 use crate::clients::etcdctl::Etcdctl;
-use crate::support::require::{ETCD_3_4, LAST_RELEASE, earlier_releases, require};
+use crate::support::require::{ETCD_3_4, LAST_RELEASE, require};
 use crate::support::users::{ROOT, enable_auth};
 use crate::support::{KillOnDrop, Server, etcd, eventually, program};
 
@@ -64,16 +63,7 @@ fn lock_and_etcdctl_exclude_each_other() {
 #[test]
 #[ignore = "last_release: builds that release"]
 fn lock_and_that_of_the_last_release_exclude_each_other() {
-    check_exclusion_with(require(&LAST_RELEASE).as_path());
-}
-
-#[test]
-#[ignore = "earlier_releases: builds those releases"]
-fn lock_and_those_of_earlier_releases_exclude_each_other() {
-    earlier_releases().for_each(check_exclusion_with);
-}
-
-fn check_exclusion_with(released: &Path) {
+    let released = require(&LAST_RELEASE).as_path();
     let released =
         |server: &Server, name: &str| program(released, &["lock", name, "-u", &server.url, "--"]);
     check_exclusion("/x", &this_version, &released);

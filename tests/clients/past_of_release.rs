@@ -1,13 +1,11 @@
 //! The last release as the oracle of the past: on the same data, this program responds as it does.
 
-use std::path::Path;
-
 use serde_json::json;
 use tempfile::TempDir;
 
 use crate::clients::caller::{Caller, bytes};
 use crate::clients::choices::Choices;
-use crate::support::require::{LAST_RELEASE, earlier_releases, require};
+use crate::support::require::{LAST_RELEASE, require};
 use crate::support::{Server, program};
 
 /// The first five are clean, so the v1 API writes them too.
@@ -73,16 +71,7 @@ fn reads_at(index: u64, last: u64) -> Vec<(&'static str, String)> {
 #[test]
 #[ignore = "last_release: builds that release"]
 fn past_is_read_as_by_the_last_release() {
-    compare_reads_with(require(&LAST_RELEASE).as_path());
-}
-
-#[test]
-#[ignore = "earlier_releases: builds those releases"]
-fn past_is_read_as_by_earlier_releases() {
-    earlier_releases().take(2).for_each(compare_reads_with);
-}
-
-fn compare_reads_with(released: &Path) {
+    let released = require(&LAST_RELEASE).as_path();
     for seed in 1..=3 {
         let (dir, mut choices) = (TempDir::new().unwrap(), Choices(seed));
         let old =

@@ -9,9 +9,8 @@ use crate::api::erased::has_erased;
 use crate::api::past::{ARGS, fresh, set};
 use crate::clients::caller::{Caller, bytes};
 use crate::clients::grpc::Grpc;
-use crate::support::require::{RELEASE_0_5, RELEASE_0_6, require};
 use crate::support::users::{ALICE, ROOT, change, enable_auth};
-use crate::support::{Reply, Server, etcd, eventually, program, refusal};
+use crate::support::{Reply, Server, etcd, eventually, refusal};
 
 fn report(reply: &Reply) -> Value {
     assert_eq!(reply.status, 200, "{}", reply.body);
@@ -219,16 +218,4 @@ fn busy_key_is_found_among_more_keys_than_are_counted() {
     assert_eq!(writes["keys"][0], json!({"key": "/busy", "changes": 300, "bytes": 1800}));
     assert_eq!([&writes["changes"], &writes["prefixes"][0]["changes"]], [30_300, 30_000]);
     assert_eq!(writes["exact"], false);
-}
-
-#[test]
-#[ignore = "earlier_releases: builds 0.6.0 and 0.5.4"]
-fn machine_before_release_0_7_is_named_as_too_old() {
-    for released in [&RELEASE_0_6, &RELEASE_0_5].map(require) {
-        let dir = TempDir::new().unwrap();
-        let mut command = program(released, &["-c", "0", "-s", "0", "-d"]);
-        let server = Server::start_command(command.arg(dir.path()));
-        let error = refusal(&["top", "-u", &server.url]);
-        assert!(error.contains("runs an earlier version, which cannot do this"), "{error}");
-    }
 }

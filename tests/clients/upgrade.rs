@@ -13,21 +13,13 @@ use serde_json::{Value, json};
 use crate::clients::caller::{bytes, number};
 use crate::clients::failover::Failover;
 use crate::support::cluster::Cluster;
-use crate::support::require::{LAST_RELEASE, earlier_releases, require};
+use crate::support::require::{LAST_RELEASE, require};
 use crate::support::{StopOnDrop, WAIT_TIMEOUT, agent, eventually};
 
 #[test]
 #[ignore = "last_release: builds that release"]
 fn clients_lose_nothing_during_an_upgrade_from_the_last_release() {
     upgrade(Cluster::start_programs(&[Some(require(&LAST_RELEASE).as_path()); 3], &[]));
-}
-
-#[test]
-#[ignore = "earlier_releases: builds those releases"]
-fn clients_lose_nothing_during_an_upgrade_from_earlier_releases() {
-    for released in earlier_releases() {
-        upgrade(Cluster::start_programs(&[Some(released); 3], &[]));
-    }
 }
 
 /// Format 7 is the first with etcd v3, and has no alarms.

@@ -10,7 +10,7 @@ use tempfile::TempDir;
 
 use crate::support::cluster::Cluster;
 use crate::support::conditions::machines_with;
-use crate::support::require::{LAST_RELEASE, earlier_releases, require};
+use crate::support::require::{LAST_RELEASE, require};
 use crate::support::{Server, WAIT_TIMEOUT, agent, etcd, eventually};
 
 pub(crate) const MARKER: &str = "hunter2-hunter2";
@@ -38,10 +38,14 @@ fn text(path: &Path) -> &str {
     path.to_str().unwrap()
 }
 
-/// Returns the files below a path that have the marker, as it is or in a frame of zstd.
 pub(crate) fn files_with_marker(path: &Path) -> Vec<PathBuf> {
+    files_with(path, MARKER)
+}
+
+/// Returns the files below a path that have a text, as it is or in a frame of zstd.
+pub(crate) fn files_with(path: &Path, text: &str) -> Vec<PathBuf> {
     if let Ok(entries) = fs::read_dir(path) {
-        return entries.flatten().flat_map(|entry| files_with_marker(&entry.path())).collect();
+        return entries.flatten().flat_map(|entry| files_with(&entry.path(), text)).collect();
     }
     let bytes = fs::read(path).unwrap_or_default();
     let mut plain = bytes.clone();
@@ -49,7 +53,7 @@ pub(crate) fn files_with_marker(path: &Path) -> Vec<PathBuf> {
         let mut frame = zstd::Decoder::new(&bytes[start..]).unwrap().single_frame();
         let _torn = std::io::copy(&mut frame, &mut plain);
     }
-    memmem::find(&plain, MARKER.as_bytes()).map(|_| path.to_owned()).into_iter().collect()
+    memmem::find(&plain, text.as_bytes()).map(|_| path.to_owned()).into_iter().collect()
 }
 
 /// Compacts to the first revision, so that the store has a client that compacts.
@@ -474,16 +478,7 @@ fn erasure_needs_root_and_a_clear_request() {
 #[test]
 #[ignore = "last_release: builds that release"]
 fn history_of_the_last_release_is_erased() {
-    erase_history_of(require(&LAST_RELEASE).as_path());
-}
-
-#[test]
-#[ignore = "earlier_releases: builds those releases"]
-fn history_of_earlier_releases_is_erased() {
-    earlier_releases().for_each(erase_history_of);
-}
-
-fn erase_history_of(released: &Path) {
+    let released = require(&LAST_RELEASE).as_path();
     let mut cluster = Cluster::start_programs(&[Some(released)], &SMALL);
     let first = leak(cluster.server(0));
     cluster.set_program(0, None);

@@ -5,7 +5,6 @@ use std::fs;
 use crate::support::cluster::Cluster;
 use crate::support::conditions::machines_with;
 use crate::support::metrics::Metrics;
-use crate::support::require::{RELEASE_0_6, require};
 use crate::support::{Server, WAIT_TIMEOUT, etcd, eventually};
 
 /// Small files, so that a few writes are sealed.
@@ -69,25 +68,6 @@ fn removal_of_the_last_machine_with_old_history_warns() {
     cluster.wait_for_log(0, expected);
     cluster.kill(1);
     warnings(&["log", "history", "/a", "-d", cluster.dir(1).to_str().unwrap()]);
-}
-
-#[test]
-#[ignore = "earlier_releases: builds 0.6.0"]
-fn removal_of_a_machine_of_release_0_6_warns_of_what_the_others_lack() {
-    let release = require(&RELEASE_0_6);
-    let mut cluster = Cluster::start_programs(&[Some(release)], &SMALL);
-    cluster.change_own_args(|_| vec!["--retain=0B".to_owned()]);
-    cluster.add();
-    let server = cluster.server(1);
-    eventually("the new machine has deleted history", || {
-        write(server);
-        status(server).contains("Z, limited by --retain 0B\n")
-    });
-    let warned = warnings(&["machine", "remove", "node1", "-u", &server.url]);
-    assert!(
-        warned.contains("machine node1 may be the only one with the history up to #"),
-        "{warned}"
-    );
 }
 
 #[test]

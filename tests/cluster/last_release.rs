@@ -13,9 +13,8 @@ use etcd_follow::Follower;
 use crate::cluster::following::Received;
 use crate::cluster::upgrade::{NEWEST, format, write};
 use crate::support::cluster::Cluster;
-use crate::support::require::{LAST_RELEASE, RELEASE_0_5, earlier_releases, require};
-use crate::support::writers::Writers;
-use crate::support::{Reply, Server, StopOnDrop, WAIT_TIMEOUT, agent, etcd, eventually, program};
+use crate::support::require::{LAST_RELEASE, require};
+use crate::support::{Reply, Server, StopOnDrop, WAIT_TIMEOUT, agent, eventually, program};
 
 /// More writes than there are between two state digests in the log.
 const WRITES: usize = 1100;
@@ -61,16 +60,7 @@ fn write_binary(urls: &[String], ends: &AtomicBool) -> Vec<(String, String)> {
 #[test]
 #[ignore = "last_release: builds that release"]
 fn rolling_upgrade_from_the_last_release_under_load() {
-    upgrade_under_load(require(&LAST_RELEASE).as_path());
-}
-
-#[test]
-#[ignore = "earlier_releases: builds those releases"]
-fn rolling_upgrade_from_earlier_releases_under_load() {
-    earlier_releases().for_each(upgrade_under_load);
-}
-
-fn upgrade_under_load(released: &Path) {
+    let released = require(&LAST_RELEASE).as_path();
     let mut cluster = Cluster::start_programs(&[Some(released); 3], &[]);
     let urls: Vec<_> = cluster.running().map(|server| server.url.clone()).collect();
     let received = Received::by(Follower::new(&urls));
@@ -113,68 +103,11 @@ fn upgrade_under_load(released: &Path) {
     assert!(last.body.contains("/end"));
 }
 
-/// Under load, two machines are upgraded and go back. Each version leads in between.
-#[test]
-#[ignore = "earlier_releases: builds 0.5.4"]
-fn unfinished_upgrade_from_0_5_hands_over_where_it_can_and_is_undone() {
-    let released = require(&RELEASE_0_5).as_path();
-    let mut cluster = Cluster::start_programs(&[Some(released); 3], &[]);
-    let old = cluster.leader();
-    let [one, other] = [1, 2].map(|after| (old + after) % 3);
-    let written = Writers::during(&mut cluster, 3, |cluster, writers| {
-        for at in [one, other] {
-            restart(cluster, at, None);
-            writers.go_on();
-        }
-        if cluster.leader() == old {
-            let refused = cluster.machine("lead", one, one).unwrap_err();
-            assert!(refused.contains("runs an earlier version"), "{refused}");
-            check_members_wait_for_the_upgrade(cluster, one);
-        }
-        cluster.kill(old);
-        cluster.leader();
-        cluster.launch(old, &[]);
-        cluster.wait(old);
-        for at in [one, other] {
-            cluster.make_leader(at, at);
-            writers.go_on();
-        }
-        assert!(
-            cluster.machine("lead", old, one).unwrap_err().contains("it runs an earlier version")
-        );
-        check_members_wait_for_the_upgrade(cluster, one);
-        for at in [other, one] {
-            restart(cluster, at, Some(released));
-            writers.go_on();
-        }
-    });
-    written.check_kept(&cluster);
-}
-
-/// Checks that neither a member nor a replica can be added.
-fn check_members_wait_for_the_upgrade(cluster: &Cluster, at: usize) {
-    let url = format!("{}/v3/cluster/member/add", cluster.server(at).url);
-    let mut added = agent(WAIT_TIMEOUT).post(url).send(r#"{"peerURLs":["http://h:1"]}"#).unwrap();
-    assert!(added.body_mut().read_to_string().unwrap().contains("etcdserver: not capable"));
-    let mut replica = etcd(&["-c", "0", "-s", "0", "--replica", "-C", &cluster.peer_address(at)]);
-    let refused = replica.arg("-d").arg(cluster.dir(3)).output().unwrap().stderr;
-    assert!(String::from_utf8_lossy(&refused).contains("once all machines are upgraded"));
-}
-
 /// Until all machines run this version, each can return to the last release.
 #[test]
 #[ignore = "last_release: builds that release"]
 fn last_release_reads_the_data_of_this_version() {
-    check_way_back(require(&LAST_RELEASE).as_path());
-}
-
-#[test]
-#[ignore = "earlier_releases: builds those releases"]
-fn earlier_releases_read_the_data_of_this_version() {
-    earlier_releases().for_each(check_way_back);
-}
-
-fn check_way_back(released: &Path) {
+    let released = require(&LAST_RELEASE).as_path();
     let mut cluster =
         Cluster::start_programs(&[Some(released); 2], &["--checkpoint-bytes", "20000"]);
     set(cluster.server(0), "before", "released");
@@ -222,16 +155,7 @@ fn without_ttl(text: &str) -> String {
 #[test]
 #[ignore = "last_release: builds that release"]
 fn last_release_and_this_version_work_in_one_cluster() {
-    check_mixed_cluster(require(&LAST_RELEASE).as_path());
-}
-
-#[test]
-#[ignore = "earlier_releases: builds those releases"]
-fn earlier_releases_and_this_version_work_in_one_cluster() {
-    earlier_releases().for_each(check_mixed_cluster);
-}
-
-fn check_mixed_cluster(released: &Path) {
+    let released = require(&LAST_RELEASE).as_path();
     let programs = [None, Some(released)];
     for leader in [0, 1] {
         // A cluster that this version creates would have a format that the last release cannot read.

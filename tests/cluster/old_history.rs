@@ -10,7 +10,6 @@ use serde_json::{Value, json};
 use super::erasing::{MARKER, assert_clean, files_with_marker, run, set, until_status, v3};
 use crate::support::cluster::Cluster;
 use crate::support::conditions::{until_condition, until_healthy};
-use crate::support::require::{RELEASE_0_6, require};
 use crate::support::{Server, eventually, refusal};
 
 pub(super) const SMALL: [&str; 6] =
@@ -407,20 +406,4 @@ fn large_store_hides_outlived_values_at_once_and_cleans_its_files_later() {
     set(server, "/secret", "other");
     erase(server, 1);
     assert_clean(&cluster.dir(0));
-}
-
-#[test]
-#[ignore = "earlier_releases: builds 0.6.0"]
-fn machine_gets_its_base_once_the_source_is_upgraded() {
-    let release = require(&RELEASE_0_6);
-    let args = [&SMALL[..], &["--retain", "120KiB"]].concat();
-    let mut cluster = Cluster::start_programs(&[Some(release)], &args);
-    write_history(cluster.server(0));
-    eventually("history is deleted", || changes(cluster.server(0)).is_some_and(|it| it < CHANGES));
-    cluster.add();
-    cluster.wait_for_log(1, "fetched the history");
-    assert!(changes(cluster.server(1)) < Some(CHANGES / 4));
-    cluster.set_program(0, None);
-    cluster.restart(0);
-    until_reads(cluster.server(1), CHANGES / 4);
 }

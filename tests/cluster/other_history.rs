@@ -1,6 +1,5 @@
 //! A majority starts on older copies, and the third member returns with the writes that they have lost.
 
-use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
@@ -12,7 +11,6 @@ use super::erasing::{run, set};
 use super::old_history::{SMALL, until_history_is_deleted, write_history};
 use crate::support::cluster::Cluster;
 use crate::support::conditions::{until_condition, until_healthy};
-use crate::support::require::{RELEASE_0_8, require};
 use crate::support::{StopOnDrop, WAIT_TIMEOUT, agent, etcd};
 
 /// The number of keys that only node1 has.
@@ -120,38 +118,4 @@ fn member_with_lost_writes_gets_no_checkpoint_from_a_trimmed_leader() {
     }
     assert_node1_stays_out(&mut cluster);
     until_condition(cluster.server(1), "node1", "machine-contradicts");
-}
-
-/// Returns a cluster whose majority has lost writes. With `needs_checkpoint`, it has then written too much for appends.
-fn mixed_cluster(programs: &[Option<&Path>], needs_checkpoint: bool) -> Cluster {
-    let flags = [&SMALL[..], &["--compatible-with", "0.8.0"]].concat();
-    let mut cluster = Cluster::start_programs(programs, &flags);
-    lose_writes(&mut cluster);
-    if needs_checkpoint {
-        write_history(cluster.server(1));
-    }
-    cluster
-}
-
-#[test]
-#[ignore = "earlier_releases: builds 0.8.0"]
-fn member_with_lost_writes_stops_under_a_leader_of_release_0_8() {
-    let released = require(&RELEASE_0_8);
-    let released = Some(released.as_path());
-    for needs_checkpoint in [false, true] {
-        assert_node1_stays_out(&mut mixed_cluster(&[None, released, released], needs_checkpoint));
-    }
-}
-
-#[test]
-#[ignore = "earlier_releases: builds 0.8.0"]
-fn member_of_release_0_8_is_reported_and_keeps_its_lost_writes() {
-    let released = require(&RELEASE_0_8);
-    let mut cluster = mixed_cluster(&[Some(released.as_path()), None, None], true);
-    let before = log_of_node1(&cluster);
-    cluster.launch(0, &[]);
-    until_condition(cluster.server(1), "node1", "machine-contradicts");
-    set(cluster.server(1), "/k", "newer");
-    cluster.kill(0);
-    assert_eq!(log_of_node1(&cluster), before);
 }

@@ -11,7 +11,6 @@ use super::outdated::with_founder_on_a_copy;
 use crate::support::cluster::Cluster;
 use crate::support::conditions::{until_condition, until_healthy};
 use crate::support::metrics::Metrics;
-use crate::support::require::{RELEASE_0_8, require};
 use crate::support::{Server, etcd, eventually};
 
 /// Returns the status through several addresses, and the exit status.
@@ -67,21 +66,6 @@ fn assert_founder_on_a_copy_is_reported(args: &[&str]) {
     cluster.launch(0, &[]);
     cluster.wait(0);
     until_healthy(cluster.server(0));
-}
-
-/// No machine compares anything there.
-#[test]
-#[ignore = "earlier_releases: builds 0.8.0"]
-fn status_of_several_addresses_finds_a_split_of_release_0_8() {
-    let released = Some(require(&RELEASE_0_8).as_path());
-    let mut cluster = Cluster::start_programs(&[released], &[]);
-    cluster.set_program(1, released);
-    cluster.set_program(2, released);
-    let mut cluster = with_founder_on_a_copy(cluster);
-    cluster.listed = vec![0, 1, 2];
-    cluster.launch(0, &[]);
-    cluster.wait(0);
-    until_status_of_all_has(&cluster, "cluster-split");
 }
 
 /// Starts node1 as a new cluster with these arguments, and then the others with their old directories.

@@ -1,101 +1,89 @@
 //! `--compatible-with`: an upgrade that can be undone after all machines run this version.
 //!
-//! The tests with real releases guard the promise. A change of what machines store or send adds its case to
+//! The test with the real release guards the promise. A change of what machines store or send adds its case to
 //! [`use_every_kind_of_file`].
 
 use std::path::Path;
+use std::sync::Arc;
 
 use etcd_base::util::IS_DEV_BUILD;
+use etcd_cluster::peers::{Peers, Request, Response, Sockets};
+use etcd_log::{LogFormat, NodeId};
 use tempfile::TempDir;
 
 use super::erasing::{assert_clean, run, set, until_status};
 use super::last_release::write_all_kinds;
 use super::old_history::{SMALL, write_history};
-use super::upgrade::{NEWEST, format, until_all_respond};
+use super::upgrade::{NEWEST, format};
 use crate::support::checkpoints::until_checkpoint;
 use crate::support::cluster::Cluster;
-use crate::support::require::{LAST_RELEASE, RELEASE_0_6, RELEASE_0_7, RELEASE_0_8, require};
+use crate::support::require::{LAST_RELEASE, require};
 use crate::support::users::{ROOT, enable_auth};
 use crate::support::writers::Writers;
-use crate::support::{Reply, Server, etcd, eventually, program};
+use crate::support::{Server, WAIT_TIMEOUT, etcd, eventually, program};
 
 const PORTS: [&str; 4] = ["-c", "0", "-s", "0"];
 
-const WITH_0_6: [&str; 2] = ["--compatible-with", "0.6.0"];
+const WITH_0_9: [&str; 2] = ["--compatible-with", "0.9.0"];
 
-/// The log format of release 0.6.0.
-const FORMAT_OF_0_6: u32 = 9;
+/// The log format of release 0.9.0.
+const FORMAT_OF_0_9: u32 = 10;
 
 fn status(server: &Server) -> String {
     String::from_utf8(etcd(&["status", "-u", &server.url]).output().unwrap().stdout).unwrap()
 }
 
-/// Sends a request that needs log format 10.
-fn add_role_with_a_colon(server: &Server) -> Reply {
-    until_all_respond(|| server.post("/v1/auth/roles/system:masters", &[]))
+/// Asks the first machine for the newest format that it allows, as the second one does before an upgrade.
+fn reported_format(cluster: &Cluster) -> Response {
+    let (server, node) = (cluster.server(0), NodeId(cluster.id(0)));
+    let asker = NodeId(cluster.id(1));
+    let peers = Peers::new(asker, server.cluster().parse().unwrap(), Arc::new(Sockets::Plain));
+    peers.learn(node, server.peer_url.trim_start_matches("http://"));
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    runtime.block_on(peers.ask(node, &Request::LogFormat, &[], WAIT_TIMEOUT)).unwrap()
 }
 
 #[test]
 fn one_machine_holds_the_format_until_its_setting_is_removed() {
-    let mut cluster = Cluster::start_with_first_args(1, &WITH_0_6);
+    let mut cluster = Cluster::start_with_first_args(1, &WITH_0_9);
     cluster.add();
     cluster.make_leader(1, 1);
 
-    for server in cluster.running() {
-        let refused = add_role_with_a_colon(server);
-        assert_eq!(refused.body, "Upgrade Not Finished: node1 Has --compatible-with 0.6.0\n");
-        assert_eq!(format(server), FORMAT_OF_0_6);
-    }
-    let shown = "\ncompatible with node1: 0.6.0\n                node2: only its own version\n";
+    let shown = "\ncompatible with node1: 0.9.0\n                node2: only its own version\n";
     eventually("both are listed", || status(cluster.server(1)).contains(shown));
     let json = run(&["status", "--json", "-u", &cluster.server(0).url]);
-    assert!(json.contains(r#""compatibleWith":"0.6.0""#), "{json}");
+    assert!(json.contains(r#""compatibleWith":"0.9.0""#), "{json}");
+    assert!(cluster.running().all(|server| format(server) == FORMAT_OF_0_9));
+    assert_eq!(reported_format(&cluster), Response::LogFormat(LogFormat(FORMAT_OF_0_9)));
 
     cluster.restart(0);
     eventually("the format rises", || cluster.running().all(|server| format(server) == NEWEST));
-    assert_eq!(add_role_with_a_colon(cluster.server(0)).status, 200);
     assert!(!status(cluster.server(1)).contains("compatible"));
 }
 
 #[test]
 fn setting_that_comes_too_late_lowers_nothing_and_says_so() {
     let mut cluster = Cluster::start(1, &[]);
-    cluster.change_own_args(|_| WITH_0_6.map(String::from).into());
+    cluster.change_own_args(|_| WITH_0_9.map(String::from).into());
     cluster.restart(0);
     cluster.add();
 
-    assert_eq!(add_role_with_a_colon(cluster.server(1)).status, 200);
-    assert!(cluster.running().all(|server| format(server) == NEWEST));
     until_status(
         cluster.server(0),
-        " cannot go back to release 0.6.0: the log already has format",
+        " cannot go back to release 0.9.0: the log already has format",
         2,
     );
+    assert!(cluster.running().all(|server| format(server) == NEWEST));
     assert!(!status(cluster.server(0)).contains("\ncompatible with "));
-}
-
-#[test]
-fn format_rises_as_far_as_the_release_reads() {
-    let dir = TempDir::new().unwrap();
-    Server::start_with(dir.path(), &[&PORTS[..], &["--plays-format", "8"]].concat()).kill();
-    let mut command = etcd(&PORTS);
-    command.env("ETCD_COMPATIBLE_WITH", "v0.6").arg("-d").arg(dir.path());
-    let server = Server::start_command(&mut command);
-    eventually("the format rises", || format(&server) > 8);
-    assert_eq!(format(&server), FORMAT_OF_0_6);
 }
 
 #[test]
 fn promise_that_cannot_be_kept_stops_the_start() {
     let home = TempDir::new().unwrap();
-    for (flags, expected) in [
-        ("0.5.4", "expected one of the releases 0.6.0, 0.7.0, 0.8.0, "),
-        ("9.9.9", "expected one of the releases 0.6.0, 0.7.0, 0.8.0, "),
-        ("0.6.0 --backup-to place --backup-retain 9d", "which has no --backup-retain"),
-        ("0.6.0 --mirror 127.0.0.1:1", "which has no --mirror"),
-    ] {
+    let expected = "; to keep a way back to an earlier release, upgrade to 0.9.0 first";
+    for release in ["0.5.4", "0.8.0", "9.9.9"] {
         let mut command = etcd(&PORTS);
-        command.arg("--compatible-with").args(flags.split(' ')).current_dir(home.path());
+        command.args(["--compatible-with", release]).current_dir(home.path());
         let output = command.output().unwrap();
         assert_eq!(output.status.code(), Some(2), "{output:?}");
         assert!(String::from_utf8_lossy(&output.stderr).contains(expected), "{output:?}");
@@ -105,28 +93,8 @@ fn promise_that_cannot_be_kept_stops_the_start() {
 #[test]
 #[ignore = "last_release: builds that release"]
 fn cluster_goes_back_to_the_last_release() {
-    check_way_back(require(&LAST_RELEASE).as_path(), "0.9.0");
-}
-
-#[test]
-#[ignore = "earlier_releases: builds 0.8.0"]
-fn cluster_goes_back_to_release_0_8() {
-    check_way_back(require(&RELEASE_0_8).as_path(), "0.8.0");
-}
-
-#[test]
-#[ignore = "earlier_releases: builds 0.7.0"]
-fn cluster_goes_back_to_release_0_7() {
-    check_way_back(require(&RELEASE_0_7).as_path(), "0.7.0");
-}
-
-#[test]
-#[ignore = "earlier_releases: builds 0.6.0"]
-fn cluster_goes_back_to_release_0_6() {
-    check_way_back(require(&RELEASE_0_6).as_path(), "0.6.0");
-}
-
-fn check_way_back(released: &Path, version: &str) {
+    let released = require(&LAST_RELEASE).as_path();
+    let version = "0.9.0";
     go_up_and_back_and_up(released, version);
     check_authentication_stays_enabled(released, version);
     check_checkpoint_with_a_preamble(released, version);

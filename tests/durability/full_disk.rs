@@ -3,6 +3,7 @@
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
+use std::process::Command;
 use std::thread;
 use std::time::Duration;
 
@@ -11,9 +12,9 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::support::conditions::{until_condition, until_healthy};
-use crate::support::require::{RELEASE_0_6, STRACE, require};
+use crate::support::require::{STRACE, require};
 use crate::support::small_disk::SmallDisk;
-use crate::support::{Server, WAIT_TIMEOUT, etcd, etcd_with_limit, eventually, program};
+use crate::support::{Server, WAIT_TIMEOUT, etcd, etcd_with_limit, eventually};
 
 const ARGS: [&str; 16] = [
     "-c",
@@ -191,53 +192,37 @@ fn file_system_that_reports_no_size_accepts_writes() {
 }
 
 #[test]
-#[ignore = "earlier_releases: builds 0.6.0"]
+#[ignore = "slow_machine: needs root, to mount a small disk"]
 fn upgrade_from_release_0_6_deletes_no_history_while_writes_are_accepted() {
     let disk = SmallDisk::mount();
-    let release = require(&RELEASE_0_6);
-    let without_retention = &ARGS[..14];
-    let server =
-        Server::start_command(program(release, without_retention).arg("-d").arg(disk.data()));
-    let mut written = 0;
-    let newest_checkpoint = || {
-        let files = fs::read_dir(disk.data().join("checkpoints")).into_iter().flatten().flatten();
-        let paths = files.map(|file| file.path());
-        paths.filter(|path| path.extension().is_some_and(|it| it == "checkpoint")).max()
-    };
-    // It stops at a checkpoint. Otherwise the next start would need space to seal the log and store its events.
-    for _ in 0..2 {
-        let before = newest_checkpoint();
-        eventually("a checkpoint is written", || {
-            assert_eq!(server.post("/v1/keys/k", &[("value", &value(written))]).status, 200);
-            written += 1;
-            newest_checkpoint() > before
-        });
-    }
-    assert!(server.stop("-TERM").0.success());
-    // That leaves less beside the reserve than the next checkpoint and a few segments take.
-    disk.take(disk.free_bytes() - 14_500_000);
+    let recorded = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released/0.6.0-fd130252/data");
+    let copied = Command::new("cp").args(["-R", recorded]).arg(disk.data()).status();
+    assert!(copied.unwrap().success());
+    // The directory has more than its share of what that leaves beside the reserve.
+    disk.take(disk.free_bytes() - 1_150_000);
 
-    let server = Server::start_with(&disk.data(), without_retention);
-    assert!(!is_refused(&server));
-    eventually("a plan is carried out, and leaves the history complete", || {
-        let status = etcd(&["status", "-u", &server.url]).output().unwrap();
-        let printed = String::from_utf8(status.stdout).unwrap();
-        printed.contains("since #1 at ") && printed.contains(", complete")
-    });
-    assert_eq!(server.get("/v1/watch/k?index=1").status, 200);
-    check(&server, written);
+    let flags = "-c 0 -s 0 -m 4 --segment-bytes 8KiB --checkpoint-bytes 500 --ballast-bytes 0 --disk-reserve 1000000";
+    let server = Server::start_with(&disk.data(), &flags.split(' ').collect::<Vec<_>>());
+    let root = server.client_as("root", "secret");
+    assert_eq!(root.set("/after", "the upgrade").status, 200);
+    eventually("a plan is carried out", || disk.data().join("checkpoints/inherited").exists());
+    let status = etcd(&["status", "-d"]).arg(disk.data()).output().unwrap();
+    let printed = String::from_utf8(status.stdout).unwrap();
+    assert!(printed.contains("since #1 at ") && printed.contains(", complete"), "{printed}");
+    assert_eq!(root.get("/v1/keys/app/text?at=3").status, 200);
 }
 
 #[test]
-#[ignore = "earlier_releases: builds 0.6.0"]
-fn directory_that_release_0_6_has_filled_recovers_by_itself() {
+#[ignore = "slow_machine: needs root, to mount a small disk"]
+fn directory_that_has_filled_the_disk_without_a_grant_recovers_by_itself() {
     let disk = SmallDisk::mount();
-    let release = require(&RELEASE_0_6);
-    let without_retention = &ARGS[..14];
-    let server =
-        Server::start_command(program(release, without_retention).arg("-d").arg(disk.data()));
+    let server = Server::start_with(&disk.data(), &ARGS);
     write_until_refused(&server);
     server.kill();
+    // Release 0.6.0 has kept all history by default, and has recorded no grant.
+    let _may_be_missing = fs::remove_file(disk.data().join("checkpoints/granted"));
+
+    let without_retention = &ARGS[..14];
     let server = Server::start_with(&disk.data(), without_retention);
     for number in 0..100 {
         let value = value(number);

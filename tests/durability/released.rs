@@ -7,6 +7,7 @@ use std::process::Command;
 use etcd_log::LogFormat;
 use tempfile::TempDir;
 
+use crate::cluster::erasing::files_with;
 use crate::support::{Server, etcd, eventually};
 
 /// The folders, oldest first.
@@ -152,6 +153,80 @@ fn snapshots_that_lack_authentication_are_restored_with_a_warning() {
     assert!(server.get("/v1/keys/app/text").body.contains("grüße"));
     let status = without_passwords.run("status -d restored");
     assert!(status.contains("warning: authentication is disabled and root has no"), "{status}");
+}
+
+#[test]
+fn values_are_erased_from_the_files_of_earlier_releases() {
+    for name in &RELEASES[..RELEASES.len() - 1] {
+        let release = Release::copy(name);
+        let data = release.path("data");
+        assert!(!files_with(&data, "grüße").is_empty(), "{name}");
+
+        let server = Server::start(&data);
+        release.run("set /app/text rotated -d data");
+        release.run("erase /app/text -d data");
+        eventually("the erasure is done", || release.run("status -d data").contains(": done"));
+        assert_eq!(files_with(&data, "grüße"), Vec::<PathBuf>::new(), "{name}");
+
+        let root = server.client_as("root", "secret");
+        let history = root.get("/v1/history/app/text").body;
+        assert!(history.contains("ERASED") && !history.contains("grüße"), "{name}: {history}");
+        assert_eq!(root.get("/v1/keys/app/text?at=3").status, 410, "{name}");
+        assert_eq!(root.get("/v1/keys/app/bytes?at=6").status, 200, "{name}");
+        release.run("log verify -d data");
+    }
+}
+
+/// Its clients have seen what the mixture resulted in, so that is its history.
+#[test]
+fn cluster_that_release_0_6_restored_from_a_mixture_keeps_working() {
+    let release = Release::copy("0.6.0-fd130252-mixture");
+    release.run("log verify -d data");
+    let _server = Server::start(&release.path("data"));
+    assert_eq!(release.run("get /balance -d data"), "100\n");
+
+    release.run("set /balance 200 -d data");
+    release.run("backup make later -d data");
+    release.run("restore later -d new");
+    let restored = Server::start(&release.path("new"));
+    assert_eq!(restored.get("/v1/keys/balance?raw=true").body, "200");
+
+    let export = etcd(&["log", "export", "-d"]).arg(release.path("new")).output().unwrap();
+    assert!(export.status.success(), "{export:?}");
+    fs::write(release.path("log.jsonl"), export.stdout).unwrap();
+    release.run("log verify -d log.jsonl");
+    release.run("log import log.jsonl -d imported");
+
+    release.run("erase /balance -d data");
+    eventually("the erasure is done", || release.run("status -d data").contains(": done"));
+    release.run("backup make later -d data");
+    release.run("backup erase later");
+}
+
+/// With the flags of etcd, a new cluster has open metrics. An upgrade must not open them.
+#[test]
+fn metrics_stay_closed_in_a_cluster_of_release_0_6() {
+    let release = Release::copy(RELEASES[1]);
+    let of_etcd = "--listen-client-urls http://127.0.0.1:0";
+    for (flag, expected) in [("", 401), ("--open-metrics", 200), ("", 401)] {
+        let line = format!("-s 0 --name recorded -d data {of_etcd} {flag}");
+        let args: Vec<_> = line.split_whitespace().collect();
+        let server = Server::start_command(etcd(&args).current_dir(&release.0));
+        assert_eq!(server.get("/metrics").status, expected, "{line}");
+        server.kill();
+    }
+}
+
+#[test]
+fn format_rises_as_far_as_the_compatible_release_reads() {
+    let release = Release::copy(RELEASES[0]);
+    let mut command = etcd(&["-c0", "-s0", "-ddata"]);
+    command.env("ETCD_COMPATIBLE_WITH", "v0.9").current_dir(&release.0);
+    let server = Server::start_command(&mut command);
+    let root = server.client_as("root", "secret");
+    let cluster = || root.get("/v1/keys/_etcd/cluster").body;
+    eventually("the format rises", || !cluster().contains("format=8"));
+    assert!(cluster().contains("format=10"), "{}", cluster());
 }
 
 /// Otherwise the last release would refuse our data with the advice to upgrade to itself.

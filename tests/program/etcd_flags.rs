@@ -10,7 +10,7 @@ use tempfile::TempDir;
 
 use crate::support::certs::{Ca, CertSpec};
 use crate::support::port::kept_address;
-use crate::support::require::{ETCD_3_7, LAST_RELEASE, earlier_releases, require};
+use crate::support::require::{ETCD_3_7, LAST_RELEASE, require};
 use crate::support::{Server, WAIT_TIMEOUT, agent, eventually, program};
 
 /// Settings with which only etcd starts. The manual gives the reason for the first flag of each.
@@ -272,16 +272,7 @@ fn manual_lists_the_settings_with_which_only_etcd_starts() {
 #[test]
 #[ignore = "last_release: builds that release and etcd 3.7"]
 fn what_starts_the_last_release_starts_this_version() {
-    compare_starts_with(require(&LAST_RELEASE).as_path());
-}
-
-#[test]
-#[ignore = "earlier_releases: builds those releases and etcd 3.7"]
-fn what_starts_earlier_releases_starts_this_version() {
-    earlier_releases().take(2).for_each(compare_starts_with);
-}
-
-fn compare_starts_with(released: &Path) {
+    let released = require(&LAST_RELEASE).as_path();
     let [etcd, own] = programs();
     let with_value = |odd: Option<&str>| {
         let host = Host::new();

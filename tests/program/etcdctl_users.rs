@@ -8,9 +8,8 @@ use tempfile::TempDir;
 use super::exact_keys::{noted, put, quiet, run, run_with};
 use crate::support::certs::{Ca, CertSpec};
 use crate::support::port::kept_port;
-use crate::support::require::{RELEASE_0_5, RELEASE_0_6, require};
 use crate::support::users::{ALICE, ROOT, enable_auth};
-use crate::support::{KillOnDrop, Server, etcd, program};
+use crate::support::{KillOnDrop, Server, etcd};
 
 /// A machine with `session:1` = `a` at revision 2, `session:2` = `b` at 3, and two other keys up to 5.
 fn start() -> (TempDir, Server) {
@@ -93,21 +92,6 @@ fn prefix_is_deleted_by_one_command_unless_it_is_empty() {
     let index = |line: &str| serde_json::from_str::<Value>(line).unwrap()["index"].as_u64();
     assert_eq!(history.lines().map(index).collect::<Vec<_>>(), [Some(7); 2]);
     assert_eq!(quiet(run(&server, "del session: --prefix")), "");
-}
-
-#[test]
-#[ignore = "earlier_releases: builds 0.6.0 and 0.5.4"]
-fn released_machine_gives_an_error_instead_of_other_keys() {
-    for release in [&RELEASE_0_6, &RELEASE_0_5].map(require) {
-        let dir = TempDir::new().unwrap();
-        let mut start = program(release, &["-c", "0", "-s", "0", "-d"]);
-        let server = Server::start_command(start.arg(dir.path()));
-        server.put("/v1/keys/other", &[("value", "1")]);
-        for command in ["get", "list", "history", "diff --from 1", "watch"] {
-            let ran = run(&server, &format!("{command} session: --prefix"));
-            assert_eq!(noted(ran, 1, "cannot read a prefix: upgrade it"), "", "{command}");
-        }
-    }
 }
 
 #[test]

@@ -8,7 +8,6 @@ use crate::support::cluster::Cluster;
 use crate::support::conditions::{until_condition, until_healthy};
 use crate::support::metrics::Metrics;
 use crate::support::proxy::Cut;
-use crate::support::require::{RELEASE_0_5, require};
 use crate::support::users::ALICE;
 use crate::support::{Server, etcd, eventually};
 
@@ -223,25 +222,4 @@ fn logged_time_far_ahead_is_a_warning() {
     let server = Server::start(&dir);
     let status = text(&["-u", &server.url], 0);
     assert!(status.contains("warning: one: the logged time is 400d ahead"), "{status}");
-}
-
-/// That release reports no details, and refuses the request for them.
-#[test]
-#[ignore = "earlier_releases: builds 0.5.4"]
-fn machine_of_release_0_5_is_listed() {
-    let released = require(&RELEASE_0_5);
-    let cluster = Cluster::start_programs(&[Some(released), None], &[]);
-    for (at, authentication) in [(0, Value::Null), (1, json!(false))] {
-        let status = json(&["-u", &cluster.server(at).url], 0);
-        assert_eq!(status["authentication"], authentication);
-        assert!(status["machines"][0]["index"].is_u64(), "{status}");
-        assert!(status["machines"][0]["status"].is_null(), "{status}");
-    }
-    let dir = TempDir::new().unwrap();
-    let mut full = crate::support::program(
-        released,
-        &["-c", "0", "-s", "0", "--disk-reserve", "1000PB", "-d"],
-    );
-    let full = Server::start_command(full.arg(dir.path()));
-    assert!(text(&["-u", &full.url], 9).contains("disk nearly full"));
 }

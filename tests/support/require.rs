@@ -1,7 +1,7 @@
 //! What some tests need besides Rust. Such a test is ignored by default, and fails if it is run without its tool.
 
 use std::env;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 use std::sync::LazyLock;
 
@@ -34,26 +34,6 @@ pub static LAST_RELEASE: Tool = Tool::new("the Git history, or ETCD_LAST_RELEASE
     named_by("ETCD_LAST_RELEASE").or_else(|| provide("tests/support/last-release/build.sh"))
 });
 
-/// Release 0.8.0, which keeps no table of terms.
-pub static RELEASE_0_8: Tool = Tool::new("the Git history, or ETCD_RELEASE_0_8", || {
-    named_by("ETCD_RELEASE_0_8").or_else(|| provide("tests/support/last-release/build.sh d6ae61dc"))
-});
-
-/// Release 0.7.0, the first with log format 10.
-pub static RELEASE_0_7: Tool = Tool::new("the Git history, or ETCD_RELEASE_0_7", || {
-    named_by("ETCD_RELEASE_0_7").or_else(|| provide("tests/support/last-release/build.sh 40adec48"))
-});
-
-/// Release 0.6.0, which has log format 9, and reads no prefixes.
-pub static RELEASE_0_6: Tool = Tool::new("the Git history, or ETCD_RELEASE_0_6", || {
-    named_by("ETCD_RELEASE_0_6").or_else(|| provide("tests/support/last-release/build.sh fd130252"))
-});
-
-/// Release 0.5.4, which has no handover, data limit or details.
-pub static RELEASE_0_5: Tool = Tool::new("the Git history, or ETCD_RELEASE_0_5", || {
-    named_by("ETCD_RELEASE_0_5").or_else(|| provide("tests/support/last-release/build.sh 7094f630"))
-});
-
 pub static CURL: Tool<()> = Tool::new("curl", || probe("curl --version"));
 
 pub static JQ: Tool<()> = Tool::new("jq", || probe("jq --version"));
@@ -76,12 +56,6 @@ pub fn require<T>(tool: &'static Tool<T>) -> &'static T {
     let runs_ignored = env::args().any(|flag| flag == "--ignored" || flag == "--include-ignored");
     assert!(runs_ignored, "this test needs {name}: mark it with #[ignore = \"STEP: why\"]");
     tool.found.as_ref().unwrap_or_else(|| panic!("this test needs {name}"))
-}
-
-/// Requires the programs of the releases before the last one, newest first.
-pub fn earlier_releases() -> impl Iterator<Item = &'static Path> {
-    let releases = [&RELEASE_0_8, &RELEASE_0_7, &RELEASE_0_6, &RELEASE_0_5];
-    releases.into_iter().map(require).map(PathBuf::as_path)
 }
 
 /// Returns the path in an environment variable.

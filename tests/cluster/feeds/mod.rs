@@ -19,7 +19,6 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::support::port::kept_port;
-use crate::support::require::{RELEASE_0_8, require};
 use crate::support::users::{ALICE, ROOT, enable_auth};
 use crate::support::{KillOnDrop, Server, etcd, program, refusal};
 use old_store::{OldStore, SECRET};
@@ -347,25 +346,6 @@ fn model_that_stores_its_bookmark_starts_again() {
         replica.follow(&server).unwrap();
         assert_eq!(replica.keys, listed(&server, "", None));
     }
-}
-
-/// A follower of this version works with such a machine as far as that can.
-#[test]
-#[ignore = "earlier_releases: builds 0.8.0"]
-fn machine_of_release_0_8_signals_the_present_and_is_refused_for_a_first_state() {
-    let dir = TempDir::new().unwrap();
-    let args = ["-c", "0", "-s", "0", "-d", text(dir.path())];
-    let server = Server::start_command(&mut program(require(&RELEASE_0_8).as_path(), &args));
-    server.post("/v1/keys/a", &[("value", "1")]);
-
-    let mut replica = Replica::default();
-    replica.follow(&server).unwrap();
-    assert_eq!(replica.keys, listed(&server, "", None));
-
-    let mut replica = Replica { start: FeedStart::Now, ..Replica::default() };
-    let refused = replica.follow(&server).unwrap_err().to_string();
-    assert!(refused.ends_with("sends no first state: upgrade it"), "{refused}");
-    assert_eq!(replica.keys, Keys::new());
 }
 
 /// The follower runs in another process, whose standard error can be read.

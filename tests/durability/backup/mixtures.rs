@@ -8,8 +8,7 @@ use std::process::{Command, Output, Stdio};
 use etcd_log::LogFormat;
 use tempfile::TempDir;
 
-use crate::support::require::{RELEASE_0_6, require};
-use crate::support::{Server, WAIT_TIMEOUT, agent, etcd, eventually};
+use crate::support::{Server, WAIT_TIMEOUT, agent, etcd};
 
 /// If `/lock` is `token`, this sets `/balance` to 200.
 const TXN: &str = r#"{"compare":[{"key":"L2xvY2s=","target":"VALUE","value":"dG9rZW4="}],
@@ -42,14 +41,8 @@ fn printed(output: &Output) -> String {
 
 impl Backup {
     fn new() -> Self {
-        Self::with(&[])
-    }
-
-    /// Makes it of a machine with further flags.
-    fn with(flags: &[&str]) -> Self {
         let home = TempDir::new().unwrap();
-        let flags = [&["-c", "0", "-s", "0"], flags].concat();
-        let server = Server::start_with(&home.path().join("first"), &flags);
+        let server = Server::start(&home.path().join("first"));
         let run = |line: &str| {
             let output = command(&home, line).output().unwrap();
             assert!(output.status.success(), "{line}: {output:?}");
@@ -156,38 +149,4 @@ fn restore_to_a_redacted_command_keeps_the_log_format() {
     let log = run("log export -d new");
     let founding = log.lines().rfind(|line| line.contains(r#""sync""#)).expect(&log);
     assert!(founding.contains(&format!(r#""format":{}"#, LogFormat::NEWEST.0)), "{founding}");
-}
-
-/// Its clients have seen what the mixture resulted in, so that is its history.
-#[test]
-#[ignore = "earlier_releases: builds 0.6.0"]
-fn cluster_that_release_0_6_restored_from_a_mixture_keeps_working() {
-    let released = require(&RELEASE_0_6);
-    let backup = Backup::with(&["--plays-format", "9"]);
-    backup.put_mixture();
-    let home = backup.home.path();
-    let restore = ["restore", "place", "-d", "wrong"];
-    let restored = Command::new(released).args(restore).current_dir(home).output().unwrap();
-    assert!(restored.status.success(), "{restored:?}");
-    let run = |line: &str| {
-        let output = command(&backup.home, line).output().unwrap();
-        assert!(output.status.success(), "{line}: {output:?}");
-        String::from_utf8(output.stdout).unwrap()
-    };
-
-    run("log verify -d wrong");
-    let _server = Server::start(&home.join("wrong"));
-    assert_eq!(run("get /balance -d wrong"), "100\n");
-    run("set /balance 200 -d wrong");
-    run("backup make later -d wrong");
-    run("restore later -d new");
-    backup.assert_restored();
-    fs::write(home.join("log.jsonl"), run("log export -d new")).unwrap();
-    run("log verify -d log.jsonl");
-    run("log import log.jsonl -d imported");
-
-    run("erase /balance -d wrong");
-    eventually("the erasure is done", || run("status -d wrong").contains(": done"));
-    run("backup make later -d wrong");
-    run("backup erase later");
 }

@@ -58,9 +58,7 @@ class Pod:
             return str(PORTS[self.name, int(found["own"])])
         aliases = {"0.0.0.0": self.name, f"{NAME}-client": f"{NAME}-0"}
         pod = aliases.get(found["host"], found["host"].partition(".")[0])
-        # The short names of release 0.7.0 are other hosts than today's, also for certificates.
-        host = "localhost" if found["host"] == f"{pod}.{NAME}" else "127.0.0.1"
-        return f"{host}:{PORTS[pod, int(found['port'])]}"
+        return f"127.0.0.1:{PORTS[pod, int(found['port'])]}"
 
     def localize(self, container: Object, text: str) -> str:
         text = text.replace("$(POD_NAME)", self.name)

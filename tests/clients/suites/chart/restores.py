@@ -12,8 +12,8 @@ from .helm import ROOT, Manifest
 from .kubelet import Pod
 from .pods import lose, machines, request, roll, start, wait_until_ready
 
-# The commit of the last release, or of an earlier one.
-RELEASE = os.environ.get("FROM_RELEASE", "fbb0e959")
+# The commit of the last release.
+RELEASE = "fbb0e959"
 KEY = "/v1/keys/a"
 
 
