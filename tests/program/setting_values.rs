@@ -99,16 +99,23 @@ fn tilde_is_the_home_directory_in_settings_and_commands() {
 }
 
 #[test]
-fn data_in_a_directory_named_tilde_is_used_with_a_warning() {
+fn data_in_a_directory_named_tilde_stops_the_start_until_it_is_moved() {
     let user = User::new();
     let server = Server::start_command(&mut user.machine("-d ./~/data"));
     assert_eq!(server.post("/v1/keys/a", &[("value", "one")]).status, 200);
     server.kill();
 
-    let warning = "WARN using ./~/data, which exists, instead of ~/data in the home directory";
-    let server = Server::start_command(&mut user.machine("--data-dir=~/data"));
-    assert!(server.startup_log.iter().any(|line| line.contains(warning)));
-    let printed = user.run("get /a -d ~/data");
-    assert!(printed.starts_with("one") && printed.contains(warning), "{printed}");
-    assert!(!user.path("home/data").exists());
+    let meant = user.path("home/data");
+    let remedy = format!("move it to {} while no machine uses it", meant.display());
+    for mut command in [user.machine("--data-dir=~/data"), user.command("get /a -d ~/data")] {
+        let output = command.output().unwrap();
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(2), "{error}");
+        assert!(error.contains("./~/data has data") && error.contains(&remedy), "{error}");
+    }
+    assert!(!meant.exists());
+
+    fs::rename(user.path("work/~/data"), meant).unwrap();
+    let _server = Server::start_command(&mut user.machine("--data-dir=~/data"));
+    assert_eq!(user.run("get /a -d ~/data"), "one\n");
 }

@@ -14,7 +14,7 @@ use etcd_server::process::Options;
 use super::connect::anchor_sockets;
 use super::{Check, Invocation, Level, Process, Report, Subject};
 use crate::flags::environment;
-use crate::flags::home_dir::PathResolver;
+use crate::flags::home_dir;
 use crate::flags::trust_args::{CONNECTION, TrustArgs, first_line, may_have_password};
 use crate::keys::CommandStatus;
 use crate::serve::ServeArgs;
@@ -129,7 +129,7 @@ fn read_settings(
     invocation: Invocation,
     report: &mut Report,
 ) -> (Option<Options>, bool) {
-    let command = PathResolver::default().install(program);
+    let command = home_dir::install(program);
     let line: Vec<_> = invocation.line.into_iter().map(current_flag).collect();
     let variables = environment::read(invocation.environment.into_iter());
     let MergedSettings { line, warnings, errors, .. } = merge(&command, &line, variables);

@@ -33,7 +33,7 @@ use etcd_storage::directory::data_dir::DataDirError;
 use etcd_storage::directory::recovery::RecoveryError;
 
 use crate::etcdctl::{self, foreign_commands, foreign_flags};
-use crate::flags::home_dir::PathResolver;
+use crate::flags::home_dir;
 use crate::flags::store::StoreError;
 use crate::flags::{connection, environment, when};
 use crate::import::ImportError;
@@ -188,8 +188,8 @@ impl Cli {
         let line: Vec<_> = std::env::args_os().map(current_flag).collect();
         refuse_proxy(&line)?;
         foreign_commands::refuse_line(&line)?;
-        let (paths, variables) = (PathResolver::default(), environment::read(std::env::vars_os()));
-        let mut command = paths.install(Self::command());
+        let variables = environment::read(std::env::vars_os());
+        let mut command = home_dir::install(Self::command());
         suggestions::refuse_without_group(&command, &line)?;
         let line = etcdctl::move_global_flags(&command, line);
         let (cli, warnings) = if is_tool(&command, &line) {
@@ -218,7 +218,7 @@ impl Cli {
             cli.serve.overridden_dirs = overridden_dirs;
             (cli, warnings)
         };
-        Ok(Self { warnings: [warnings, paths.warnings()].concat(), ..cli })
+        Ok(Self { warnings, ..cli })
     }
 
     /// Parses arguments. Ends the process if they are invalid, and after printing help.
@@ -298,8 +298,8 @@ pub fn runs_machine(mut line: impl Iterator<Item = OsString>) -> bool {
 /// Commands for keys have further ones: see [`KeyError::status`].
 pub fn status(error: &(dyn Error + 'static)) -> u8 {
     use ServeError::{
-        Consensus, Election, Incompatible, Join, Joining, Name, NoAuthority, NoCluster, NoMirror,
-        OtherName, Plan, Removed, RestoredAlone, Tls, Unadvertised, WasRemoved,
+        Consensus, Election, Join, Joining, Name, NoAuthority, NoCluster, NoMirror, OtherName,
+        Plan, Removed, RestoredAlone, Tls, Unadvertised, WasRemoved,
     };
     if let Some(CommandStatus(status)) = error.downcast_ref() {
         return *status;
@@ -326,14 +326,7 @@ pub fn status(error: &(dyn Error + 'static)) -> u8 {
         return error.status();
     }
     match error.downcast_ref() {
-        Some(
-            Name(_)
-            | Election { .. }
-            | Incompatible { .. }
-            | Unadvertised(_)
-            | Tls(_)
-            | NoAuthority,
-        ) => 2,
+        Some(Name(_) | Election { .. } | Unadvertised(_) | Tls(_) | NoAuthority) => 2,
         Some(
             Removed
             | WasRemoved(_)

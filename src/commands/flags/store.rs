@@ -26,7 +26,7 @@ use etcd_storage::directory::data_dir::identity_of;
 use etcd_storage::directory::lock::is_in_use;
 
 use super::environment::{self, DATA_DIR, Variable};
-use super::home_dir::{HomeError, PathResolver};
+use super::home_dir::{self, HomeError};
 use super::trust_args::{TrustArgs, may_have_password};
 use super::values::with_client_port;
 use crate::shared::{TrustError, admin_client, has_machine};
@@ -223,7 +223,7 @@ pub(crate) fn directory(named: Option<PathBuf>) -> Result<PathBuf, StoreError> {
 /// Returns whether variables name a store, or the implied directory exists. Asks no machine.
 pub(crate) fn has_default(variables: &[Variable]) -> bool {
     let dir = environment::data_dir(variables).unwrap_or(OsStr::new(DEFAULT_DIR));
-    let dir = PathResolver::default().resolve(dir.into());
+    let dir = home_dir::resolve(dir.into());
     dir.is_ok_and(|dir| dir.exists()) || environment::of_tools(variables, "url").is_some()
 }
 
@@ -295,10 +295,5 @@ fn path_in(variable: Option<&Variable>) -> Result<Option<PathBuf>, StoreError> {
     let Some(Variable { name, value, .. }) = variable else { return Ok(None) };
     let invalid =
         |why: HomeError| StoreError::Path { variable: name.clone(), why: why.to_string() };
-    let resolver = PathResolver::default();
-    let path = resolver.resolve(value.into()).map_err(invalid)?;
-    for warning in resolver.warnings() {
-        tracing::warn!("{warning}");
-    }
-    Ok(Some(path))
+    home_dir::resolve(value.into()).map(Some).map_err(invalid)
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use etcd_base::util::os::host_name;
 use etcd_cluster::consensus::Timing;
-use etcd_log::{LogFormat, MemberRole, Retain};
+use etcd_log::{LogFormat, MemberRole};
 use etcd_machine::operations::{JoinPolicy, MetricsPolicy};
 use etcd_projections::machine_key;
 use etcd_server::api::{CLIENT_PORT, ETCD_PORT, Limits, ListenAddress, PortRole, RequestIdUse};
@@ -38,7 +38,6 @@ impl ServeArgs {
             interval: self.backup_interval,
             retain: self.backup_retain,
             check_interval: self.backup_check,
-            compatible_with: self.compatible_with,
         })
     }
 
@@ -186,20 +185,5 @@ fn errors_in(options: &Options, has_client_urls: bool) -> impl Iterator<Item = S
     let clients = options.listen.first_port().filter(|_| options.client_url.is_none());
     let clients = clients.filter(|_| !has_client_urls).map(|it| it.0.ip());
     let unspecified = peers.into_iter().chain(clients).find(IpAddr::is_unspecified);
-    [name, election, unspecified.map(ServeError::Unadvertised), incompatible_flag(options)]
-        .into_iter()
-        .flatten()
-}
-
-/// Finds a flag whose results the release in `--compatible-with` could not use.
-fn incompatible_flag(options: &Options) -> Option<ServeError> {
-    let release = options.compatible_with?;
-    let is_shortened = options.backup.as_ref().is_some_and(|it| it.retain != Retain::Forever);
-    if is_shortened && !release.has_backup_retention {
-        return Some(ServeError::Incompatible { flag: "--backup-retain", release });
-    }
-    if options.mirror.is_some() && !release.has_mirror {
-        return Some(ServeError::Incompatible { flag: "--mirror", release });
-    }
-    None
+    [name, election, unspecified.map(ServeError::Unadvertised)].into_iter().flatten()
 }

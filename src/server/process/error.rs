@@ -20,7 +20,6 @@ use etcd_machine::operations::Outdated;
 use etcd_storage::directory::data_dir::{DataDir, DataDirError};
 use etcd_storage::directory::marker;
 use etcd_storage::directory::recovery::RecoveryError;
-use etcd_storage::directory::release::Release;
 
 use super::plan::PlanError;
 
@@ -55,16 +54,6 @@ pub enum ServeError {
         heartbeat: Duration,
         /// The minimum election timeout.
         min: Duration,
-    },
-    /// A flag would write what the release in `--compatible-with` cannot use.
-    #[error(
-        "cannot stay compatible with release {release}, which has no {flag}; remove that flag, or --compatible-with"
-    )]
-    Incompatible {
-        /// The flag.
-        flag: &'static str,
-        /// The release.
-        release: Release,
     },
     /// The machine listens on all addresses, and none is advertised.
     #[error(

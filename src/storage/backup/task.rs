@@ -19,7 +19,6 @@ use super::series::StoredSeries;
 use super::shared::{BackupState, Checked, Cleanliness};
 use super::source::BackupSource;
 use super::store::{BackupStore, BackupUrl};
-use crate::directory::release::Release;
 
 /// Opens a destination.
 type Open = fn(&BackupUrl) -> Result<Arc<dyn BackupStore>, BackupError>;
@@ -35,8 +34,6 @@ pub struct Continuous {
     pub retain: Retain,
     /// The interval at which the newest chain is read back.
     pub check_interval: Duration,
-    /// The earlier release that must be able to use it.
-    pub compatible_with: Option<Release>,
 }
 
 /// A task that backs up the log of a machine. Clones share their state.

@@ -17,8 +17,7 @@ use crate::support::{Server, eventually};
 impl Home {
     /// Starts a machine whose backup has two complete files, and then a base with the secret.
     fn with_base(&self) -> (Server, PathBuf) {
-        // Such a machine adds no bases.
-        let server = self.start("--checkpoint-bytes 4KiB --compatible-with 0.6.0");
+        let server = self.start("--checkpoint-bytes 4KiB");
         // A file with an erasure does not grow.
         for _ in 0..2 {
             set(&server, "other", "1");
@@ -31,10 +30,13 @@ impl Home {
             files(&self.path("data/checkpoints")).iter().any(|it| index_of(it) > Some(written))
         });
         server.kill();
-        let server = self.start("--compatible-with 0.6.0");
+        let server = self.start("");
         self.back_up(&server, "password", "rotated");
         server.kill();
-        assert!(self.stored("checkpoints").is_empty());
+        // Releases before 0.8.0 have stored no bases without a retention.
+        for folder in ["checkpoints", "bases"] {
+            let _may_be_missing = fs::remove_dir_all(self.series().join(folder));
+        }
         let server = self.start("--backup-retain 1h");
         eventually("a base is stored", || !self.stored("checkpoints").is_empty());
         (server, self.stored("checkpoints").remove(0))

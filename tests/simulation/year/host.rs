@@ -143,7 +143,6 @@ impl Host {
             interval: BACKUP_INTERVAL,
             retain: self.setup.backup_retain(),
             check_interval: CHECK_INTERVAL,
-            compatible_with: None,
         });
         let recipient = self.setup.is_encrypted.then(recipient);
         BackupTask::new(source, Drafts::Within(dir.drafts()), recipient, continuous)

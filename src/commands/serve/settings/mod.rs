@@ -26,7 +26,7 @@ use itertools::Itertools as _;
 
 use super::etcd_settings::{is_of_etcd, parse_switch};
 use crate::flags::environment::{self, Variable};
-use crate::flags::home_dir::PathResolver;
+use crate::flags::home_dir;
 use crate::flags::scanner::long_flag;
 use table::{Fate, Kind, Rule, rule};
 
@@ -156,7 +156,7 @@ fn read_file(
         all.iter().rfind(|it| it.name == flag)?.value.clone().filter(|it| !it.is_empty())
     })?;
     // A path that cannot be resolved is reported when the line is parsed.
-    let path = PathResolver::default().resolve(named.into()).ok()?;
+    let path = home_dir::resolve(named.into()).ok()?;
     read(&path).map_err(|error| merged.errors.push(error)).ok()
 }
 

@@ -49,9 +49,6 @@ impl Upkeep {
             }
         }
 
-        if self.settings.compatible_with.is_some_and(|release| !release.has_backup_retention) {
-            return Ok(());
-        }
         let previous = self.point(current, run.bases.last())?;
         let Some(newest) = own.pop() else { return Ok(()) };
         let is_doubtful =

@@ -39,10 +39,8 @@ pub(super) struct Tail {
 
 impl Tail {
     pub(super) fn new(task: &BackupTask) -> Self {
-        // A backup on demand is rare, and does not know which release has to read it.
-        let joins_many = task.continuous.as_ref().is_some_and(|continuous| {
-            continuous.compatible_with.is_none_or(|release| release.has_joined_backup_parts)
-        });
+        // A backup on demand is rare, so it leaves no pieces.
+        let joins_many = task.continuous.is_some();
         Self {
             pieces: Vec::new(),
             max_pieces: if joins_many { MAX_PIECES } else { 1 },
