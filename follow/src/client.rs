@@ -404,18 +404,13 @@ impl Client {
         &mut self,
         mut connection: Connection,
         http: hyper::Request<Full<Bytes>>,
-        &Request { timeout, max_bytes, is_streamed, has_prefix, .. }: &Request,
+        &Request { timeout, max_bytes, is_streamed, .. }: &Request,
     ) -> Result<Response, Fault> {
         let mut silence = Silence::begin(timeout);
         let head = silence.wait(connection.send(http)).await?;
         let (parts, body) = head.into_parts();
         let (status, headers, url) = (parts.status, parts.headers, self.url().to_owned());
         let reword = self.reword;
-        if has_prefix && status.is_success() && !headers.contains_key("x-etcd-prefix") {
-            let why = "runs an earlier version, which cannot read a prefix: upgrade it";
-            let (status, body) = (StatusCode::NOT_IMPLEMENTED, format!("{url} {why}").into());
-            return Ok(Response { status, headers, body, url, unread: None, reword });
-        }
         if is_streamed && status == StatusCode::OK {
             let unread = Some(Unread { body, timeout, _connection: connection });
             return Ok(Response { status, headers, body: Bytes::new(), url, unread, reword });

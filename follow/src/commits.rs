@@ -196,8 +196,7 @@ impl Route for Commits {
         let needs_state = self.first_state.is_some();
         match line {
             CommitLine::Commit(_) | CommitLine::Changes(_) if needs_state => {
-                let said = "it runs an earlier version, which sends no first state: upgrade it";
-                Err(Fault::Refused { status: 501, said: said.to_owned() })
+                Err(Fault::Unreadable("the first state is missing".to_owned()))
             }
             CommitLine::Reset(_) | CommitLine::Key(_) | CommitLine::Bookmark(_) if !needs_state => {
                 Err(Fault::Unreadable("a first state was not requested".to_owned()))
@@ -221,7 +220,7 @@ impl Route for Commits {
     }
 }
 
-/// Returns the position that the headers of a response describe. Those of release 0.8.0 lack the event.
+/// Returns the position that the headers of a response describe.
 fn newest_position(response: &Response) -> Position {
     let number = |name| response.header(name).parse().unwrap_or(0);
     Position {

@@ -36,8 +36,6 @@ pub struct Request {
     pub(crate) max_bytes: usize,
     pub(crate) is_idempotent: bool,
     pub(crate) is_streamed: bool,
-    /// Whether the response must confirm that it is limited to a prefix.
-    pub(crate) has_prefix: bool,
 }
 
 impl Request {
@@ -53,7 +51,6 @@ impl Request {
             retry_for: Duration::from_secs(10),
             max_bytes: MAX_RESPONSE_BYTES,
             is_streamed: false,
-            has_prefix: false,
         }
     }
 
@@ -66,14 +63,13 @@ impl Request {
         Self::new(method, format!("{route}{}", percent_encode(key.escaped().as_bytes(), ENCODED)))
     }
 
-    /// Creates a read of all keys that begin with these bytes. A machine of version 0.6 or earlier would return other
-    /// keys, so its response is replaced by one with the status 501. An empty prefix is the subtree of all keys, for
+    /// Creates a read of all keys that begin with these bytes. An empty prefix is the subtree of all keys, for
     /// which a listing or a history needs `recursive=true`.
     pub fn for_prefix(method: Method, route: &str, prefix: &KeyPath) -> Self {
         if prefix.is_top() {
             return Self::for_key(method, route, prefix);
         }
-        Self { has_prefix: true, ..Self::new(method, format!("{route}/")).query("prefix", prefix) }
+        Self::new(method, format!("{route}/")).query("prefix", prefix)
     }
 
     /// Adds a field to the query.
@@ -196,12 +192,8 @@ mod tests {
 
     #[test]
     fn empty_prefix_means_all_keys() {
-        let request = |prefix: KeyPath| {
-            let Request { path, has_prefix, .. } =
-                Request::for_prefix(Method::GET, "/v1/watch", &prefix);
-            (path, has_prefix)
-        };
-        assert_eq!(request(KeyPath::exact("a").unwrap()), ("/v1/watch/?prefix=a".to_owned(), true));
-        assert_eq!(request(KeyPath::top()), ("/v1/watch/?exact=".to_owned(), false));
+        let path = |prefix: KeyPath| Request::for_prefix(Method::GET, "/v1/watch", &prefix).path;
+        assert_eq!(path(KeyPath::exact("a").unwrap()), "/v1/watch/?prefix=a");
+        assert_eq!(path(KeyPath::top()), "/v1/watch/?exact=");
     }
 }

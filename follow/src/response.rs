@@ -114,15 +114,9 @@ impl Response {
         matches!(self.status, StatusCode::SERVICE_UNAVAILABLE | StatusCode::GATEWAY_TIMEOUT)
     }
 
-    /// Returns whether a health check fails for the data limit. Releases before 0.8.0 say so only in its text.
+    /// Returns whether a health check fails for the data limit.
     pub(crate) fn reports_data_limit(&self) -> bool {
-        match self.header("x-etcd-condition") {
-            "" => {
-                self.is_temporary()
-                    && String::from_utf8_lossy(&self.body).contains("Data Limit Reached")
-            }
-            condition => condition == "data-limit-reached",
-        }
+        self.header("x-etcd-condition") == "data-limit-reached"
     }
 
     /// Rejects the response of a server that is not a machine.

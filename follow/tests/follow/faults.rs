@@ -349,8 +349,6 @@ async fn follower_stays_with_a_machine_at_the_data_limit() {
         "Full\n",
     )
     .await;
-    // As release 0.7.0 responds.
-    stays_despite_health("503 Service Unavailable", "Data Limit Reached\n").await;
 }
 
 async fn stays_despite_health(head: &'static str, body: &'static str) {

@@ -123,10 +123,8 @@ async fn write(
         }
         match response.code() {
             "key-exists" => return Ok(Err(SkipReason::Exists)),
-            // A machine of an earlier version does not know `exact=` in a write.
-            "not-a-file" | "not-a-directory" | "invalid-request"
-                if write.is_exact && !is_for_gateway =>
-            {
+            // In etcd v3, a key may have a value and other keys below it.
+            "not-a-file" | "not-a-directory" if write.is_exact && !is_for_gateway => {
                 is_for_gateway = true;
             }
             "too-many-requests" => tokio::time::sleep(pause(&response)).await,

@@ -31,7 +31,7 @@ use std::time::Duration;
 use etcd_base::util::error_chain::ErrorChain;
 use etcd_base::util::lock_holder::holder;
 use etcd_base::util::printable::Printable;
-use etcd_follow::{Client, ClientError, Method, Request, Response, StatusCode};
+use etcd_follow::{Client, ClientError, Method, Request, Response};
 use etcd_log::{KeyPath, LeaseId};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
@@ -191,7 +191,7 @@ async fn renew(client: &mut Client, held: &Held<'_>) -> String {
     let ttl = held.claim.lock.lifetime();
     // Two machines can be asked before the command has to be ended.
     let timeout = (ttl / 6).min(Duration::from_secs(8));
-    let (mut can_refresh, mut is_failing) = (true, false);
+    let mut is_failing = false;
     // A third of the TTL after the last renewal was sent, however long its response took.
     let mut next = *held.until.borrow() - ttl * 2 / 3;
     loop {
@@ -202,17 +202,12 @@ async fn renew(client: &mut Client, held: &Held<'_>) -> String {
         if has_places == Ok(false) {
             return "its lease has ended".to_owned();
         }
-        let response = send_renewal(client, held.claim, can_refresh, timeout).await;
+        let response = send_renewal(client, held.claim, timeout).await;
         next = Instant::now() + ttl / 20;
         let failure = match response {
             Ok(response) if response.is_ok() => has_places.err(),
             Ok(response) if is_withdrawn(&response) => {
                 return "another client has changed it".to_owned();
-            }
-            // A machine of an earlier version, or a cluster in the middle of an upgrade.
-            Ok(response) if can_refresh && is_not_understood(&response) => {
-                (can_refresh, next) = (false, Instant::now());
-                continue;
             }
             Ok(response) => Some(response.message()),
             Err(error) => Some(ErrorChain(&error).to_string()),
@@ -246,20 +241,13 @@ fn is_withdrawn(response: &Response) -> bool {
     matches!(response.code(), "test-failed" | "key-not-found" | "not-a-file")
 }
 
-/// Returns whether a machine refuses a renewal that it may accept in another form.
-fn is_not_understood(response: &Response) -> bool {
-    response.status.is_client_error() && response.status != StatusCode::TOO_MANY_REQUESTS
-}
-
-/// Renews the deadline alone, which wakes no watches, or sets the key again.
+/// Renews the deadline alone, which wakes no watches.
 async fn send_renewal(
     client: &mut Client,
     Claim { lock, value, .. }: &Claim<'_>,
-    is_refresh: bool,
     timeout: Duration,
 ) -> Result<Response, ClientError> {
-    let (name, what) = if is_refresh { ("refresh", "true") } else { ("value", &**value) };
-    let request = Request::for_key(Method::PUT, "/v1/keys", &lock.key).query(name, what);
+    let request = Request::for_key(Method::PUT, "/v1/keys", &lock.key).query("refresh", true);
     client.send(request.query("ttl", lock.ttl).query("prevValue", value).timeout(timeout)).await
 }
 

@@ -55,11 +55,6 @@ impl HistoryQuery {
         has_key && KeyPattern::admit(&self.patterns, key) && (self.by.is_none() || self.by == *by)
     }
 
-    /// Returns whether it selects events in a way that a machine of an earlier version ignores.
-    pub(super) fn is_filtered(&self) -> bool {
-        self.by.is_some() || !self.patterns.is_empty()
-    }
-
     /// Writes an event in the requested format; as text, with its values decoded.
     pub(super) fn write_decoded(
         &self,

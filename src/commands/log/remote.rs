@@ -149,10 +149,8 @@ pub(crate) async fn history(
 ) -> Result<bool, ToolError> {
     let (mut lines, oldest) = open_history(client, query).await?;
     let mut count = 0;
-    // Without a filter, the machine applies the limit, and a gap may follow the last event.
-    while (!query.is_filtered() || query.limit != Some(count))
-        && let Some(line) = lines.next().await?
-    {
+    // The machine applies the limit, and a gap may follow the last event.
+    while let Some(line) = lines.next().await? {
         if GapStatus::is_line(&line) {
             write_gap(&line, query, out)?;
             continue;
@@ -303,8 +301,7 @@ fn history_request(query: &HistoryQuery) -> Request {
         .query_some("from", *from)
         .query_some("to", *to)
         .query_some("by", by.as_ref())
-        // A machine of an earlier version ignores the filters, and would count all events.
-        .query_some("limit", limit.filter(|_| !query.is_filtered()))
+        .query_some("limit", *limit)
         .query("timeout", SERVER_TIMEOUT_SECONDS)
 }
 

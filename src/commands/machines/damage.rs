@@ -37,9 +37,6 @@ async fn send(client: &mut Client, request: Request) -> Result<bytes::Bytes, Mac
     let response = ask(client, request).await?;
     match response.status {
         StatusCode::OK | StatusCode::NO_CONTENT => Ok(response.body),
-        StatusCode::NOT_FOUND => {
-            Err(MachineError::Refused(format!("{} runs an earlier version", client.url())))
-        }
         _ => Err(MachineError::Refused(response.message())),
     }
 }

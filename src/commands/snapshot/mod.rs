@@ -78,8 +78,6 @@ pub(crate) enum SnapshotError {
         if *is_certain { "need" } else { "may need" }
     )]
     WouldBeOpen { is_certain: bool },
-    #[error("{0} has a release without this command; upgrade it, or use --backup")]
-    EarlierRelease(String),
     #[error("cannot read the state that the machine has sent")]
     Response(#[source] Box<dyn Error + Send + Sync>),
     #[error(transparent)]
@@ -169,9 +167,6 @@ async fn state_of_machine(
     let request = request.query("timeout", SERVER_TIMEOUT_SECONDS).streamed();
     let request = request.timeout(REPLAY_TIMEOUT).retry_for(Duration::ZERO);
     let response = client.send(request).await.map_err(ToolError::from)?;
-    if response.status.as_u16() == 404 {
-        return Err(SnapshotError::EarlierRelease(response.url));
-    }
     let mut lines = response.check().map_err(ToolError::from)?.into_lines();
     let first = lines.next().await.map_err(ToolError::from)?.unwrap_or_default();
     let StateHeader { state, time, later_facts } =

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytesize::ByteSize;
 use etcd_base::util::printable::Printable;
 use etcd_base::util::scope::Scope;
-use etcd_follow::{Client, Method, Request, StatusCode};
+use etcd_follow::{Client, Method, Request};
 use etcd_machine::past::{DataReport, Measure, TopQuery, TopReport, WritesReport};
 use serde_json::Number;
 
@@ -24,11 +24,6 @@ pub(crate) async fn show(
     out: &mut dyn Write,
 ) -> Result<(), KeyError> {
     let response = client.send(request(query)).await?;
-    if response.status == StatusCode::NOT_FOUND {
-        let url = &response.url;
-        let text = format!("{url} runs an earlier version, which cannot do this: upgrade it");
-        return Err(KeyError::Refused(text));
-    }
     let body = response.check()?.body;
     let TopReport { writes, data } = serde_json::from_slice(&body)?;
     for gap in &writes.gaps {
