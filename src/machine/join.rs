@@ -15,7 +15,6 @@ use std::time::Duration;
 
 use etcd_base::util::error_chain::ErrorChain;
 use etcd_base::util::rate_limit::RateLimit;
-use etcd_cluster::members::JoinError;
 use etcd_cluster::peers::{
     CallError, Connect, PeerRefusal, Peers, Request, Response, SAME_PROTOCOL,
 };
@@ -192,11 +191,6 @@ impl JoinRequest {
         match result {
             Ok(Response::Joined { cluster }) => Ok(Accepted::Joined(cluster)),
             Ok(Response::Added { node }) if node != NodeId::NONE => Ok(Accepted::Added(node)),
-            Err(CallError::Refused { to, refusal: PeerRefusal::NotUnderstood(_) })
-                if matches!(request, Request::JoinAsReplica { .. }) =>
-            {
-                Err(CallError::Refused { to, refusal: JoinError::ReplicaBeforeUpgrade.into() })
-            }
             Err(error) => Err(error),
             Ok(_) => Err(CallError::Refused {
                 to: Arc::from(address),

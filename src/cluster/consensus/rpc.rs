@@ -16,7 +16,6 @@ use tokio::sync::OwnedSemaphorePermit;
 use super::checkpoints::incoming_checkpoints::{CheckpointHeader, ReceiveError};
 use super::checkpoints::snapshot::{Snapshot, meta_of};
 use super::engine::{Consensus, MAX_APPENDS};
-use super::exclusion::checks::Misfit;
 use super::exclusion::term_table::TermTable;
 use super::leadership::Event;
 use super::types::{
@@ -128,7 +127,8 @@ impl Consensus {
             // The last entries of a deposed leader may differ from those that were committed.
             return Ok(Appended::NewerVote(self.known_vote()));
         }
-        let committed = checked.map_err(|refusal| self.refuse(append.vote, refusal))?;
+        let committed =
+            checked.map_err(|refusal| self.validator.refused(append.vote.node, refusal))?;
         let validated =
             self.leader_validation.validate(append.vote, append.committed, append.entries);
         validated.map_err(PeerRefusal::Impossible)?;
@@ -147,10 +147,7 @@ impl Consensus {
                 self.backlog.note(append.entries, self.published.applied().map(|id| id.index));
                 Appended::All
             }
-            Err(AppendError::Conflict { .. }) => {
-                self.call_back(append.vote, Misfit::Lacks);
-                Appended::Conflict
-            }
+            Err(AppendError::Conflict { .. }) => Appended::Conflict,
             Err(AppendError::HigherVote(vote)) => Appended::NewerVote(to_vote(vote)),
         })
     }
@@ -182,14 +179,6 @@ impl Consensus {
             leader_commit: committed.map(from_log_id),
             entries: append.entries.iter().map(from_entry).collect(),
         }
-    }
-
-    /// Logs the refusal of a leader's message. If the logs differ, finds out whether this machine has to stay out.
-    fn refuse(&self, leader: Vote, refusal: PeerRefusal) -> PeerRefusal {
-        if matches!(refusal, PeerRefusal::Differs { .. }) {
-            self.call_back(leader, Misfit::Differs);
-        }
-        self.validator.refused(leader.node, refusal)
     }
 
     pub(super) fn check_vote(
@@ -232,7 +221,7 @@ impl Consensus {
     ///
     /// # Errors
     ///
-    /// If the leader is not valid.
+    /// If the leader is not valid, or sends no standing.
     pub fn heartbeat(
         &self,
         from: NodeId,
@@ -240,7 +229,8 @@ impl Consensus {
         standing: Option<Standing>,
     ) -> Result<Response, PeerRefusal> {
         self.check_vote(from, vote, true)?;
-        if let Some(challenge) = standing.and_then(|standing| self.dispute(vote, standing)) {
+        let standing = standing.ok_or_else(|| self.peers.refuse_unsupported(from))?;
+        if let Some(challenge) = self.dispute(vote, standing) {
             return Ok(challenge);
         }
         if self.leader_validation.refuses(vote, (self.log_state)().committed) {
@@ -308,8 +298,8 @@ impl Consensus {
             return Ok(Response::Installed { vote: self.known_vote() });
         }
         let terms = TermTable::decode(&incoming.payload);
-        let compared = self.compare_before_checkpoint(vote, &terms).await;
-        compared.map_err(|refusal| self.refuse(vote, refusal))?;
+        let compared = self.compare_before_checkpoint(vote, &terms);
+        compared.map_err(|refusal| self.validator.refused(vote.node, refusal))?;
         self.heard(vote);
         let failed = |error: ReceiveError| {
             self.incoming_checkpoints.note_failure(&error, &self.published);
@@ -353,7 +343,7 @@ impl Consensus {
     /// Validates the offer of a checkpoint. Returns whether its entries are already here.
     fn check_offer(&self, vote: Vote, applied: LogId) -> Result<bool, PeerRefusal> {
         let checked = self.known().check_offer(&self.validator, vote.node, vote, applied);
-        let is_here = checked.map_err(|refusal| self.refuse(vote, refusal))?;
+        let is_here = checked.map_err(|refusal| self.validator.refused(vote.node, refusal))?;
         if is_here {
             self.check_durable(applied)?;
         }

@@ -132,10 +132,6 @@ impl Members {
         let asked = self.peers.ask(leader, request, &[], timeout).await;
         asked.map(drop).map_err(|error| match error {
             CallError::Refused { refusal: PeerRefusal::Member(refusal), .. } => refusal.into(),
-            CallError::Refused { refusal: PeerRefusal::NotUnderstood(_), .. } => {
-                let why = format!("{} Runs An Earlier Version", self.name_of(leader));
-                WriteError::UpgradeNotFinished(why.into()).into()
-            }
             error if error.is_without_effect() => Unavailable::NoLeader.into(),
             _ => WriteError::Unknown.into(),
         })

@@ -6,12 +6,13 @@
 //! | those, and the addresses of `-C` | another history or a second group with the id of this cluster | `probed_addresses`, `history_comparison` |
 //! | the same | the cluster that this one was restored from | `probed_addresses` |
 //! | the addresses of `-C`, if it is a sole member | a cluster that lists it | `outdated` |
+//! | all other members | a release before 0.9.0, which is refused | `peers::unsupported` |
 //!
-//! Rounds are more frequent after a start, and while there is a finding, so that it ends soon after its fault. Only the
-//! last one stops a machine. The others are reported, since neither side can know which history the operator wants to keep.
+//! Rounds are more frequent after a start, and while there is a finding, so that it ends soon after its fault. Only a
+//! cluster that lists it stops a machine. The others are reported, since neither side can know which history the operator wants to keep.
 //!
-//! *Limits*: machines that do not accept each other's certificates learn nothing of each other. Release 0.8.0 names
-//! its cluster, but not its history. Only a restored cluster knows of the restore, and not the one that it replaces.
+//! *Limits*: machines that do not accept each other's certificates learn nothing of each other.
+//! Only a restored cluster knows of the restore, and not the one that it replaces.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,6 +20,7 @@ use std::time::Duration;
 use etcd_base::health::ProbeFacts;
 use etcd_base::util::lock::lock;
 use etcd_log::{ClusterId, NodeId};
+use futures_util::future::join_all;
 
 use super::Members;
 use super::probed_links::Misses;
@@ -82,10 +84,11 @@ impl Members {
             tokio::time::sleep(pause).await;
 
             let voters = self.probed_voters();
-            let (silent, answers, ()) = tokio::join!(
+            let (silent, answers, (), ()) = tokio::join!(
                 self.probe_links(&voters),
                 self.ask_addresses(&voters),
-                self.ask_listed_addresses()
+                self.ask_listed_addresses(),
+                self.probe_releases(&voters)
             );
             misses.count(&silent);
             self.log_ignored(&answers, &mut ignored);
@@ -100,10 +103,23 @@ impl Members {
                 let _may_fail = self.barrier.pass_to_read(TIMEOUT).await;
             }
 
-            let has_finding = !misses.is_empty() || found != ProbeFacts::default();
+            let has_finding = !misses.is_empty()
+                || found != ProbeFacts::default()
+                || self.has_unsupported_member();
             lock(&self.inner.probes).found = found;
             pause = if has_finding { self.retry_pause() } else { MAX_PAUSE.min(2 * pause) };
         }
+    }
+
+    /// Probes the releases of the other members. That of the `voters` shows when their addresses are asked.
+    async fn probe_releases(&self, voters: &BTreeSet<NodeId>) {
+        let others = self.others();
+        let asking = others.difference(voters).map(|node| self.peers.probe_release(*node, TIMEOUT));
+        join_all(asking).await;
+    }
+
+    fn has_unsupported_member(&self) -> bool {
+        self.others().into_iter().any(|node| self.peers.check_supported(node).is_err())
     }
 
     fn retry_pause(&self) -> Duration {

@@ -24,7 +24,7 @@ use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use super::{Members, RESPONSE_TIMEOUT};
-use crate::peers::{CallError, PeerRefusal, Request, Response};
+use crate::peers::{Request, Response};
 use crate::reads_and_writes::{Unavailable, WriteError};
 
 /// The interval at which a leader checks whether all members read a later format.
@@ -69,10 +69,6 @@ impl Members {
         let asking = self.peers.ask(node, &Request::LogFormat, &[], RESPONSE_TIMEOUT);
         match asking.await {
             Ok(Response::LogFormat(reads)) => Some(reads),
-            // Its version predates the second format.
-            Err(CallError::Refused { refusal: PeerRefusal::NotUnderstood(_), .. }) => {
-                Some(LogFormat::FIRST)
-            }
             Ok(_) | Err(_) => None,
         }
     }

@@ -28,11 +28,11 @@ use super::frame::{Envelope, FrameKind};
 use super::hints::UnconfirmedHints;
 use super::network::{self, Connect, Stream};
 use super::progress::ProgressTimeout;
-use super::protocol;
 use super::refusal::PeerRefusal;
 use super::request::Request;
 use super::response::{LeaderHint, Response};
 use super::transfer::with_timeout;
+use super::unsupported::UnsupportedMachines;
 
 /// How long connecting may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -63,6 +63,7 @@ struct Inner {
     network: Arc<dyn Connect>,
     book: AddressBook,
     hints: UnconfirmedHints,
+    unsupported: UnsupportedMachines,
     /// The addresses of members at which a machine has responded that does not know this one.
     unknown_at: Mutex<BTreeSet<Arc<str>>>,
     /// Notified when one is added.
@@ -94,6 +95,7 @@ impl Peers {
                 network,
                 book: AddressBook::default(),
                 hints: UnconfirmedHints::default(),
+                unsupported: UnsupportedMachines::default(),
                 unknown_at: Mutex::default(),
                 found_unknown: Notify::new(),
                 metrics,
@@ -116,6 +118,11 @@ impl Peers {
     /// Returns the metrics of this machine.
     pub fn metrics(&self) -> &Metrics {
         &self.inner.metrics
+    }
+
+    /// Returns the machines that run a release before 0.9.0.
+    pub(super) fn unsupported(&self) -> &UnsupportedMachines {
+        &self.inner.unsupported
     }
 
     /// Returns how metrics name another machine: by its id until its name is known.
@@ -192,6 +199,12 @@ impl Peers {
         timeout: Duration,
     ) -> Result<Response, CallError> {
         let route = self.route(node)?;
+        if request.is_of_raft()
+            && let Err(refusal) = self.check_supported(node)
+        {
+            return Err(CallError::Refused { to: route.to, refusal });
+        }
+
         let stream = self.stream_for(&route, timeout).await?;
         let mut conversation = self.conversation(node, &route.to, stream);
         conversation.timeout = timeout;
@@ -352,27 +365,16 @@ impl Peers {
         let asking = async {
             let mut conversation = self.conversation(node, &to, stream);
             conversation.send(FrameKind::Request, &body).await?;
-            match conversation.response().await {
-                Ok(response) => Ok((conversation.envelope.to, response)),
-                Err(error) if error.is_closed() => Err(self.explain(error, node, &to).await),
-                Err(error) => Err(error),
-            }
+            let response = conversation.response().await?;
+            Ok((conversation.envelope.to, response))
         };
         let responded = tokio::time::timeout(timeout, asking).await;
-        responded.unwrap_or_else(|_| {
+        let responded = responded.unwrap_or_else(|_| {
             let late = io::Error::from(io::ErrorKind::TimedOut);
             Err(CallError::Lost { to: Arc::clone(&to), source: late.into() })
-        })
-    }
-
-    /// Returns the reason for a closed connection: the machine may use version 1 of the protocol,
-    /// which closes connections of later versions.
-    async fn explain(&self, error: CallError, node: NodeId, to: &Arc<str>) -> CallError {
-        let Ok(mut stream) = self.connect(node, to).await else { return error };
-        match protocol::ask(&mut stream).await {
-            Some(source) => CallError::Lost { to: Arc::clone(to), source },
-            None => error,
-        }
+        });
+        self.note_release(node, request, &responded);
+        responded
     }
 
     /// Waits until the host of an address is known.

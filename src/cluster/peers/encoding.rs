@@ -7,7 +7,7 @@
 //!  │ length │ message … │ length │ entry … │ length │ entry … │
 //! ```
 //!
-//! Release 0.7.0 refuses unknown fields, but ignores what follows other messages. So that is the place of hints.
+//! A machine refuses unknown fields, but ignores what follows other messages. So that is the place of hints.
 
 use std::sync::Arc;
 
@@ -34,8 +34,7 @@ pub(super) fn encode_request(request: &Request, payload: &[u8]) -> Vec<u8> {
     }
 }
 
-/// Decodes a response, and ignores what follows it. A follower of release 0.8.0 may add a `u`, which permits its
-/// leader to declare the commit later.
+/// Decodes a response, and ignores what follows it.
 pub(super) fn decode_response(body: &[u8]) -> Result<Response, String> {
     decode(body).map(|(response, _)| response)
 }
@@ -137,7 +136,7 @@ mod tests {
     };
 
     use super::*;
-    use crate::peers::{Appended, PeerRefusal};
+    use crate::peers::PeerRefusal;
 
     fn entry(index: u64) -> Arc<Entry> {
         let id = LogId { term: Term(1), node: NodeId(1), index: RaftIndex(index) };
@@ -158,12 +157,6 @@ mod tests {
         let request = Request::Leave { name: Arc::from("node1"), by: None };
         let body = encode(&request, b"payload");
         assert_eq!(decode(&body), Ok((request, &b"payload"[..])));
-    }
-
-    #[test]
-    fn acknowledgement_is_understood_with_the_mark_of_an_earlier_release() {
-        let body = encode(&serde_json::json!({"appended": "all"}), b"u");
-        assert_eq!(decode_response(&body), Ok(Response::Appended(Appended::All)));
     }
 
     #[test]

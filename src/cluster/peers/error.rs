@@ -62,12 +62,6 @@ impl CallError {
         }
     }
 
-    /// Returns whether the other machine closed the connection instead of responding.
-    pub(super) fn is_closed(&self) -> bool {
-        let closed = [io::ErrorKind::UnexpectedEof, io::ErrorKind::ConnectionReset];
-        self.lost_by().is_some_and(|kind| closed.contains(&kind))
-    }
-
     /// Returns how the connection broke after the request was sent, if it did.
     fn lost_by(&self) -> Option<io::ErrorKind> {
         let Self::Lost { source: FrameError::Io(source), .. } = self else { return None };

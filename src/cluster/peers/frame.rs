@@ -8,7 +8,7 @@
 //! All numbers are little-endian. The hash is XXH3 of the body, seeded with the hash of the header
 //! before it: data that is corrupted on the network or by a faulty machine must not enter the log.
 //! The length is checked before the body is allocated. The byte `signals` is 1 in a request that
-//! asks for [`signals`] of its progress; release 0.7.0 ignores it.
+//! asks for [`signals`] of its progress.
 //!
 //! A long request is sent in portions, and the receiver acknowledges each with an empty piece
 //! before the next one is sent. So a heartbeat on the same link never waits for more than one

@@ -36,6 +36,7 @@ mod standing;
 #[cfg(any(test, feature = "test-kits"))]
 pub mod testing;
 mod transfer;
+mod unsupported;
 
 pub use client::Peers;
 pub(crate) use client::is_from_expected;

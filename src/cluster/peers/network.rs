@@ -37,8 +37,7 @@ pub trait Connect: fmt::Debug + Send + Sync {
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How much the kernel may buffer that it has not sent yet. With more, a frame would count as sent long before
-/// it is on a slow link, and its response as late. This is for what gets no `signals`: the pieces of a stream, and
-/// requests to release 0.7.0.
+/// it is on a slow link, and its response as late. This is for what gets no `signals`: the pieces of a stream.
 const MAX_UNSENT_BYTES: u32 = 32 << 10;
 
 /// The bandwidth that timeouts allow for, in bytes per second, where a sender sees no progress.

@@ -52,21 +52,21 @@ pub enum Request {
         /// The candidate's last entry.
         last: Option<LogId>,
     },
-    /// Campaign at once, to succeed the sender as the leader. Earlier versions refuse this request.
+    /// Campaign at once, to succeed the sender as the leader.
     TakeOver {
         /// The leader and its term.
         vote: Vote,
         /// The leader's last entry, which the receiver must have as its last one.
         last: Option<LogId>,
     },
-    /// Ask whether the receiver hears from a leader, but cannot reach it. Earlier versions refuse this request.
+    /// Ask whether the receiver hears from a leader, but cannot reach it.
     OnlyHears {
         /// The leader.
         leader: NodeId,
     },
-    /// Ask what the sender has last acknowledged to the receiver. Earlier versions refuse this request.
+    /// Ask what the sender has last acknowledged to the receiver.
     Acknowledged,
-    /// Ask for the last entry in the receiver's log. Earlier versions refuse this request.
+    /// Ask for the last entry in the receiver's log.
     LastEntry,
     /// Ask for a pre-vote (Raft dissertation, section 9.6), and for the current leader. The sender's last committed
     /// entry may follow the message.
@@ -105,15 +105,14 @@ pub enum Request {
         /// The newest log format that the machine can read.
         log_format: LogFormat,
     },
-    /// Add a machine to the cluster, as a read replica. Earlier versions refuse this request.
+    /// Add a machine to the cluster, as a read replica.
     JoinAsReplica {
         /// The machine.
         machine: Machine,
         /// The newest log format that the machine can read.
         log_format: LogFormat,
     },
-    /// Carry out what an operator asks for a member. Sent to the leader. Earlier versions refuse this
-    /// request.
+    /// Carry out what an operator asks for a member. Sent to the leader.
     Member {
         /// The member.
         node: NodeId,
@@ -123,7 +122,7 @@ pub enum Request {
         by: Option<UserName>,
     },
     /// Ask whether a machine is new, and for its list of the machines that start a cluster. A member
-    /// of a cluster refuses, and names its cluster. Earlier versions refuse this request.
+    /// of a cluster refuses, and names its cluster.
     Founding,
     /// Ask for the trusted certificate authorities. With automatic TLS, a joining machine knows
     /// only the fingerprint of one.
@@ -161,12 +160,12 @@ pub enum Request {
         /// The machine.
         node: NodeId,
     },
-    /// Inform a machine that the sender's cluster has a member at its address. Earlier versions refuse this request.
+    /// Inform a machine that the sender's cluster has a member at its address. Release 0.9.0 refuses this request.
     Expected {
         /// The sender's current address.
         address: Arc<str>,
     },
-    /// Ask whether the receiver's cluster lists a sole member, of whichever cluster. Earlier versions refuse this request.
+    /// Ask whether the receiver's cluster lists a sole member, of whichever cluster. Release 0.9.0 refuses this request.
     Lists {
         /// The sole member.
         machine: Machine,
@@ -181,26 +180,26 @@ pub enum Request {
     /// Ask for the receiver's status.
     #[serde(rename = "standing")]
     Status,
-    /// Ask for the receiver's details. Earlier versions refuse this request.
+    /// Ask for the receiver's details.
     Details,
-    /// Ask for the receiver's data limit. Earlier versions refuse this request.
+    /// Ask for the receiver's data limit.
     DataLimit,
-    /// Ask for a digest of the state after an entry. Earlier versions refuse this request.
+    /// Ask for a digest of the state after an entry.
     StateAfter {
         /// The entry.
         entry: RaftIndex,
     },
     /// Ask for the outline of the receiver's history. Any machine with the id of the cluster may ask, since one of a second
-    /// group is no member. Earlier versions refuse this request.
+    /// group is no member.
     Outline {
         /// The last entry that the sender has applied.
         entry: Option<RaftIndex>,
         /// Whether the receiver first passes a read barrier.
         is_linearizable: bool,
     },
-    /// Ask the leader for the time that it would log next. Earlier versions refuse this request.
+    /// Ask the leader for the time that it would log next.
     LogTime,
-    /// Ask any machine for the time of its log clock. Earlier versions refuse this request.
+    /// Ask any machine for the time of its log clock.
     LogClock,
     /// Ask for a range of events, which are streamed.
     History(HistoryRequest),
@@ -212,9 +211,9 @@ pub enum Request {
         /// The last requested entry.
         upto: RaftIndex,
     },
-    /// Ask what the receiver can send of its history. Earlier versions refuse this request.
+    /// Ask what the receiver can send of its history.
     Offer,
-    /// Ask for a part of the history, which is streamed. Earlier versions refuse this request.
+    /// Ask for a part of the history, which is streamed.
     Fetch {
         /// The part.
         part: HistoryPart,
@@ -293,7 +292,7 @@ impl Request {
     }
 
     /// Returns whether the receiver responds as a voter or a follower.
-    pub(crate) fn is_of_raft(&self) -> bool {
+    pub fn is_of_raft(&self) -> bool {
         matches!(
             self,
             Self::Append { .. }

@@ -8,8 +8,8 @@
 //! A sender sees only that a buffer takes its bytes: that of the kernel, or of a proxy. On a slow link, they arrive
 //! much later, and without signals it would give up a transfer that works.
 //!
-//! A signal is a zero byte, with which no frame begins. Only a request that asks for them in its header gets any,
-//! since release 0.7.0 does not expect them. On a fast link, there are none.
+//! A signal is a zero byte, with which no frame begins. Only a request that asks for them in its header gets any.
+//! On a fast link, there are none.
 //!
 //! Entries take as long as they need, provided that 4 kB arrive each second, or 16 kB with TLS. Less counts as
 //! lost packets.

@@ -1,6 +1,6 @@
 //! What a leader's heartbeat says about the log of its receiver, and how two logs are compared.
 //!
-//! It follows the message, where earlier releases ignore it. Unknown fields are ignored too.
+//! It follows the message. Unknown fields are ignored.
 
 use std::cmp::Ordering;
 
@@ -29,7 +29,7 @@ impl Standing {
         encode(self, &[])
     }
 
-    /// Decodes what follows a heartbeat; `None` if the leader is of an earlier release.
+    /// Decodes what follows a heartbeat; `None` if the leader is of a release before 0.9.0.
     pub fn decode(payload: &[u8]) -> Option<Self> {
         decode(payload).ok().map(|(standing, _)| standing)
     }
@@ -58,7 +58,7 @@ impl Landmark {
         encode(self, &[])
     }
 
-    /// Decodes what follows a pre-vote request; `None` if its sender is of an earlier release, or has committed nothing.
+    /// Decodes what follows a pre-vote request; `None` if its sender has committed nothing.
     pub fn decode(payload: &[u8]) -> Option<Self> {
         decode(payload).ok().map(|(landmark, _)| landmark)
     }
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn heartbeat_of_an_earlier_or_a_later_release_is_understood() {
+    fn standing_may_be_missing_or_have_later_fields() {
         assert_eq!(Standing::decode(&[]), None);
         let later = encode(&serde_json::json!({"challenge": 7, "more": true}), &[]);
         let expected = Standing { challenge: Some(7), ..Standing::default() };

@@ -34,7 +34,7 @@ use super::error::WriteError;
 use super::large_command::{self, BATCH_DELETIONS};
 use super::shutdown::Shutdown;
 use crate::consensus::Consensus;
-use crate::peers::{CallError, PeerRefusal, Peers, Request, Response};
+use crate::peers::{Peers, Request, Response};
 use crate::publishing::published::StateReader;
 use crate::publishing::summary::Summary;
 
@@ -127,8 +127,8 @@ pub struct DataLimits {
     own: Limits,
     consensus: Consensus,
     published: StateReader,
-    /// The last response of each other machine; `None` if its version has no limit.
-    others: Arc<Mutex<BTreeMap<NodeId, Option<Limits>>>>,
+    /// The last response of each other machine.
+    others: Arc<Mutex<BTreeMap<NodeId, Limits>>>,
     refusal_warning: Arc<RateLimit>,
 }
 
@@ -198,8 +198,7 @@ impl DataLimits {
     fn of_voters(&self) -> impl Iterator<Item = (NodeId, Limits)> + use<> {
         let others = lock(&self.others).clone();
         let voters = (!others.is_empty()).then(|| self.consensus.membership().voters);
-        let others = others.into_iter().filter_map(|(machine, limits)| Some((machine, limits?)));
-        others.chain([(self.consensus.me(), self.own)]).filter(move |(machine, _)| {
+        others.into_iter().chain([(self.consensus.me(), self.own)]).filter(move |(machine, _)| {
             voters.as_ref().is_none_or(|all| all.iter().any(|it| it.contains(machine)))
         })
     }
@@ -218,7 +217,7 @@ impl DataLimits {
         let limits = if machine == self.consensus.me() {
             Some(self.own)
         } else {
-            lock(&self.others).get(&machine).copied().flatten()
+            lock(&self.others).get(&machine).copied()
         };
         let state = self.published.summary();
         let limit = limits?.applied_to(&state, machine);
@@ -288,11 +287,6 @@ impl DataLimits {
         usize::try_from(room / CHANGE_BYTES).unwrap_or(usize::MAX).max(BATCH_DELETIONS)
     }
 
-    /// Returns whether another machine is known to run a version with a limit.
-    pub fn is_reported_by(&self, machine: NodeId) -> bool {
-        matches!(lock(&self.others).get(&machine), Some(Some(_)))
-    }
-
     /// Keeps the limits of the other machines up to date, until this one shuts down.
     pub async fn run(self, peers: Peers, mut shutdown: Shutdown) {
         let mut timer = self.consensus.idle_timer();
@@ -312,13 +306,9 @@ impl DataLimits {
     }
 
     async fn ask(&self, peers: &Peers, machine: NodeId) {
-        let limits = match peers.ask(machine, &Request::DataLimit, &[], RESPONSE_TIMEOUT).await {
-            Ok(Response::DataLimit { bytes, capacity, quota }) => {
-                Some(Limits { footprint: bytes, capacity, quota })
-            }
-            Err(CallError::Refused { refusal: PeerRefusal::NotUnderstood(_), .. }) => None,
-            Ok(_) | Err(_) => return,
-        };
-        lock(&self.others).insert(machine, limits);
+        let response = peers.ask(machine, &Request::DataLimit, &[], RESPONSE_TIMEOUT).await;
+        if let Ok(Response::DataLimit { bytes, capacity, quota }) = response {
+            lock(&self.others).insert(machine, Limits { footprint: bytes, capacity, quota });
+        }
     }
 }

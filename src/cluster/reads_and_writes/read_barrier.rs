@@ -28,7 +28,7 @@ use tokio::time::Instant;
 use super::error::{Unavailable, unavailable};
 use super::proposer::{CHECK_TIMEOUT, RETRY};
 use crate::consensus::{Consensus, ReadIndex, Role};
-use crate::peers::{CallError, PeerRefusal, Peers, Request, Response, encode_vote};
+use crate::peers::{Peers, Request, Response, encode_vote};
 use crate::publishing::published::{Published, StateReader};
 
 /// The maximum number of waiting reads. Further ones wait for a slot.
@@ -241,38 +241,30 @@ impl Comparison {
     /// Returns the leader, if it has the same state as this machine.
     async fn run(self) -> Result<Vote, Unavailable> {
         let leader = self.consensus.followed().ok_or(Unavailable::NoLeader)?;
-        if let Some(check) = self.leaders_state(leader).await? {
-            self.compare(&check)?;
-        }
+        let check = self.leaders_state(leader).await?;
+        self.compare(&check)?;
         *lock(&self.agreed) = Some(leader);
         Ok(leader)
     }
 
-    /// Returns the state of the leader after the last entry that is applied here, or after a later one. Returns
-    /// `None` if it is of an earlier release, which cannot tell.
-    async fn leaders_state(&self, leader: Vote) -> Result<Option<Check>, Unavailable> {
+    /// Returns the state of the leader after the last entry that is applied here, or after a later one.
+    async fn leaders_state(&self, leader: Vote) -> Result<Check, Unavailable> {
         let entry = self.published.applied().ok_or(Unavailable::NoLeader)?.index;
         match self.ask(leader, &Request::StateAfter { entry }).await? {
-            Some(Response::StateAfter { check: Some(check) }) => Ok(Some(check)),
-            Some(Response::StateAfter { check: None }) => self.later_state(leader, entry).await,
-            Some(_) => Err(Unavailable::NoLeader),
-            None => Ok(None),
+            Response::StateAfter { check: Some(check) } => Ok(check),
+            Response::StateAfter { check: None } => self.later_state(leader, entry).await,
+            _ => Err(Unavailable::NoLeader),
         }
     }
 
     /// Returns the current state of the leader, once this machine has applied as much. A leader only remembers its
     /// latest states, and under heavy writes a slow or distant follower is always behind all of them.
-    async fn later_state(
-        &self,
-        leader: Vote,
-        entry: RaftIndex,
-    ) -> Result<Option<Check>, Unavailable> {
+    async fn later_state(&self, leader: Vote, entry: RaftIndex) -> Result<Check, Unavailable> {
         let request = Request::Outline { entry: None, is_linearizable: false };
         let check = match self.ask(leader, &request).await? {
             // An earlier state would also agree with a longer history.
-            Some(Response::Outline(outline)) => outline.state.filter(|it| it.entry >= Some(entry)),
-            Some(_) => None,
-            None => return Ok(None),
+            Response::Outline(outline) => outline.state.filter(|it| it.entry >= Some(entry)),
+            _ => None,
         };
         let check = check.ok_or(Unavailable::NoLeader)?;
 
@@ -280,16 +272,12 @@ impl Comparison {
         let has_applied = |now: &Published| now.applied.map(|id| id.index) >= upto;
         let applied = tokio::time::timeout(CATCH_UP_TIMEOUT, self.published.wait_for(has_applied));
         applied.await.map_err(|_| Unavailable::NoLeader)?;
-        Ok(Some(check))
+        Ok(check)
     }
 
-    /// Returns the response of the leader; `None` if it does not know the request.
-    async fn ask(&self, leader: Vote, request: &Request) -> Result<Option<Response>, Unavailable> {
-        match self.peers.ask(leader.node, request, &[], CHECK_TIMEOUT).await {
-            Ok(response) => Ok(Some(response)),
-            Err(CallError::Refused { refusal: PeerRefusal::NotUnderstood(_), .. }) => Ok(None),
-            Err(_) => Err(Unavailable::NoLeader),
-        }
+    async fn ask(&self, leader: Vote, request: &Request) -> Result<Response, Unavailable> {
+        let response = self.peers.ask(leader.node, request, &[], CHECK_TIMEOUT).await;
+        response.map_err(|_| Unavailable::NoLeader)
     }
 
     /// Fails unless this machine has had the same state after the entry of a check.

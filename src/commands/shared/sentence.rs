@@ -59,7 +59,6 @@ const PATTERNS_AFTER_SUBJECT: &[&str] = &[
     "{} Does Not Respond",
     "{} Has --compatible-with {}",
     "{} Reads Log Format {}",
-    "{} Runs An Earlier Version",
     "{} Was Changed By {}",
 ];
 

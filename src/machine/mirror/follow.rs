@@ -215,11 +215,8 @@ impl Follower<'_> {
         let commands = take(&mut self.waiting);
         self.amount = Amount::default();
         recorder.mark_if_late_in(Duration::ZERO).await?;
-        let response = recorder
-            .proposer
-            .propose_group(commands.clone(), true)
-            .await
-            .map_err(WriteError::from)?;
+        let response =
+            recorder.proposer.propose_group(commands.clone()).await.map_err(WriteError::from)?;
         lock(&session.unasked).add(commands.iter().flat_map(changes_of), recorder);
         let reached = recorder.read(KeyTree::revision);
         if reached == self.complete {

@@ -20,7 +20,7 @@ use super::conditions::texts_for_earlier_versions;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Node {
-    /// Returns the details of a machine; `None` if it does not respond, or runs an earlier version.
+    /// Returns the details of a machine; `None` if it does not respond.
     pub(super) async fn details_of(&self, node: NodeId) -> Option<Details> {
         if node == self.inner.consensus.me() {
             return Some(self.details());

@@ -40,7 +40,7 @@ impl Node {
         if self.inner.consensus.leads() || logged == LogTime(0) || lag_of(logged) <= MAX_JUMP {
             return None;
         }
-        let time = self.inner.reads.leader_clock.next().await.ok().flatten()?;
+        let time = self.inner.reads.leader_clock.next().await.ok()?;
         Some(lag_of(time))
     }
 }

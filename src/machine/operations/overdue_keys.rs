@@ -99,7 +99,7 @@ async fn round(progress: Progress, leader_clock: LeaderClock) -> Result<(), Unav
         return Ok(());
     }
     // The clock of this machine may be far ahead of the one by which keys expire.
-    let time = leader_clock.next().await?.unwrap_or_else(|| published.logged());
+    let time = leader_clock.next().await?;
 
     let timeout = consensus.timing.for_links(TICK_TIMEOUT);
     while has_due_key(&published.now(), time) {

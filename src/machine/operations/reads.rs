@@ -141,11 +141,7 @@ impl Reads {
             return Ok(newest);
         }
         match freshness {
-            Freshness::Linearizable => {
-                let time = self.leader_clock.succeed(Instant::now() + timeout).await?;
-                // What was logged meanwhile counts, if the leader does not know the time.
-                Ok(time.unwrap_or_else(|| self.published.logged()))
-            }
+            Freshness::Linearizable => self.leader_clock.succeed(Instant::now() + timeout).await,
             Freshness::Stale | Freshness::AtLeast(_) => Ok(self.log_clock.now(newest)),
         }
     }

@@ -61,7 +61,7 @@ impl Handler for Node {
                 let offer = CheckpointHeader { applied, index, event, bytes };
                 consensus.install(&mut incoming, vote, offer).await
             }
-            Request::Propose { commands } => self.propose_for(sender, commands).await,
+            Request::Propose { commands } => self.propose_for(commands).await,
             Request::Barrier => self.pass_barrier(sender, decode_vote(&incoming.payload)).await,
             Request::Join { machine, log_format } => {
                 members.handle_join(machine, log_format, MemberRole::Voter).await
@@ -110,6 +110,9 @@ impl Node {
         let members = &self.inner.members;
         if let Some(name) = members.known_name(incoming.from) {
             self.inner.metrics.received(&name, incoming.bytes);
+        }
+        if request.is_of_raft() {
+            self.inner.peers.check_supported(incoming.from)?;
         }
         if request.is_for_non_members() || members.accepts_from(incoming.from) {
             Ok(())
@@ -168,11 +171,7 @@ impl Node {
         }
     }
 
-    async fn propose_for(
-        &self,
-        from: NodeId,
-        commands: Vec<Command>,
-    ) -> Result<Response, PeerRefusal> {
+    async fn propose_for(&self, commands: Vec<Command>) -> Result<Response, PeerRefusal> {
         if !commands.iter().all(|command| has_space(&self.inner.disk, command)) {
             // After a handover, the sender tries the successor.
             let leads = self.inner.consensus.leads();
@@ -198,8 +197,7 @@ impl Node {
         if proposer::is_too_large(&commands) {
             return Err(PeerRefusal::NotUnderstood("too many commands in one request".to_owned()));
         }
-        let knows_data_limit = self.inner.data_limits.is_reported_by(from);
-        let response = self.inner.proposer.propose_group(commands, knows_data_limit).await;
+        let response = self.inner.proposer.propose_group(commands).await;
         response.map_err(PeerRefusal::Proposal)
     }
 

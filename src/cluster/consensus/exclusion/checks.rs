@@ -3,28 +3,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_base::util::task;
-use etcd_log::{LogState, NodeId, Vote};
+use etcd_log::{LogState, NodeId};
 use futures_util::future::{join, join_all};
 
 use super::Exclusion;
 use crate::consensus::engine::Consensus;
-use crate::peers::{Acknowledgement, CallError, Request, Response, is_from_expected};
+use crate::peers::{Acknowledgement, Request, Response, is_from_expected};
 
 /// How long a member may take to respond. A silent one keeps a starting machine out of Raft for this time.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The interval at which the voters are asked that have not responded since the start.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-
-/// How the log of this machine does not fit a message of a leader.
-#[derive(Clone, Copy, Debug)]
-pub(in crate::consensus) enum Misfit {
-    /// It lacks the previous entry. Usually, the leader only searches for the last common one.
-    Lacks,
-    /// It has another entry, and has refused the message.
-    Differs,
-}
 
 impl Consensus {
     /// Fails if a machine that has moved still runs at its old address, on the directory of which this one is a copy.
@@ -99,50 +89,6 @@ impl Consensus {
         }
     }
 
-    /// Asks a leader in the background why its message does not fit, unless its heartbeats will say so.
-    pub(in crate::consensus) fn call_back(&self, leader: Vote, misfit: Misfit) {
-        if self.exclusions.sends_standing(leader) {
-            return;
-        }
-        let Ok(permit) = Arc::clone(&self.exclusions.call_back).try_acquire_owned() else { return };
-        let this = self.clone();
-        task::spawn(async move {
-            let _one_at_a_time = permit;
-            match misfit {
-                Misfit::Lacks => this.ask_for_loss(leader.node).await,
-                Misfit::Differs => this.ask_for_contradiction(leader.node).await,
-            }
-        });
-    }
-
-    /// Excludes this machine if it lacks what it has acknowledged to a leader.
-    async fn ask_for_loss(&self, leader: NodeId) {
-        if let Ok(Response::Acknowledged(Some(acknowledged))) = self.ask_leader(leader).await
-            && let Some(exclusion) = self.find_loss(acknowledged)
-        {
-            self.exclude(exclusion);
-        }
-    }
-
-    /// Asks a leader what this machine has acknowledged. An old log may lack its current address, which the
-    /// other members then name.
-    async fn ask_leader(&self, leader: NodeId) -> Result<Response, CallError> {
-        let request = &Request::Acknowledged;
-        let direct = self.peers.ask(leader, request, &[], RESPONSE_TIMEOUT).await;
-        if direct.is_ok() {
-            return direct;
-        }
-
-        let pre_vote = Request::PreVote { last: None, address: Arc::clone(&self.address) };
-        for node in self.other_voters().into_iter().filter(|node| *node != leader) {
-            let response = self.peers.ask(node, &pre_vote, &[], RESPONSE_TIMEOUT).await;
-            if let Ok(Response::PreVote { following: Some(hint), .. }) = response {
-                return self.peers.ask_hinted(&hint, request, &[], RESPONSE_TIMEOUT).await;
-            }
-        }
-        direct
-    }
-
     /// Returns the exclusion that follows if the log lacks what this machine has acknowledged.
     pub(in crate::consensus) fn find_loss(
         &self,
@@ -162,14 +108,12 @@ impl Consensus {
         self.network.acknowledged.last_of(node)
     }
 
-    /// Returns whether this leader has found that a member lacks entries that it had acknowledged. One of an earlier
-    /// release does not stop for that.
+    /// Returns whether this leader has found that a member lacks entries that it had acknowledged.
     pub fn has_lost_entries(&self, node: NodeId) -> bool {
         self.network.acknowledged.is_set_back(node)
     }
 
-    /// Returns whether this leader has found that a member has committed another history. One of an earlier release
-    /// does not stop for that.
+    /// Returns whether this leader has found that a member has committed another history.
     pub fn has_other_history(&self, node: NodeId) -> bool {
         let refused = |leader| self.network.acknowledged.refused_by(node, leader);
         self.leads_by().and_then(refused).is_some()

@@ -12,32 +12,30 @@
 //! The history of the majority continues. A leader that no majority follows excludes no member. So if the member with
 //! the lost writes is elected, it commits nothing, steps down, and is excluded by its successor.
 //!
-//! A leader of release 0.8.0 neither compares before a checkpoint, nor confirms anything. The member asks it for an entry.
-//!
 //! Not here: equal ids with other contents, if the leader never sends those entries. Reads are refused then
 //! (`read_barrier`), watches end, and the next digest in the log stops the member. That does not exclude it, since a digest
 //! also differs if only the state in memory is damaged.
 //!
-//! *Limits*: release 0.8.0 keeps no table of terms. So a checkpoint is installed unchecked if the leader has deleted the
-//! member's last entry, and has applied it with that release, or has got it in a checkpoint of that release. Entries
+//! *Limits*: releases before 0.9.0 have stored no table of terms. So a checkpoint is installed unchecked if the leader has
+//! deleted the member's last entry, and has applied it with such a release, or has got it in a checkpoint of one. Entries
 //! that the member does not know to be committed are replaced as usual.
 
 use std::time::Duration;
 
-use etcd_log::{LogId, NodeId, RaftIndex, Vote};
+use etcd_log::{LogId, RaftIndex, Vote};
 
 use super::Exclusion;
 use super::term_table::TermTable;
 use crate::consensus::engine::Consensus;
 use crate::consensus::replication::connection::{Connection, RpcResult, unexpected};
-use crate::peers::{Landmark, PeerRefusal, Request, Response, ResponsePart, decode_entries};
+use crate::peers::{Landmark, PeerRefusal, Request, Response};
 
-/// How long the other machine may take to respond. A leader waits 3 s for the response to its offer of a checkpoint.
+/// How long the member may take to respond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Connection {
     /// Fails unless the member may get a checkpoint. That says nothing of the entries that it replaces, so the member
-    /// is first sent the id that this leader has for its last applied entry. A member of any release refuses a wrong one.
+    /// is first sent the id that this leader has for its last applied entry. It refuses a wrong one.
     pub(in crate::consensus) async fn compare_logs(&self, vote: Vote) -> RpcResult<()> {
         let applied = match self.ask(&Request::Status, &[], RESPONSE_TIMEOUT).await? {
             Response::Status(status) => status.entry,
@@ -101,52 +99,17 @@ impl Consensus {
         self.committed().max(self.published.applied()).max(self.last_committed_change())
     }
 
-    /// Asks a leader of release 0.8.0 for a committed entry, and excludes this machine if its log contradicts that.
-    pub(in crate::consensus) async fn ask_for_contradiction(&self, leader: NodeId) {
-        // Only a leader that a majority follows gives a read index.
-        let response = self.peers.ask(leader, &Request::Barrier, &[], RESPONSE_TIMEOUT).await;
-        let Ok(Response::Barrier { upto: Some(upto) }) = response else { return };
-        let Some(committed) = self.last_committed() else { return };
-        let Some(leaders) = self.fetch_landmark(leader, upto.min(committed.index)).await else {
-            return;
-        };
-        if let Some(exclusion) = self.find_contradiction(leaders) {
-            self.exclude(exclusion);
-        }
-    }
-
     /// Refuses the checkpoint of a leader whose history contradicts the committed entries. `terms` is its table.
-    pub(in crate::consensus) async fn compare_before_checkpoint(
+    pub(in crate::consensus) fn compare_before_checkpoint(
         &self,
         vote: Vote,
         terms: &TermTable,
     ) -> Result<(), PeerRefusal> {
-        let Some(committed) = self.last_committed() else { return Ok(()) };
-        let suspect = if terms.last().is_some() {
-            self.network.landmarks.terms.table().first_contradiction(terms)
-        } else {
-            // A leader of release 0.8.0 sends no table. Its checkpoint may be what tells this machine its address, so
-            // silence is no reason to refuse it.
-            self.fetch_landmark(vote.node, committed.index).await
-        };
+        let suspect = self.network.landmarks.terms.table().first_contradiction(terms);
         let Some(leaders) = suspect else { return Ok(()) };
         match self.contradicted_by(leaders) {
             Some(here) => Err(PeerRefusal::Differs { from: vote.node, found: leaders.entry, here }),
             None => Ok(()),
         }
-    }
-
-    /// Returns the entry that another machine has applied at an index, if it still has it.
-    async fn fetch_landmark(&self, node: NodeId, index: RaftIndex) -> Option<Landmark> {
-        let fetching = async {
-            let request = Request::Entries { from: index, upto: index };
-            let opening = self.peers.open_stream(node, &request, &[], RESPONSE_TIMEOUT);
-            let mut stream = opening.await.ok()?;
-            let _oldest = stream.next().await.ok()?;
-            let ResponsePart::Piece(piece) = stream.next().await.ok()? else { return None };
-            decode_entries(&piece).ok()?.first().map(Landmark::of)
-        };
-        let timeout = self.timing.for_links(RESPONSE_TIMEOUT);
-        tokio::time::timeout(timeout, fetching).await.ok().flatten()
     }
 }

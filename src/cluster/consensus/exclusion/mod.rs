@@ -10,8 +10,7 @@
 //! ```text
 //! start, before any vote ──┬─▶ "what have I acknowledged to you?" ─┐
 //! until all have responded ┘                                       ├─▶ the log disagrees: excluded
-//! each heartbeat (`standing`) ─────────────────────────────────────┤
-//! an append of release 0.8.0 does not fit ─▶ call back ────────────┘
+//! each heartbeat (`standing`) ─────────────────────────────────────┘
 //! ```
 //!
 //! The machine compares its own log with the response to a request or to a challenge. So no unsolicited message can
@@ -34,11 +33,10 @@ pub(super) mod standing;
 pub(super) mod term_table;
 pub(super) mod terms;
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
-use etcd_base::util::lock::lock;
-use etcd_log::{LogId, LogState, NodeId, Vote};
-use tokio::sync::{Semaphore, watch};
+use etcd_log::{LogId, LogState, NodeId};
+use tokio::sync::watch;
 
 /// How the text of a contradiction begins.
 const OTHER_HISTORY: &str = "this machine has another history than its cluster";
@@ -84,30 +82,11 @@ pub(super) struct Exclusions {
     at_start: LogState,
     /// The random number that a heartbeat must repeat to exclude this machine.
     pub(super) challenge: u64,
-    /// The last leader whose heartbeat had a standing. It needs no call back.
-    standing_from: Mutex<Option<Vote>>,
-    /// The permit for a call back.
-    call_back: Arc<Semaphore>,
 }
 
 impl Exclusions {
     pub(super) fn new(at_start: LogState) -> Self {
         let NodeId(challenge) = NodeId::random();
-        Self {
-            found: watch::Sender::default(),
-            at_start,
-            challenge,
-            standing_from: Mutex::default(),
-            call_back: Arc::new(Semaphore::new(1)),
-        }
-    }
-
-    pub(super) fn note_standing_from(&self, leader: Vote) {
-        *lock(&self.standing_from) = Some(leader);
-    }
-
-    /// Returns whether a leader is known to tell this machine its standing.
-    pub(super) fn sends_standing(&self, leader: Vote) -> bool {
-        *lock(&self.standing_from) == Some(leader)
+        Self { found: watch::Sender::default(), at_start, challenge }
     }
 }

@@ -32,7 +32,7 @@ impl Consensus {
     ) -> Option<Vote> {
         let standing = self.network.acknowledged.standing_of(node, vote);
         match self.send_standing(node, vote, standing, timeout).await {
-            // One of release 0.8.0 responds even if it refuses all entries.
+            // A member that refuses all entries does not count.
             Ok(Response::Pulse { vote: known }) if standing.refused.is_none() => Some(known),
             Ok(Response::Challenge(number)) => {
                 self.begin_confirming(node, vote, Standing { challenge: Some(number), ..standing });
@@ -83,7 +83,6 @@ impl Consensus {
         leader: Vote,
         standing: Standing,
     ) -> Option<Response> {
-        self.exclusions.note_standing_from(leader);
         let contradiction = standing.refused.and_then(|refused| self.find_contradiction(refused));
         let exclusion = contradiction.or_else(|| self.find_loss(standing.acknowledged?))?;
         // After the comparison: what a later leader has committed meanwhile proves nothing.

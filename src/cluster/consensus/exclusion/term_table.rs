@@ -35,7 +35,7 @@ impl Span {
 }
 
 impl TermTable {
-    /// Decodes what follows the offer of a checkpoint. A leader of release 0.8.0 sends nothing, which is an empty table.
+    /// Decodes what follows the offer of a checkpoint. Anything else is an empty table.
     pub(in crate::consensus) fn decode(payload: &[u8]) -> Self {
         serde_json::from_slice(payload).unwrap_or_default()
     }

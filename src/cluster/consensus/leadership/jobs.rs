@@ -197,7 +197,6 @@ impl Consensus {
             Ok(_) => Ok(()),
             Err(CallError::Refused { refusal, .. }) => Err(match refusal {
                 PeerRefusal::NotReady => HandoverError::Behind,
-                PeerRefusal::NotUnderstood(_) => HandoverError::EarlierVersion,
                 refusal => HandoverError::Refused(refusal.to_string()),
             }),
             Err(_) => Err(HandoverError::Unreachable),

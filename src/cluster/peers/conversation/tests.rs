@@ -59,7 +59,6 @@ async fn request_takes_as_long_as_its_link_needs() {
     }
 }
 
-/// Release 0.7.0 sends a zero where the header asks for signals.
 #[tokio::test(start_paused = true)]
 async fn sender_that_does_not_ask_gets_no_signal() {
     timeout::begin();

@@ -216,7 +216,7 @@ impl Proposer {
     /// Waits until each command that this leader has proposed so far is applied, or can never be. It proposes a group
     /// without commands, which follows them in the log.
     pub(crate) async fn flush(&self, deadline: Instant) -> Result<(), Unavailable> {
-        match tokio::time::timeout_at(deadline, self.propose_group(Vec::new(), true)).await {
+        match tokio::time::timeout_at(deadline, self.propose_group(Vec::new())).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(_)) | Err(_) => Err(unavailable(&self.consensus)),
         }
@@ -262,13 +262,9 @@ impl Proposer {
     ///
     /// Commands that are still queued when this machine does not lead are refused without the task.
     /// That may be forwarding to their sender, whose own task waits for this response.
-    pub async fn propose_group(
-        &self,
-        commands: Vec<Command>,
-        knows_data_limit: bool,
-    ) -> Result<Response, ProposalError> {
+    pub async fn propose_group(&self, commands: Vec<Command>) -> Result<Response, ProposalError> {
         let claim = Claim::default();
-        let mut placed = self.queue.push_group(commands, knows_data_limit, claim.clone()).await?;
+        let mut placed = self.queue.push_group(commands, claim.clone()).await?;
         loop {
             if let Ok(placed) = tokio::time::timeout(RETRY, &mut placed).await {
                 return placed.unwrap_or(Err(ProposalError::Unknown));

@@ -34,10 +34,7 @@ impl Packed {
             place += 1;
             fits
         });
-        if !refused.is_empty() && !sender.knows_data_limit {
-            // Its version knows only this refusal that clients take for a lack of space.
-            sender.respond(Err(ProposalError::DiskFull));
-        } else if !refused.is_empty() && commands.is_empty() {
+        if !refused.is_empty() && commands.is_empty() {
             sender.respond(Ok(Response::OverDataLimit { refused, others: None }));
         } else {
             self.waiting.push(Recipient::Group { count: commands.len(), refused, sender });
@@ -154,23 +151,22 @@ mod tests {
     use crate::reads_and_writes::proposer::recipient::{Claim, respond_to_all};
 
     /// Returns how many commands of a group are packed if only `fitting` fit, and the response to it.
-    fn packed(fitting: &[u64], knows_data_limit: bool) -> (usize, Result<Response, ProposalError>) {
+    fn packed(fitting: &[u64]) -> (usize, Result<Response, ProposalError>) {
         let compact = |number| Command::Compact { revision: Revision(number) };
         let ((response, mut receiver), mut packed) = (oneshot::channel(), Packed::default());
         let fits = |command: &Command| fitting.iter().any(|number| compact(*number) == *command);
-        let sender = GroupSender { knows_data_limit, response, claim: Claim::default() };
+        let sender = GroupSender { response, claim: Claim::default() };
         packed.add_group((0..3).map(compact).collect(), sender, fits);
         respond_to_all(packed.waiting, Applied { entry: RaftIndex(9), receipts: Vec::new() });
         (packed.commands.len(), receiver.try_recv().unwrap())
     }
 
     #[test]
-    fn group_is_refused_in_part_if_its_sender_understands_that() {
+    fn group_is_refused_in_part() {
         let position = LogPosition { entry: RaftIndex(9), skip: 0 };
         let over = |refused, others| Ok(Response::OverDataLimit { refused, others });
-        assert_eq!(packed(&[1], true), (1, over(vec![0, 2], Some(position))));
-        assert_eq!(packed(&[], true), (0, over(vec![0, 1, 2], None)));
-        assert_eq!(packed(&[1], false), (0, Err(ProposalError::DiskFull)));
-        assert_eq!(packed(&[0, 1, 2], false), (3, Ok(Response::Applied(position))));
+        assert_eq!(packed(&[1]), (1, over(vec![0, 2], Some(position))));
+        assert_eq!(packed(&[]), (0, over(vec![0, 1, 2], None)));
+        assert_eq!(packed(&[0, 1, 2]), (3, Ok(Response::Applied(position))));
     }
 }

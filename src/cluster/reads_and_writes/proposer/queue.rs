@@ -180,7 +180,6 @@ impl Queue {
     pub(super) async fn push_group(
         &self,
         commands: Vec<Command>,
-        knows_data_limit: bool,
         claim: Claim,
     ) -> Result<oneshot::Receiver<Result<Response, ProposalError>>, ProposalError> {
         let arrived = Instant::now();
@@ -191,7 +190,7 @@ impl Queue {
         let space = tokio::time::timeout(SPACE_TIMEOUT, self.space(bytes, are_small)).await;
         let space = space.map_err(|_| ProposalError::NoMajority)?;
         let (response, placed) = oneshot::channel();
-        let sender = GroupSender { knows_data_limit, response, claim };
+        let sender = GroupSender { response, claim };
         let deletions = self.deletions(&commands);
         let request =
             Queued::Group { commands, bytes, deletions, are_small, arrived, _space: space, sender };
@@ -314,10 +313,10 @@ mod tests {
         timeout::begin();
         let (queue, _exit) = queue();
         let _full = queue.push(set(MAX_QUEUED_BYTES - 1000), None).await.unwrap();
-        let refused = queue.push_group(vec![set(SMALL_BYTES)], true, Claim::default()).await;
+        let refused = queue.push_group(vec![set(SMALL_BYTES)], Claim::default()).await;
         assert_eq!(refused.map(drop), Err(ProposalError::NoMajority));
         assert!(
-            queue.push_group(vec![set(1000)], true, Claim::default()).await.is_ok(),
+            queue.push_group(vec![set(1000)], Claim::default()).await.is_ok(),
             "small ones have space"
         );
     }
@@ -328,7 +327,7 @@ mod tests {
         timeout::begin();
         let (queue, mut exit) = queue();
         let _full = queue.push(set(MAX_QUEUED_BYTES), None).await.unwrap();
-        let _placed = queue.push_group(vec![set(1000); 100], true, Claim::default()).await.unwrap();
+        let _placed = queue.push_group(vec![set(1000); 100], Claim::default()).await.unwrap();
         let (large, small) = (exit.recv().await.unwrap(), exit.recv().await.unwrap());
         assert!(!large.is_small() && small.is_small() && small.size().1 > SMALL_BYTES);
     }

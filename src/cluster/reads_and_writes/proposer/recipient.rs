@@ -12,8 +12,6 @@ use crate::peers::{LogPosition, ProposalError, Response};
 /// Another machine that has forwarded commands.
 #[derive(Debug)]
 pub(super) struct GroupSender {
-    /// Whether it understands [`Response::OverDataLimit`].
-    pub(super) knows_data_limit: bool,
     pub(super) response: oneshot::Sender<Result<Response, ProposalError>>,
     pub(super) claim: Claim,
 }

@@ -218,7 +218,7 @@ impl Cluster {
     pub(super) async fn introduce(&self) -> Fallible {
         let mut commands = vec![Command::Sync { cluster: CLUSTER, format: LogFormat::NEWEST }];
         commands.extend(self.hosts.values().map(|host| Command::Join(host.machine())));
-        let placed = self.node(NodeId(1))?.inner.proposer.propose_group(commands, true).await;
+        let placed = self.node(NodeId(1))?.inner.proposer.propose_group(commands).await;
         placed.expect("the first machine leads");
         Ok(())
     }

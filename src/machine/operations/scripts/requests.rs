@@ -130,7 +130,7 @@ impl Requests {
             commands.push(Command::Set { key: KeyPath::clean(key)?, value, ttl: None });
         }
         self.send(cluster, &keys.join(" "), async move {
-            match node.inner.proposer.propose_group(commands, true).await {
+            match node.inner.proposer.propose_group(commands).await {
                 Ok(Response::Applied(at)) => Ok(format!("in {}, after {}", at.entry, at.skip)),
                 Ok(other) => Ok(format!("{other:?}")),
                 Err(why) => Err(WriteError::from(why)),

@@ -75,13 +75,6 @@ pub(super) async fn ask_offer(
         }
         (Ok(Response::Offer { offer, .. }), _) => Ok(offer),
         (Ok(_), _) => Err(FetchError::Unreadable("expected an offer".to_owned())),
-        (
-            Err(CallError::Refused { refusal: PeerRefusal::NotUnderstood(_), .. }),
-            Some((upto, _)),
-        ) => {
-            let Oldest { entry, before } = probe(peers, node, upto).await?;
-            Ok(Offer { entries: entry..upto.next(), before, points: Vec::new() })
-        }
         (Err(error), _) => Err(error.into()),
     }
 }
@@ -134,19 +127,6 @@ pub(super) fn entries_in(
         let entry = read.and_then(|_| Entry::decode(&bytes).map_err(io::Error::other));
         Some(entry.map_err(|error| IoError::at("read", draft.path())(error).into()))
     }))
-}
-
-/// Returns the oldest entry of a machine of an earlier version.
-///
-/// # Errors
-///
-/// If it has not applied the entry `upto`: it may be cut off from the leader, and never do so.
-async fn probe(peers: &Peers, node: NodeId, upto: RaftIndex) -> Result<Oldest, FetchError> {
-    let request = Request::Entries { from: upto, upto };
-    let (mut conversation, oldest) = ask_entries(peers, node, &request).await?;
-    let has_last =
-        matches!(conversation.next().await?, ResponsePart::Piece(entry) if !entry.is_empty());
-    if has_last || oldest.entry > upto { Ok(oldest) } else { Err(FetchError::Behind) }
 }
 
 /// Requests entries from a machine. Returns its oldest one, and the conversation in which the
@@ -213,8 +193,8 @@ pub(super) async fn fill(
 #[cfg(test)]
 mod tests {
     use etcd_base::util::timeout;
+    use etcd_cluster::peers::Incoming;
     use etcd_cluster::peers::testing::{Respond, peers_with};
-    use etcd_cluster::peers::{Incoming, encode_entries};
     use etcd_log::{LogId, LogStorage as _, Wal, WalOptions, Write};
     use tempfile::TempDir;
     use tokio::time::Instant;
@@ -238,7 +218,7 @@ mod tests {
         }
     }
 
-    /// A machine that has all history, but has applied none of the requested entries.
+    /// A machine that has all history, but has applied only the first three entries.
     #[derive(Clone, Copy, Debug)]
     struct Lagging;
 
@@ -246,11 +226,11 @@ mod tests {
         async fn respond(
             &self,
             _request: Request,
-            mut incoming: Incoming<'_>,
+            _incoming: Incoming<'_>,
         ) -> Result<Response, PeerRefusal> {
-            incoming.send_piece(&serde_json::to_vec(&WHOLE).unwrap()).await.unwrap();
-            incoming.send_piece(&encode_entries(&[])).await.unwrap();
-            Ok(Response::Done)
+            let entries = RaftIndex(0)..RaftIndex(3);
+            let offer = Offer { entries, before: Index(0), points: Vec::new() };
+            Ok(Response::Offer { offer, erasure: Index(0) })
         }
     }
 
@@ -258,8 +238,9 @@ mod tests {
     #[tokio::test]
     async fn lagging_machine_is_no_source() {
         timeout::begin();
-        let probed = probe(&peers_with(Lagging), NodeId(2), RaftIndex(5)).await;
-        assert!(matches!(probed, Err(FetchError::Behind)), "{probed:?}");
+        let missing = Some((RaftIndex(5), Index(0)));
+        let offer = ask_offer(&peers_with(Lagging), NodeId(2), missing).await;
+        assert!(matches!(offer, Err(FetchError::Behind)), "{offer:?}");
     }
 
     #[tokio::test(start_paused = true)]

@@ -186,16 +186,7 @@ impl<'a> Search<'a> {
     }
 
     async fn ask(&self, address: &str) -> Result<FoundingResponse, CallError> {
-        let ask =
-            |request| async move { self.peers.ask_at(address, &request, RESPONSE_TIMEOUT).await };
-        let asked = match ask(Request::Founding).await {
-            // An earlier version. As a member, it refuses any other request with its cluster id.
-            Err(CallError::Refused { refusal: PeerRefusal::NotUnderstood(_), .. }) => {
-                ask(Request::Status).await
-            }
-            asked => asked,
-        };
-        match asked {
+        match self.peers.ask_at(address, &Request::Founding, RESPONSE_TIMEOUT).await {
             Ok((process, Response::New { list })) if is_valid(&list) => {
                 Ok(FoundingResponse::New { process, list })
             }
@@ -206,6 +197,7 @@ impl<'a> Search<'a> {
             Err(CallError::Refused { refusal: PeerRefusal::OtherCluster(cluster), .. })
                 if cluster != ClusterId(0) =>
             {
+                self.peers.check_release_at(address, RESPONSE_TIMEOUT).await?;
                 Ok(FoundingResponse::Member(cluster))
             }
             Err(error) => Err(error),

@@ -225,9 +225,6 @@ pub(crate) enum HandoverError {
     /// A batch in flight was not completed, or the successor has not applied all entries, in time.
     #[error("it has not caught up with the log in time")]
     Behind,
-    /// The successor does not know the request.
-    #[error("it runs an earlier version")]
-    EarlierVersion,
     /// The successor does not want to lead.
     #[error("{0}")]
     Refused(String),

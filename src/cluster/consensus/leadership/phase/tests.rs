@@ -210,7 +210,7 @@ fn successor_that_refuses_is_followed_by_the_next_voter() {
     machine.ask_successor();
     machine.step(Event::SuccessorPrepared { node: N3, result: Ok(()) });
     assert_eq!(
-        machine.step(Event::TakeOverAnswered(Err(HandoverError::EarlierVersion))),
+        machine.step(Event::TakeOverAnswered(Err(HandoverError::Refused("no".to_owned())))),
         [Effect::ResumeProposals, Effect::Start(Job::PauseProposals { successor: N3 })]
     );
     assert!(!machine.has_stepped_down());

@@ -37,7 +37,7 @@ pub(super) enum Stage {
     Trusting,
     /// This machine probes the leader of this vote.
     Probing(Vote),
-    /// The other voters probe it. One of an earlier version refuses to.
+    /// The other voters probe it.
     Polling(Vote, Poll),
     /// This machine campaigns against it.
     Deposing(Vote),
