@@ -14,7 +14,7 @@ use xxhash_rust::xxh3::xxh3_128;
 use crate::support::conditions::{until_condition, until_healthy};
 use crate::support::require::{STRACE, require};
 use crate::support::small_disk::SmallDisk;
-use crate::support::{Server, WAIT_TIMEOUT, etcd, etcd_with_limit, eventually};
+use crate::support::{Server, WAIT_TIMEOUT, etcd, etcd_with_limit, eventually, program};
 
 const ARGS: [&str; 16] = [
     "-c",

@@ -33,9 +33,8 @@ use etcd_storage::directory::data_dir::DataDirError;
 use etcd_storage::directory::recovery::RecoveryError;
 
 use crate::etcdctl::{self, foreign_commands, foreign_flags};
-use crate::flags::home_dir;
 use crate::flags::store::StoreError;
-use crate::flags::{connection, environment, when};
+use crate::flags::{connection, environment, home_dir, when};
 use crate::import::ImportError;
 use crate::import::args::ImportArgs;
 use crate::joining::args::{CaCommand, JoinTokenArgs};

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use etcd_base::util::os::host_name;
 use etcd_cluster::consensus::Timing;
-use etcd_log::{LogFormat, MemberRole};
+use etcd_log::{LogFormat, MemberRole, Retain};
 use etcd_machine::operations::{JoinPolicy, MetricsPolicy};
 use etcd_projections::machine_key;
 use etcd_server::api::{CLIENT_PORT, ETCD_PORT, Limits, ListenAddress, PortRole, RequestIdUse};

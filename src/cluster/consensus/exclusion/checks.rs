@@ -150,7 +150,7 @@ fn has_forgotten(log: &LogState, Acknowledgement { leader, entry }: Acknowledgem
 
 #[cfg(test)]
 mod tests {
-    use etcd_log::{LogId, RaftIndex, Term};
+    use etcd_log::{LogId, RaftIndex, Term, Vote};
 
     use super::*;
 

@@ -8,7 +8,7 @@ use super::load::BatchSelection;
 use super::queue::Queued;
 use super::recipient::{GroupSender, Recipient};
 use super::{BATCH_BYTES, BATCH_COMMANDS, Task};
-use crate::peers::{ProposalError, Response};
+use crate::peers::Response;
 use crate::reads_and_writes::error::{Unavailable, WriteError};
 use crate::reads_and_writes::large_command::BATCH_DELETIONS;
 
@@ -147,7 +147,7 @@ mod tests {
 
     use super::*;
     use crate::consensus::Applied;
-    use crate::peers::LogPosition;
+    use crate::peers::{LogPosition, ProposalError};
     use crate::reads_and_writes::proposer::recipient::{Claim, respond_to_all};
 
     /// Returns how many commands of a group are packed if only `fitting` fit, and the response to it.
