@@ -13,9 +13,8 @@ use std::sync::Arc;
 use etcd_base::util::clock::Clock;
 use etcd_base::util::printable::Printable;
 use etcd_log::{
-    AuthenticatedCommand, Batch, ClusterId, Command, Digest, GapCause, Index, KeyPath, KeyRange,
-    LogFormat, MemberChange, MemberRole, MirrorStep, MirroredChange, SkipLengths, Txn, TxnStep,
-    UserName,
+    AuthenticatedCommand, Batch, ClusterId, Command, GapCause, Index, KeyPath, KeyRange, LogFormat,
+    MemberChange, MemberRole, MirrorStep, MirroredChange, SkipLengths, Txn, TxnStep, UserName,
 };
 use etcd_projections::{KeyTree, Skipped, State};
 use etcd_storage::directory::data_dir::Identity;
@@ -44,13 +43,9 @@ pub(crate) enum NewCluster {
 }
 
 impl NewCluster {
-    /// Returns the log format of the new cluster.
+    /// Returns the log format of the new cluster. Its `sync` raises an older log, so that it takes writes at once.
     pub(crate) fn format(self, state: &State) -> LogFormat {
-        let mut format = state.format();
-        if state.digest() == Digest::ERASED {
-            // Redacted commands need that format.
-            format = format.max(LogFormat::BYTES);
-        }
+        let mut format = state.format().max(LogFormat::OLDEST_WRITTEN);
         let newest = Command::SkipBy(SkipLengths::default()).format();
         if Skipped::of(state.tree()).lengths != SkipLengths::default() {
             // The history may end between such a skip and the command that has activated its format.
@@ -62,7 +57,7 @@ impl NewCluster {
         // Each fixed skip is an entry, and only a cluster that had the newest format has needed so many.
         let is_far =
             reached.0.saturating_sub(state.position().index.0) > MAX_FIXED_SKIPS * Command::SKIPPED;
-        format.max(if is_allowed || is_far { newest } else { Command::Skip {}.format() })
+        if is_allowed || is_far { format.max(newest) } else { format }
     }
 
     /// Returns all batches that follow the history up to a state.
@@ -86,7 +81,7 @@ impl NewCluster {
             return vec![skip];
         }
 
-        // An earlier format has one length. The state may be from before earlier restores, or from within
+        // Format 10 has one length. The state may be from before earlier restores, or from within
         // one. Their numbers are skipped too. Revisions skip with each new identity.
         let sync = || Command::Sync { cluster: ClusterId::random(), format };
         let index = state.position().index;
