@@ -164,25 +164,20 @@ fn any_key_survives_checkpoints_sealing_and_an_export() {
 }
 
 #[test]
-fn binary_values_of_both_apis_are_bytes_in_the_log_only_from_format_9_on() {
+fn binary_values_of_both_apis_are_bytes_in_the_log() {
     let url = format!("data:;base64,{}", STANDARD.encode(VALUE));
-    for (format, expected) in [("8", [0, 2]), ("9", [2, 0])] {
-        let dir = TempDir::new().unwrap();
-        let server =
-            Server::start_with(dir.path(), &["-c", "0", "-s", "0", "--plays-format", format]);
-        let caller = Caller::of(&server.url);
-        put(&caller, b"/v3", 0);
-        server.put("/v1/keys/v1", &[("value", &url)]);
-        assert_eq!(stored(&caller, &all()), [b"/v1", b"/v3"]);
-        let log = fs::read(dir.path().join("wal/wal-1")).unwrap();
-        let count =
-            |part: &[u8]| log[..1 << 16].windows(part.len()).filter(|it| *it == part).count();
-        assert_eq!([count(VALUE), count(url.as_bytes())], expected, "format {format}");
+    let dir = TempDir::new().unwrap();
+    let server = Server::start(dir.path());
+    let caller = Caller::of(&server.url);
+    put(&caller, b"/v3", 0);
+    server.put("/v1/keys/v1", &[("value", &url)]);
+    assert_eq!(stored(&caller, &all()), [b"/v1", b"/v3"]);
+    let log = fs::read(dir.path().join("wal/wal-1")).unwrap();
+    let count = |part: &[u8]| log[..1 << 16].windows(part.len()).filter(|it| *it == part).count();
+    assert_eq!([count(VALUE), count(url.as_bytes())], [2, 0]);
 
-        // Its bytes are text, and it still reads back as it was written.
-        server.put("/v1/keys/url", &[("value", "data:;base64,aGk=")]);
-        assert!(server.get("/v1/keys/url").body.contains(r#""value":"data:;base64,aGk=""#));
-        let (_, binary_key) = caller.call("kv/put", &json!({"key": "/w=="}));
-        assert_eq!(binary_key["error"] == "etcdserver: not capable", format == "8", "{binary_key}");
-    }
+    // Its bytes are text, and it still reads back as it was written.
+    server.put("/v1/keys/url", &[("value", "data:;base64,aGk=")]);
+    assert!(server.get("/v1/keys/url").body.contains(r#""value":"data:;base64,aGk=""#));
+    caller.succeed("kv/put", &json!({"key": "/w=="}));
 }

@@ -61,7 +61,7 @@ fn many_keys_are_deleted_and_come_back_with_one_revision_each() {
 
 #[test]
 #[ignore = "slow_clients"]
-fn restore_of_many_bytes_is_staged_through_a_follower_once_the_format_permits_it() {
+fn restore_of_many_bytes_is_staged_through_a_follower() {
     let value = "v".repeat(1 << 20);
     let restore = |server: &Server| {
         let caller = Caller::of(&server.url);
@@ -71,11 +71,6 @@ fn restore_of_many_bytes_is_staged_through_a_follower_once_the_format_permits_it
         let path = format!("/v1/restore/big?at={index}");
         [(); 2].map(|()| server.ask("POST", &path, &[("idempotency-key", "once")]))
     };
-    let dir = TempDir::new().unwrap();
-    let [refused, _] =
-        restore(&Server::start_with(dir.path(), &["-c", "0", "-s", "0", "--plays-format", "8"]));
-    assert!(refused.body.contains("Bytes Exceed The Limit"), "{}", refused.body);
-
     let cluster = Cluster::start(3, &[]);
     let [first, again] = restore(cluster.server((cluster.leader() + 1) % 3));
     assert!(first.body.contains(r#""changed":9"#), "{}", first.body);

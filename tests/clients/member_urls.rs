@@ -99,7 +99,7 @@ fn added_member_keeps_its_urls_when_it_starts() {
 }
 
 #[test]
-fn earlier_format_lists_the_first_urls_until_it_is_raised() {
+fn old_log_lists_the_first_urls_until_it_is_upgraded() {
     let (dir, [one, other, client]) = (TempDir::new().unwrap(), urls());
     let by_name = "http://z.example:2379".to_owned();
     let start = |format: u32| {

@@ -11,7 +11,7 @@ use crate::clients::take_over::restore;
 use crate::support::certs::{Ca, CertSpec};
 use crate::support::etcd3::Etcd;
 use crate::support::users::{ROOT, change, enable_auth};
-use crate::support::{Server, etcd, eventually};
+use crate::support::{Server, etcd};
 
 /// Users, each with its role. Without escapes, they would share keys, values or credentials.
 const ACCOUNTS: [(&str, &str); 6] = [
@@ -174,22 +174,17 @@ fn long_and_unprintable_names_are_refused() {
 }
 
 #[test]
-fn certificate_is_no_credential_until_its_user_is_added_in_format_10() {
+fn certificate_is_no_credential_until_its_user_is_added() {
     let (dir, ca) = (TempDir::new().unwrap(), Ca::new());
     let own = ca.sign("own", &CertSpec::default());
     let client = ca.sign("client", &CertSpec { name: "system:master", ..CertSpec::default() });
-    let start = |format| {
-        let mut command = etcd(&["-c", "0", "-s", "0", "--plays-format", format, "-d"]);
-        command.arg(dir.path()).arg("--client-ca-file").arg(ca.file());
-        command.arg("--client-cert").arg(&own.cert).arg("--client-key").arg(&own.key);
-        let mut server = Server::start_command(&mut command);
-        server.trust = Some(ca.trust(Some(&client)));
-        server
-    };
-    let (user, server) = ("/v1/auth/users/system:master", start("9"));
+    let mut command = etcd(&["-c", "0", "-s", "0", "-d"]);
+    command.arg(dir.path()).arg("--client-ca-file").arg(ca.file());
+    command.arg("--client-cert").arg(&own.cert).arg("--client-key").arg(&own.key);
+    let mut server = Server::start_command(&mut command);
+    server.trust = Some(ca.trust(Some(&client)));
     assert_eq!(server.put("/v1/keys/app/a", &[("value", "1")]).status, 200);
     assert!(server.get("/v1/history/app/a").body.contains(r#""client":"127.0.0.1""#));
-    assert!(server.post(user, &[]).body.starts_with("Upgrade Not Finished"));
     change(&server, "POST", "/v1/auth/users/guest", &[]);
     enable_auth(&server);
     let is_guest = |server: &Server| {
@@ -197,28 +192,15 @@ fn certificate_is_no_credential_until_its_user_is_added_in_format_10() {
         server.get("/v1/auth/whoami").body.contains(r#""user":"guest""#)
     };
     assert!(is_guest(&server));
-    server.stop("-TERM");
 
-    let server = start("10");
     let root = server.client_as("root", ROOT);
-    assert!(is_guest(&server));
-    eventually("the user is added", || root.ask("POST", user, &[]).status == 200);
+    let user = "/v1/auth/users/system:master";
+    assert_eq!(root.ask("POST", user, &[]).status, 200);
     assert_eq!(root.ask("PUT", &format!("{user}/roles/dev"), &[]).status, 200);
     assert!(!is_guest(&server));
     assert_eq!(server.put("/v1/keys/app/a", &[("value", "2")]).status, 200);
     assert!(server.get("/v1/history/app/a").body.contains(r#""by":"system:master""#));
     assert_eq!(server.get("/v1/keys/b").body, "Not Permitted: system:master May Not Read /b\n");
-}
-
-#[test]
-fn earlier_format_is_not_capable_of_other_names() {
-    let dir = TempDir::new().unwrap();
-    let server = Server::start_with(dir.path(), &["-c", "0", "-s", "0", "--plays-format", "9"]);
-    let caller = Caller::of(&server.url);
-    for method in ["auth/user/add", "auth/role/add"] {
-        assert_eq!(caller.fail(method, &json!({"name": "/app"})), "etcdserver: not capable");
-        caller.succeed(method, &json!({"name": "app"}));
-    }
 }
 
 #[test]

@@ -262,14 +262,6 @@ fn role_root_is_listed_once_it_is_added() {
 }
 
 #[test]
-fn role_root_is_listed_with_its_users_before_log_format_9() {
-    let dir = TempDir::new().unwrap();
-    let server = Server::start_with(dir.path(), &["-c", "0", "-s", "0", "--plays-format", "8"]);
-    let [root, _] = Caller::of(&server.url).enable_auth();
-    assert_eq!(root.succeed("auth/role/list", &json!({}))["roles"], json!(["root"]));
-}
-
-#[test]
 fn session_ends_when_authentication_is_disabled() {
     for kind in ["simple", "jwt,sign-method=HS256,priv-key=key"] {
         let dir = TempDir::new().unwrap();

@@ -232,18 +232,6 @@ fn large_values_of_etcd_are_restored_whole() {
 }
 
 #[test]
-fn what_needs_format_10_waits_for_it() {
-    let dir = TempDir::new().unwrap();
-    let args = [&["-c", "0", "-s", "0", "--plays-format", "9"], &FLAGS[..]].concat();
-    let server = Server::start_with(dir.path(), &args);
-    let refused = "9 etcdserver: not capable";
-    assert_eq!(status(&server, PUT, &put("/a", &"v".repeat(FORMAT_9_BYTES))), refused);
-    assert_eq!(status(&server, TXN, &create(3, &"\0".repeat(1 << 20))), refused);
-    write(&server, PUT, &put("/a", &"v".repeat(3 << 20)));
-    write(&server, TXN, &create(200, ""));
-}
-
-#[test]
 #[ignore = "slow_clients"]
 fn what_exceeds_raised_limits_is_refused() {
     let dir = TempDir::new().unwrap();

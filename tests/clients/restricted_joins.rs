@@ -148,9 +148,11 @@ fn cluster_of_an_earlier_release_with_tls_warns_until_the_flag_restricts_it() {
     let hosts = Hosts::with_scheme("https");
     let tls = with_secret();
     let flags = |count: usize, more: &str| format!("{tls} {} {more}", hosts.listing(count));
-    let [old] = hosts.start([0], &flags(1, "--plays-format 9"));
-    Caller::of(&old.url).enable_auth();
-    drop(old);
+    // A log of that format cannot record the restriction.
+    drop(hosts.start([0], &flags(1, "--plays-format 9")));
+    let [open] = hosts.start([0], &flags(1, ""));
+    Caller::of(&open.url).enable_auth();
+    drop(open);
     let warns = || {
         let status = etcd(&["status", "-d"]).arg(hosts.data(0)).output().unwrap();
         assert!(status.status.success(), "{status:?}");

@@ -1,6 +1,7 @@
 //! A restored snapshot is as closed as its cluster was, here and in etcd.
 
 use std::path::Path;
+use std::process::Command;
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -10,7 +11,7 @@ use crate::clients::etcdctl::Etcdctl;
 use crate::clients::take_over::restore;
 use crate::support::etcd3::Etcd;
 use crate::support::require::{ETCD_3_4, require};
-use crate::support::{Credentials, Server, etcd, eventually};
+use crate::support::{Credentials, Server, etcd};
 
 const OF_ETCD: [&str; 4] = ["-c", "0", "--listen-peer-urls", "http://127.0.0.1:0"];
 
@@ -98,12 +99,16 @@ fn passwords_work_in_etcd_and_its_changes_count_on_the_way_back() {
 #[ignore = "slow_clients"]
 fn status_warns_of_older_passwords_until_they_are_set_again() {
     let dir = TempDir::new().unwrap();
-    let old = Server::start_with(dir.path(), &[&OF_ETCD[..], &["--plays-format", "9"]].concat());
-    Caller::of(&old.url).enable_auth();
-    drop(old);
+    // Release 0.6.0 has set the password of `root`. That of `alice` is set without the flags of etcd.
+    let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released/0.6.0-fd130252/data/.");
+    assert!(Command::new("cp").arg("-R").arg(data).arg(dir.path()).status().unwrap().success());
+    let plain = Server::start(dir.path());
+    let password = [("password", "secret")];
+    let added = plain.client_as("root", "secret").ask("POST", "/v1/auth/users/alice", &password);
+    assert_eq!(added.status, 200, "{added:?}");
+    drop(plain);
     let server = Server::start_with(dir.path(), &OF_ETCD);
     let root = server.client_as("root", "secret");
-    eventually("the upgrade", || root.get("/v1/keys/_etcd/cluster").body.contains("format=11"));
     for (warning, user) in [("root could not log in", "root"), ("no bcrypt hash (1)", "alice")] {
         let status = run(dir.path(), "status");
         assert!(status.contains(warning), "{status}");

@@ -30,14 +30,10 @@ fn clients_lose_nothing_during_an_upgrade_from_earlier_releases() {
     }
 }
 
-/// Format 7 is the first with etcd v3, and has no alarms.
 #[test]
 #[ignore = "slow_clients"]
 fn clients_lose_nothing_during_an_upgrade_of_the_log_format() {
-    let cluster = Cluster::start_with_first_args(3, &["--plays-format", "7"]);
-    let refused = Failover::of(&cluster).call("maintenance/alarm", &alarm());
-    assert_eq!(refused["error"], "etcdserver: not capable");
-    upgrade(cluster);
+    upgrade(Cluster::start_with_first_args(3, &["--plays-format", "10"]));
 }
 
 fn alarm() -> Value {

@@ -27,6 +27,7 @@ mod lasting_faults;
 mod linearizability;
 mod lost_majority;
 mod old_history;
+mod old_log;
 mod other_history;
 mod outdated;
 mod past;

@@ -3,7 +3,6 @@
 
 use serde_json::Value;
 
-use crate::cluster::upgrade::until_all_respond;
 use crate::support::cluster::Cluster;
 use crate::support::{Reply, Server, eventually};
 
@@ -121,33 +120,4 @@ fn restore_sent_to_a_follower_is_forwarded_to_the_leader() {
     let held = follower.get("/v1/keys/p?recursive=true&stale=true").body;
     assert_eq!(held.matches(&big).count(), 4);
     assert_eq!(other.get(&format!("/v1/diff/p?from={at}")).body, "");
-}
-
-/// A restore needs the second log format. While a machine cannot read that, the request is refused
-/// with the name of the machine. Reads and dry runs work all the time.
-#[test]
-fn restore_is_refused_until_all_machines_are_upgraded() {
-    let old = ["--plays-format", "1"];
-    let mut cluster = Cluster::start_with_first_args(3, &old);
-    set(cluster.server(0), "/p/a", "1");
-    let at = index(&cluster.server(0).post("/v1/keys/p/a", &[("value", "2")]));
-    for machine in 0..3 {
-        let server = cluster.server((machine + 1) % 3);
-        let refused = until_all_respond(|| restore(server, "/p", at - 1));
-        let named = refused.body.strip_prefix("Upgrade Not Finished: node");
-        assert!(refused.status == 409 && named.is_some(), "{}", refused.body);
-        assert!(refused.body.ends_with(" Reads Log Format 1\n"), "{}", refused.body);
-        let dry = [("at", &*(at - 1).to_string()), ("dry_run", "true")];
-        let dry = server.post("/v1/restore/p", &dry);
-        assert_eq!(dry.body, "{\"key\":\"/p/a\",\"from\":\"2\",\"to\":\"1\"}\n");
-        let was = read_past(server, &format!("/v1/keys/p/a?at={}", at - 1));
-        assert!(was.contains("\"value\":\"1\""), "{was}");
-        cluster.kill(machine);
-        cluster.launch(machine, &[]);
-        cluster.wait(machine);
-    }
-    eventually("all machines read the new format", || {
-        restore(cluster.server(1), "/p", at - 1).status == 200
-    });
-    assert!(cluster.server(2).get("/v1/keys/p/a").body.contains("\"value\":\"1\""));
 }

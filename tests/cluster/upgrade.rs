@@ -13,8 +13,8 @@ use crate::support::{
     permanent_refusal,
 };
 
-/// The arguments of a machine that reads only the first log format.
-const OLD: [&str; 2] = ["--plays-format", "1"];
+/// The arguments of a machine that reads only the log format of the last release.
+const OLD: [&str; 2] = ["--plays-format", "10"];
 
 /// The log format of a new cluster.
 pub(crate) const NEWEST: u32 = 11;
@@ -60,19 +60,9 @@ pub(crate) fn write(urls: &[String], writer: usize, ends: &AtomicBool) -> BTreeM
     acknowledged
 }
 
-/// Repeats a request while it is refused because a busy machine has not told its log format in time.
-pub(crate) fn until_all_respond(request: impl Fn() -> Reply) -> Reply {
-    let mut reply = None;
-    eventually("all machines respond", || {
-        !reply.insert(request()).body.contains("Does Not Respond")
-    });
-    reply.unwrap()
-}
-
-/// A request that needs a later format is refused while a machine cannot read it, and works once
-/// all can. No acknowledged write is lost.
+/// The format rises only once all machines can read it. No acknowledged write is lost.
 #[test]
-fn rolling_upgrade_from_the_first_format_loses_no_write() {
+fn rolling_upgrade_loses_no_write() {
     let mut cluster = Cluster::start_with_first_args(3, &OLD);
     let urls: Vec<_> = cluster.running().map(|server| server.url.clone()).collect();
     let ends = AtomicBool::new(false);
@@ -99,13 +89,9 @@ fn rolling_upgrade_from_the_first_format_loses_no_write() {
     assert_eq!(create(cluster.server(2), "lock").body, "Key Already Exists: /lock\n");
 }
 
-/// Checks that a refusal names one of the machines that are not upgraded yet, and upgrades the first of them.
+/// Checks that the format has not risen yet, and upgrades a machine.
 fn upgrade_next(cluster: &mut Cluster, at: usize) {
-    let refused = until_all_respond(|| create(cluster.server((at + 1) % 3), "lock"));
-    let names =
-        |late| refused.body == format!("Upgrade Not Finished: node{late} Reads Log Format 1\n");
-    assert!(refused.status == 409 && (at + 1..=3).any(names), "{refused:?}");
-    assert!(cluster.running().all(|server| format(server) == 1));
+    assert!(cluster.running().all(|server| format(server) == 10));
 
     cluster.kill(at);
     cluster.launch(at, &[]);
@@ -113,94 +99,6 @@ fn upgrade_next(cluster: &mut Cluster, at: usize) {
     let index = || cluster.server(at).get("/v1/list/?timeout=60").number("x-etcd-index");
     let before = index();
     eventually("writes succeed after the restart", || index() > before + 10);
-}
-
-/// What a log format lacks.
-struct Lack {
-    format: u32,
-    /// Sends a request that needs the next format.
-    request: fn(&Server) -> Reply,
-    /// Uses that after the upgrade.
-    check: fn(&Server),
-}
-
-const LACKS: [Lack; 5] = [
-    Lack { format: 2, request: set_once, check: check_idempotency_keys },
-    Lack { format: 3, request: add_role, check: check_roles },
-    Lack { format: 4, request: set_quota, check: check_quotas },
-    Lack { format: 5, request: refresh, check: check_refreshes },
-    Lack { format: 6, request: grant_lease, check: check_leases },
-];
-
-#[test]
-fn each_format_refuses_what_it_lacks_until_the_upgrade() {
-    for Lack { format: old, request, check } in LACKS {
-        let mut cluster = Cluster::start_with_first_args(1, &["--plays-format", &old.to_string()]);
-        let refused = request(cluster.server(0));
-        let is_refused = match refused.status {
-            409 => refused.body == format!("Upgrade Not Finished: node1 Reads Log Format {old}\n"),
-            // Clients of etcd compare the text.
-            400 => refused.body.contains("\"etcdserver: not capable\""),
-            _ => false,
-        };
-        assert!(is_refused, "format {old}: {refused:?}");
-        assert_eq!(format(cluster.server(0)), old);
-
-        cluster.restart(0);
-        eventually("the new format is in force", || format(cluster.server(0)) == NEWEST);
-        check(cluster.server(0));
-    }
-}
-
-fn set_once(server: &Server) -> Reply {
-    server.ask("PUT", "/v1/keys/once?value=x", &[("idempotency-key", "once")])
-}
-
-fn check_idempotency_keys(server: &Server) {
-    assert_eq!(set_once(server).header("x-etcd-replayed"), "");
-    assert_eq!(set_once(server).header("x-etcd-replayed"), "true");
-}
-
-fn add_role(server: &Server) -> Reply {
-    server.post("/v1/auth/roles/dev", &[])
-}
-
-fn check_roles(server: &Server) {
-    assert_eq!(add_role(server).status, 200);
-    let role = server.get("/v1/keys/_etcd/auth/roles/dev");
-    assert!(role.body.contains(r#""value":"nothing""#), "{}", role.body);
-}
-
-fn set_quota(server: &Server) -> Reply {
-    server.put("/v1/quotas/q", &[("bytes", "1KiB")])
-}
-
-fn check_quotas(server: &Server) {
-    assert_eq!(set_quota(server).status, 200);
-    let refused = server.put("/v1/keys/q", &[("value", &"x".repeat(1100))]);
-    assert_eq!(
-        (refused.status, &*refused.body),
-        (507, "Quota Exceeded: At Most 1.0 KiB Under /q\n")
-    );
-}
-
-fn refresh(server: &Server) -> Reply {
-    server.put("/v1/keys/kept?refresh=true&ttl=600", &[])
-}
-
-fn check_refreshes(server: &Server) {
-    assert_eq!(create(server, "kept").status, 200);
-    let refreshed = refresh(server).body;
-    assert!(refreshed.starts_with(r#"{"action":"REFRESH","key":"/kept""#), "{refreshed}");
-}
-
-fn grant_lease(server: &Server) -> Reply {
-    server.ask("POST", "/v3/lease/grant", &[])
-}
-
-fn check_leases(server: &Server) {
-    let granted = grant_lease(server);
-    assert!(granted.body.contains(r#""TTL":"2""#), "{}", granted.body);
 }
 
 /// Each machine can be downgraded until all are upgraded.
@@ -217,56 +115,8 @@ fn machine_can_be_downgraded_until_the_upgrade_is_finished() {
         let written = cluster.server(*at).post(&format!("/v1/keys/{number}"), &[("value", "x")]);
         assert_eq!(written.status, 200, "{}", written.body);
     }
-    assert!(cluster.running().all(|server| format(server) == 1));
+    assert!(cluster.running().all(|server| format(server) == 10));
     assert_eq!(cluster.server(2).get("/v1/list/").body.split(' ').count(), 5);
-}
-
-/// While the first format is in force, the first versions can read the entire log.
-#[test]
-#[ignore = "slow_cluster"]
-fn log_in_the_first_format_has_no_later_commands() {
-    let dir = TempDir::new().unwrap();
-    let dir = dir.path().join("node1");
-    let server = Server::start_with(&dir, &["-c", "0", "-s", "0", OLD[0], OLD[1]]);
-    for number in 0..1100 {
-        assert_eq!(server.post("/v1/keys/a/b", &[("value", &number.to_string())]).status, 200);
-    }
-    assert_eq!(server.delete("/v1/keys/a/b").status, 200);
-    let refused = server.delete("/v1/keys/a?dir=true");
-    assert_eq!(
-        (refused.status, &*refused.body),
-        (409, "Upgrade Not Finished: node1 Reads Log Format 1\n")
-    );
-    assert!(server.stop("-TERM").0.success());
-    let exported = etcd(&["log", "export", "-d"]).arg(&dir).output().unwrap();
-    let exported = String::from_utf8(exported.stdout).unwrap();
-    assert_eq!(exported.lines().filter(|line| line.contains("\"set\"")).count(), 1100);
-    for later in ["\"entry\"", "\"deleteDir\"", "\"format\""] {
-        assert!(!exported.contains(later), "{later}");
-    }
-}
-
-/// A machine that is down may return with the old version, so the upgrade waits for it and names
-/// it.
-#[test]
-fn unreachable_machine_blocks_the_upgrade_and_is_named() {
-    let mut cluster = Cluster::start_with_first_args(3, &OLD);
-    cluster.kill(2);
-    for at in 0..2 {
-        cluster.kill(at);
-        cluster.launch(at, &[]);
-    }
-    (0..2).for_each(|at| cluster.wait(at));
-    let refused = create(cluster.server(0), "lock");
-    assert_eq!(
-        (refused.status, &*refused.body),
-        (409, "Upgrade Not Finished: node3 Does Not Respond\n")
-    );
-    cluster.launch(2, &[]);
-    cluster.wait(2);
-    eventually("all machines read the new format", || {
-        create(cluster.server(0), "lock").status == 200
-    });
 }
 
 /// A machine that cannot read the log format is not admitted, and the error says so.
@@ -281,10 +131,10 @@ fn new_machine_that_cannot_read_the_log_format_is_refused() {
     let args = ["-d", dir, "-c", "0", "-s", "0", "-C", &through, OLD[0], OLD[1]];
     let error = error_line_in(&permanent_refusal(&args));
     assert!(
-        error.ends_with("the cluster uses log format 11, and machine late reads up to 1"),
+        error.ends_with("the cluster uses log format 11, and machine late reads up to 10"),
         "{error}"
     );
-    // A cluster that still uses the first format admits it.
+    // A cluster that still uses that format admits it.
     let old = Cluster::start_with_first_args(1, &OLD);
     let through = format!("127.0.0.1:{}", old.server(0).ports().1);
     let joined = Server::start_command(etcd(&args[..6]).arg("-C").arg(&through).args(OLD));
@@ -296,12 +146,12 @@ fn new_machine_that_cannot_read_the_log_format_is_refused() {
 /// damage.
 #[test]
 fn earlier_version_refuses_a_later_log_format() {
-    let mut cluster = Cluster::start_with_first_args(1, &["--plays-format", "5"]);
+    let mut cluster = Cluster::start(1, &[]);
     assert_eq!(create(cluster.server(0), "lock").status, 200);
     cluster.kill(0);
     cluster.launch(0, &OLD);
     let server = cluster.servers[0].as_mut().unwrap();
     assert_eq!(server.wait().code(), Some(3), "exit status 3 means that a restart does not help");
     let words = server.remaining_log().join("\n");
-    assert!(words.contains("log format 2, and this program reads up to 1"), "{words}");
+    assert!(words.contains("log format 11, and this program reads up to 10"), "{words}");
 }

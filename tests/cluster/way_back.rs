@@ -11,64 +11,56 @@ use tempfile::TempDir;
 use super::erasing::{assert_clean, run, set, until_status};
 use super::last_release::write_all_kinds;
 use super::old_history::{SMALL, write_history};
-use super::upgrade::{NEWEST, format, until_all_respond};
+use super::upgrade::{NEWEST, format};
 use crate::support::checkpoints::until_checkpoint;
 use crate::support::cluster::Cluster;
 use crate::support::require::{LAST_RELEASE, RELEASE_0_6, RELEASE_0_7, RELEASE_0_8, require};
 use crate::support::users::{ROOT, enable_auth};
 use crate::support::writers::Writers;
-use crate::support::{Reply, Server, etcd, eventually, program};
+use crate::support::{Server, etcd, eventually, program};
 
 const PORTS: [&str; 4] = ["-c", "0", "-s", "0"];
 
-const WITH_0_6: [&str; 2] = ["--compatible-with", "0.6.0"];
+const WITH_0_9: [&str; 2] = ["--compatible-with", "0.9.0"];
 
-/// The log format of release 0.6.0.
-const FORMAT_OF_0_6: u32 = 9;
+/// The log format of release 0.9.0.
+const FORMAT_OF_0_9: u32 = 10;
 
 fn status(server: &Server) -> String {
     String::from_utf8(etcd(&["status", "-u", &server.url]).output().unwrap().stdout).unwrap()
 }
 
-/// Sends a request that needs log format 10.
-fn add_role_with_a_colon(server: &Server) -> Reply {
-    until_all_respond(|| server.post("/v1/auth/roles/system:masters", &[]))
-}
-
 #[test]
 fn one_machine_holds_the_format_until_its_setting_is_removed() {
-    let mut cluster = Cluster::start_with_first_args(1, &WITH_0_6);
+    let mut cluster = Cluster::start_with_first_args(1, &WITH_0_9);
     cluster.add();
     cluster.make_leader(1, 1);
 
     for server in cluster.running() {
-        let refused = add_role_with_a_colon(server);
-        assert_eq!(refused.body, "Upgrade Not Finished: node1 Has --compatible-with 0.6.0\n");
-        assert_eq!(format(server), FORMAT_OF_0_6);
+        assert_eq!(server.put("/v1/keys/a", &[("value", "x")]).status, 200);
+        assert_eq!(format(server), FORMAT_OF_0_9);
     }
-    let shown = "\ncompatible with node1: 0.6.0\n                node2: only its own version\n";
+    let shown = "\ncompatible with node1: 0.9.0\n                node2: only its own version\n";
     eventually("both are listed", || status(cluster.server(1)).contains(shown));
     let json = run(&["status", "--json", "-u", &cluster.server(0).url]);
-    assert!(json.contains(r#""compatibleWith":"0.6.0""#), "{json}");
+    assert!(json.contains(r#""compatibleWith":"0.9.0""#), "{json}");
 
     cluster.restart(0);
     eventually("the format rises", || cluster.running().all(|server| format(server) == NEWEST));
-    assert_eq!(add_role_with_a_colon(cluster.server(0)).status, 200);
     assert!(!status(cluster.server(1)).contains("compatible"));
 }
 
 #[test]
 fn setting_that_comes_too_late_lowers_nothing_and_says_so() {
     let mut cluster = Cluster::start(1, &[]);
-    cluster.change_own_args(|_| WITH_0_6.map(String::from).into());
+    cluster.change_own_args(|_| WITH_0_9.map(String::from).into());
     cluster.restart(0);
     cluster.add();
 
-    assert_eq!(add_role_with_a_colon(cluster.server(1)).status, 200);
     assert!(cluster.running().all(|server| format(server) == NEWEST));
     until_status(
         cluster.server(0),
-        " cannot go back to release 0.6.0: the log already has format",
+        " cannot go back to release 0.9.0: the log already has format",
         2,
     );
     assert!(!status(cluster.server(0)).contains("\ncompatible with "));
@@ -79,10 +71,10 @@ fn format_rises_as_far_as_the_release_reads() {
     let dir = TempDir::new().unwrap();
     Server::start_with(dir.path(), &[&PORTS[..], &["--plays-format", "8"]].concat()).kill();
     let mut command = etcd(&PORTS);
-    command.env("ETCD_COMPATIBLE_WITH", "v0.6").arg("-d").arg(dir.path());
+    command.env("ETCD_COMPATIBLE_WITH", "v0.9").arg("-d").arg(dir.path());
     let server = Server::start_command(&mut command);
     eventually("the format rises", || format(&server) > 8);
-    assert_eq!(format(&server), FORMAT_OF_0_6);
+    assert_eq!(format(&server), FORMAT_OF_0_9);
 }
 
 #[test]

@@ -69,6 +69,7 @@ impl Restartable {
         let runtime = Runtime::new().unwrap();
         let parts = parts(self.dir.path(), self.log.clone(), self.clock());
         let (node, consensus) = runtime.block_on(assemble::start(parts)).unwrap();
+        runtime.block_on(node.introduce());
         work(&Running { runtime: &runtime, node: &node });
         node.close();
         runtime.block_on(stop(&consensus));

@@ -8,7 +8,7 @@ use std::time::Duration;
 use etcd_base::health::Code;
 use etcd_base::util::clock::Clock;
 use etcd_cluster::authentication::Principal;
-use etcd_log::{LeaseId, LogFormat, LogTime, Ttl};
+use etcd_log::{LeaseId, LogTime, Ttl};
 use etcd_machine::operations::{Client, Node, assemble};
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
@@ -23,9 +23,6 @@ const LIFETIME: Duration = Duration::from_secs(40);
 /// during the lifetime; a day.
 const JUMPS: [u64; 4] = [2, 30, 62, 86_400];
 
-/// The last format that starts lifetimes again, and the newest, which shifts them.
-const FORMATS: [LogFormat; 2] = [LogFormat(8), LogFormat::NEWEST];
-
 struct Machine {
     node: Node,
     client: Client,
@@ -39,10 +36,6 @@ struct Machine {
 
 impl Machine {
     async fn start() -> Self {
-        Self::with_format(LogFormat::NEWEST).await
-    }
-
-    async fn with_format(format: LogFormat) -> Self {
         let (dir, ahead) = (TempDir::new().unwrap(), Arc::new(AtomicU64::new(0)));
         let (begun, jumped) = (Instant::now(), Arc::clone(&ahead));
         let clock = Clock::new(move || {
@@ -54,8 +47,7 @@ impl Machine {
         let clock = clock.with_uptime(move || {
             begun.elapsed() + Duration::from_secs(slept.load(Ordering::Relaxed))
         });
-        let mut parts = parts(dir.path(), bootstrapped_log(), clock.clone());
-        parts.identity.reads = format;
+        let parts = parts(dir.path(), bootstrapped_log(), clock.clone());
         let (node, _) = assemble::start(parts).await.unwrap();
         node.introduce().await;
         Self { client: node.client(Principal::Owner), node, clock, ahead, suspended, _dir: dir }
@@ -98,8 +90,8 @@ impl Machine {
 #[tokio::test(start_paused = true)]
 async fn lease_granted_before_a_jump_keeps_its_lifetime() {
     timeout::begin();
-    for (format, jump) in FORMATS.into_iter().flat_map(|format| JUMPS.map(|jump| (format, jump))) {
-        let machine = Machine::with_format(format).await;
+    for jump in JUMPS {
+        let machine = Machine::start().await;
         let granted = machine.grant().await;
         machine.jump(jump).await;
         machine.lease_ends_in_time(granted, jump).await;
@@ -109,8 +101,8 @@ async fn lease_granted_before_a_jump_keeps_its_lifetime() {
 #[tokio::test(start_paused = true)]
 async fn lease_granted_after_a_jump_keeps_its_lifetime() {
     timeout::begin();
-    for (format, jump) in FORMATS.into_iter().flat_map(|format| JUMPS.map(|jump| (format, jump))) {
-        let machine = Machine::with_format(format).await;
+    for jump in JUMPS {
+        let machine = Machine::start().await;
         machine.jump(jump).await;
         let granted = machine.grant().await;
         sleep(LIFETIME / 4).await;
@@ -190,8 +182,8 @@ async fn logged_time_catches_up_although_a_lease_is_kept_alive() {
 #[tokio::test(start_paused = true)]
 async fn suspension_counts_for_logged_time_but_not_for_a_lease() {
     timeout::begin();
-    for (format, time) in FORMATS.into_iter().flat_map(|format| JUMPS.map(|time| (format, time))) {
-        let machine = Machine::with_format(format).await;
+    for time in JUMPS {
+        let machine = Machine::start().await;
         let granted = machine.grant().await;
         machine.suspend(time).await;
         let woken = machine.clock.now();

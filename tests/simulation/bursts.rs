@@ -9,7 +9,6 @@ use etcd_cluster::authentication::Principal;
 use etcd_cluster::consensus::Consensus;
 use etcd_log::{Command, KeyPath, Value};
 use etcd_machine::operations::{Client, Node};
-use etcd_projections::{Denied, Refusal};
 use futures_util::future::join_all;
 use tokio::time::sleep;
 
@@ -60,12 +59,6 @@ async fn write(world: &World, client: &Client, delay: Duration) {
     let (key, value) = (KeyPath::clean("/burst").unwrap(), world.unique());
     let set = Command::Set { key, value: value.as_str().into(), ttl: None };
     let Ok(receipt) = client.propose(set, TIMEOUT).await else { return };
-    // The first log formats name no user, and authentication may have been enabled since the write was sent.
-    if world.config().is_old
-        && let Err(Refusal::Denied(Denied { by: None, .. })) = receipt.commit.result
-    {
-        return;
-    }
     let event = receipt.commit.events().next();
     if event.and_then(|event| event.change.value()).map(Value::to_string).as_ref() != Some(&value) {
         world.violation(format_args!("the write of {value} gets the response {event:?}"));

@@ -16,7 +16,7 @@ pub(crate) struct Config {
     pub(crate) seed: u64,
     /// The number of machines at the start.
     pub(crate) machines: usize,
-    /// Whether they read only the first format of the log, until they restart.
+    /// Whether they read only the log format of the last release, until they restart.
     pub(crate) is_old: bool,
     pub(crate) timing: Timing,
     /// The capacity of the event ring.

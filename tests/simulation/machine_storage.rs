@@ -48,7 +48,7 @@ pub(crate) struct MachineStorage {
     pub(crate) events: TempDir,
     /// The directory of the clock file.
     pub(crate) clock: TempDir,
-    /// Whether it reads only the first format of the log, as an old version does.
+    /// Whether it reads only the log format of the last release.
     is_old: AtomicBool,
 }
 
@@ -87,7 +87,7 @@ impl MachineStorage {
     /// The newest format of the log that the machine reads.
     pub(crate) fn reads(&self) -> LogFormat {
         let is_old = self.is_old.load(Ordering::Relaxed);
-        if is_old { LogFormat::FIRST } else { LogFormat::NEWEST }
+        if is_old { LogFormat::OLDEST_WRITTEN } else { LogFormat::NEWEST }
     }
 
     pub(crate) fn disk(&self) -> MutexGuard<'_, Disk> {

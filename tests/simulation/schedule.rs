@@ -173,9 +173,7 @@ impl Simulation {
             {
                 false
             }
-            Fault::LosesKey(name) => {
-                self.faults.is_empty() && self.world.compares_states() && !self.is_any_behind(name)
-            }
+            Fault::LosesKey(name) => self.faults.is_empty() && !self.is_any_behind(name),
             // If a machine is replaced by an older copy, acknowledged entries are lost. So the
             // original must be up as long as the copy runs.
             Fault::MachineCopy(name) | Fault::SetBack(name) => {

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! Earlier commands hold a binary value as a data URL (`value`). Each has a counterpart that holds the
-//! bytes, and does exactly the same. A machine chooses by the active format when it proposes a command.
+//! bytes, and does exactly the same. A machine proposes binary values only as bytes.
 
 use std::sync::Arc;
 
@@ -16,8 +16,6 @@ use serde::{Deserialize, Serialize};
 
 use super::command::{Command, TestAndSet, Ttl};
 use super::key_path::KeyPath;
-use super::restore::RestoreChange;
-use super::txn::{Target, Txn, TxnStep};
 use super::value::{Value, may_be_url};
 
 /// The fields of [`Command::SetBytes`].
@@ -85,52 +83,11 @@ impl SetBytes {
 }
 
 impl Command {
-    /// Replaces the data URLs of the v1 API by their bytes. The command may then need format 9.
+    /// Replaces the data URLs of the v1 API by their bytes.
     pub fn decode_values(&mut self) {
         let inner = self.inner_mut();
         if let Some(set) = SetBytes::of(inner) {
             *inner = Self::SetBytes(set);
-        }
-    }
-
-    /// Replaces binary values by data URLs, which formats before 9 can hold.
-    pub fn encode_values(&mut self) {
-        let inner = self.inner_mut();
-        match inner {
-            Self::SetBytes(set) => *inner = set.to_text(),
-            Self::Txn(txn) => txn.encode_values(),
-            Self::Restore(restore) => {
-                restore.changes.iter_mut().for_each(RestoreChange::encode_value);
-            }
-            _ => {}
-        }
-    }
-}
-
-impl Txn {
-    fn encode_values(&mut self) {
-        for condition in &mut self.conditions {
-            if let Target::Bytes(value) = &condition.target {
-                condition.target = Target::Value(value.into());
-            }
-        }
-        for step in self.then.iter_mut().chain(&mut self.otherwise) {
-            match step {
-                TxnStep::PutBytes { key, value, lease } => {
-                    let value = Some(Arc::from(&*value));
-                    *step = TxnStep::Put { key: key.clone(), value, lease: *lease };
-                }
-                TxnStep::Txn(txn) => txn.encode_values(),
-                _ => {}
-            }
-        }
-    }
-}
-
-impl RestoreChange {
-    fn encode_value(&mut self) {
-        if let Self::SetBytes { key, value, ttl } = self {
-            *self = Self::Set { key: key.clone(), value: Arc::from(&*value), ttl: *ttl };
         }
     }
 }

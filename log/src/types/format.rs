@@ -18,7 +18,8 @@
 //!
 //! A machine stops at a command that it cannot read. So a machine proposes commands of a format
 //! only after all members can read it. The *active format* is part of the log: `sync` sets it,
-//! `upgrade` raises it.
+//! `upgrade` raises it. All formats are read, but a log takes writes only from
+//! [`LogFormat::OLDEST_WRITTEN`] on.
 //!
 //! Not here: the layout of entries on disk (`segments`), which has a version of its own.
 
@@ -41,6 +42,9 @@ impl LogFormat {
 
     /// The newest format that this version of the program reads.
     pub const NEWEST: Self = Self(11);
+
+    /// The oldest format in which this version writes. An older log takes only what leads to its upgrade.
+    pub const OLDEST_WRITTEN: Self = Self(10);
 
     /// The first format in which keys and values are any bytes.
     pub const BYTES: Self = Self(9);

@@ -158,8 +158,6 @@ proptest! {
             let from_json = serde_json::from_slice::<Batch>(&serde_json::to_vec(&decoded).unwrap());
             prop_assert_eq!(unpack::<Batch>(&bytes).ok(), from_json.ok());
             prop_assert_eq!(with_text.commit(&batch), with_bytes.commit(&decoded));
-            decoded.commands.iter_mut().for_each(Command::encode_values);
-            prop_assert_eq!(decoded, batch);
         }
     }
 }

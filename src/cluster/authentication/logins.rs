@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use etcd_base::util::rate_limit::RateLimit;
-use etcd_log::{LogFormat, LogTime, SecretHash, TokenId, TokenOf, UserName};
+use etcd_log::{LogTime, SecretHash, TokenId, TokenOf, UserName};
 use etcd_projections::{Access, unknown_variant};
 
 use super::credentials::{Credentials, is_password};
@@ -112,15 +112,10 @@ impl Logins {
         user == UserName::ROOT || self.0.settings.get().is_some_and(|it| it.hashes_for_etcd)
     }
 
-    /// Hashes the new password of a user, for a log of this format.
-    pub async fn hash(
-        &self,
-        user: &str,
-        password: String,
-        format: LogFormat,
-    ) -> Result<SecretHash, LoginError> {
+    /// Hashes the new password of a user.
+    pub async fn hash(&self, user: &str, password: String) -> Result<SecretHash, LoginError> {
         let hash = hash_password(password.clone()).await?;
-        if self.hashes_for_etcd(user) && format >= SecretHash::SECOND_HASH_FORMAT {
+        if self.hashes_for_etcd(user) {
             let cost = bcrypt_cost(self.0.settings.get().and_then(|it| it.bcrypt_cost));
             return Ok(add_bcrypt(hash, password, cost).await?);
         }

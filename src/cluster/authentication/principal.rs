@@ -100,8 +100,7 @@ impl Principal {
 
     /// Returns this principal, or no user for a certificate whose name is neither simple nor that of a user.
     ///
-    /// Release 0.6.0 takes such a certificate for no credentials, and its programs cannot read the name in
-    /// an event. So nothing changes until the user is added, which needs log format 10.
+    /// Such a certificate counts as no credentials until its user is added.
     fn effective(&self, access: &Access) -> &Self {
         let Self::User(shown) = self else { return self };
         let (name, Proof::Certificate) = &**shown else { return self };

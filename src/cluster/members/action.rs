@@ -70,8 +70,8 @@ impl Members {
         loop {
             self.published.access().permit(by, &Permission::Everything)?;
             if let MemberAction::Change(change) = action {
-                let format = Command::Member { node, change: change.clone() }.format();
-                self.wait_for_format(format, deadline).await?;
+                let command = Command::Member { node, change: change.clone() };
+                self.wait_until_writable(&command, deadline).await?;
             }
             let done = match self.consensus.leader() {
                 Some(leader) if leader == self.consensus.me() => {

@@ -1,7 +1,7 @@
 //! The lists of URLs that a machine advertises, if it has more than one for a port.
 //!
 //! A machine registers one URL for each port, and other machines use that one. The lists are only for
-//! clients that ask for the members. Before log format 10, those get the registered URLs.
+//! clients that ask for the members.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,6 +45,7 @@ impl Members {
         if logged.unwrap_or_default() == *own {
             return true;
         }
+        // The start of the machine must not wait for the upgrade of an old log.
         if self.published.format() < MemberChange::ADVERTISE_FORMAT {
             return false;
         }

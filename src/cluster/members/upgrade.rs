@@ -10,6 +10,9 @@
 //! prevents the upgrade. A member that does not respond prevents it too, because it may return with
 //! the old version.
 //!
+//! A log below [`LogFormat::OLDEST_WRITTEN`] takes no writes at all, but its members can be changed. So an absent
+//! one can be removed, and the upgrade follows.
+//!
 //! A machine with `--compatible-with` reports the format of that release, as if it still ran it. So one such
 //! machine holds the format of the whole cluster, under a leader of any version.
 //!
@@ -32,6 +35,9 @@ const INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long writing the upgrade may take.
 const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long a write to an old log waits before a member counts as absent: all may have just started.
+const GRACE: Duration = Duration::from_secs(2);
 
 impl Members {
     /// Raises the format in force to the newest one that all members read, while this machine
@@ -77,9 +83,41 @@ impl Members {
         }
     }
 
-    /// Waits until the log may contain commands of this format. Fails if a member prevents that, or
-    /// there is no leader to write the upgrade.
-    pub async fn wait_for_format(
+    /// Waits until the log takes a command. Fails if a member prevents the upgrade that it needs, or
+    /// there is no leader to write that.
+    pub async fn wait_until_writable(
+        &self,
+        command: &Command,
+        deadline: Instant,
+    ) -> Result<(), WriteError> {
+        if self.published.summary().is_too_old_for(command) {
+            // Boxed: otherwise the future of every write would be larger.
+            Box::pin(self.wait_for_upgrade_of_old_log(deadline)).await?;
+        }
+        self.wait_for_format(command.format(), deadline).await
+    }
+
+    /// Waits until the log has a format that this version writes.
+    async fn wait_for_upgrade_of_old_log(&self, deadline: Instant) -> Result<(), WriteError> {
+        let left = || deadline.saturating_duration_since(Instant::now());
+        // The upgrade may be committed, and not yet applied here.
+        self.barrier.pass(left()).await?;
+
+        let needed = LogFormat::OLDEST_WRITTEN;
+        let upgraded = self.published.wait_for(|now| now.state.format() >= needed);
+        // The other half of the time is for finding the member that prevents it.
+        let _in_time = tokio::time::timeout(GRACE.min(left() / 2), upgraded).await.is_ok();
+
+        match self.wait_for_format(needed, deadline).await {
+            Err(WriteError::UpgradeNotFinished(why)) => {
+                Err(WriteError::OldLog { format: self.published.format(), why })
+            }
+            result => result,
+        }
+    }
+
+    /// Waits until the log may contain commands of this format.
+    async fn wait_for_format(
         &self,
         format: LogFormat,
         deadline: Instant,

@@ -108,10 +108,10 @@ pub enum Response {
     DataLimit {
         /// The largest footprint that it accepts.
         bytes: u64,
-        /// The largest that it has the memory for; only from log format 10 on.
+        /// The largest that it has the memory for.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         capacity: Option<u64>,
-        /// The largest size of all keys and values; only from log format 10 on.
+        /// The largest size of all keys and values.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         quota: Option<u64>,
     },

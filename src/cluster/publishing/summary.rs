@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use etcd_log::{Check, LogFormat, LogId, LogTime};
+use etcd_log::{Check, Command, LogFormat, LogId, LogTime};
 use etcd_projections::{Access, Position, State};
 
 /// The small parts of a state, and some figures about the others.
@@ -17,6 +17,8 @@ pub struct Summary {
     pub(crate) apply_time: Duration,
     pub position: Position,
     pub format: LogFormat,
+    /// Whether the cluster has a format that this version does not write. A log has none before its `sync`.
+    pub(crate) is_old_log: bool,
     pub access: Access,
     pub is_mirror: bool,
     /// Whether the cluster mirrors an etcd that needs credentials, and has no authentication of its own.
@@ -41,6 +43,7 @@ impl Summary {
             apply_time,
             position: state.position(),
             format: state.format(),
+            is_old_log: state.format() < LogFormat::OLDEST_WRITTEN && state.cluster().is_some(),
             access: state.access().clone(),
             is_mirror: mirror.is_some(),
             is_closed_mirror: is_protected && !state.access().is_enabled(),
@@ -49,6 +52,19 @@ impl Summary {
             next_deadline: state.expiry().next().map(|(deadline, _)| deadline),
             check: applied.and_then(|entry| state.check_after(entry.index)),
             checked: state.checked(),
+        }
+    }
+
+    /// Returns whether the log must be upgraded before it takes a command. An old log takes only its upgrade, and
+    /// the changes of the members that it has commands for: an absent member prevents the upgrade.
+    pub(crate) fn is_too_old_for(&self, command: &Command) -> bool {
+        if !self.is_old_log {
+            return false;
+        }
+        match command.inner() {
+            Command::Upgrade { .. } | Command::Join(_) | Command::Leave { .. } => false,
+            member @ Command::Member { .. } => member.format() > self.format,
+            _ => true,
         }
     }
 }

@@ -26,7 +26,7 @@ use etcd_base::memory::{CHANGE_BYTES, MemoryPlan, Pool};
 use etcd_base::util::blocking::{LARGE_BYTES, busy};
 use etcd_base::util::lock::lock;
 use etcd_base::util::rate_limit::RateLimit;
-use etcd_log::{Command, LogFormat, MirrorStep, NodeId};
+use etcd_log::{Command, MirrorStep, NodeId};
 use etcd_projections::{State, deletes_many, deletions};
 use futures_util::future::join_all;
 
@@ -37,9 +37,6 @@ use crate::consensus::Consensus;
 use crate::peers::{CallError, PeerRefusal, Peers, Request, Response};
 use crate::publishing::published::StateReader;
 use crate::publishing::summary::Summary;
-
-/// The first log format in which all machines know the quotas of others.
-const QUOTAS: LogFormat = LogFormat(10);
 
 /// The interval at which a machine that has never responded is asked: shorter than an election.
 const INTERVAL: Duration = Duration::from_millis(200);
@@ -179,11 +176,8 @@ impl DataLimits {
         }
     }
 
-    /// Returns the response to another machine. Earlier versions know no quota.
+    /// Returns the response to another machine.
     pub fn response(&self) -> Response {
-        if self.published.format() < QUOTAS {
-            return Response::DataLimit { bytes: self.own().bytes, capacity: None, quota: None };
-        }
         let Limits { footprint, capacity, quota } = self.own;
         Response::DataLimit { bytes: footprint, capacity, quota }
     }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use etcd_log::LogFormat;
 use etcd_projections::Denied;
 
 use crate::consensus::{Consensus, Role};
@@ -80,6 +81,16 @@ pub enum WriteError {
     /// Not all machines can read such a command yet. It was not proposed, and will not be.
     #[error("upgrade not finished: {0}")]
     UpgradeNotFinished(Arc<str>),
+    /// The log has a format that this version does not write. It was not proposed, and will not be.
+    #[error(
+        "cannot write until the log is upgraded from format {format}: {why}; start each machine with this version, or remove an absent one with etcd machine remove"
+    )]
+    OldLog {
+        /// The format in force.
+        format: LogFormat,
+        /// What prevents the upgrade.
+        why: Arc<str>,
+    },
     /// The client has no permission. It was not proposed.
     #[error(transparent)]
     Denied(#[from] Denied),

@@ -78,8 +78,7 @@ impl Client {
         user: &str,
         password: String,
     ) -> Result<SecretHash, LoginError> {
-        let inner = &self.node.inner;
-        inner.logins.hash(user, password, inner.published.format()).await
+        self.node.inner.logins.hash(user, password).await
     }
 
     /// Returns the current users and roles, if the client may read those that it wants.

@@ -22,8 +22,7 @@ use etcd_cluster::reads_and_writes::proposed::Proposed;
 use etcd_cluster::reads_and_writes::proposer::{Proposer, ProposerContext};
 use etcd_cluster::reads_and_writes::shutdown::Shutdown;
 use etcd_log::{
-    ClusterId, Command, IdempotentCommand, LogFormat, LogTime, Machine, MemberRole, NodeId,
-    RequestId,
+    ClusterId, Command, IdempotentCommand, LogTime, Machine, MemberRole, NodeId, RequestId,
 };
 use etcd_storage::backup::BackupTask;
 use etcd_storage::directory::disk_space::DiskSpace;
@@ -214,12 +213,8 @@ impl Node {
             return Err(Unavailable::NoMajority.into());
         }
         let begun = Instant::now();
-        if self.inner.published.format() >= LogFormat::BYTES {
-            command.decode_values();
-        } else {
-            command.encode_values();
-        }
-        self.inner.members.wait_for_format(command.format(), begun + timeout).await?;
+        command.decode_values();
+        self.inner.members.wait_until_writable(&command, begun + timeout).await?;
         let disk = Some(&self.inner.disk);
         let result = self.inner.proposer.propose_within(disk, command, (begun, timeout), at).await;
         if let Err(WriteError::Unavailable(_) | WriteError::Unknown) = result {

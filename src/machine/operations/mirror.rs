@@ -94,7 +94,7 @@ impl Node {
             let command = Command::Mirror(MirrorStep::Source(recorder.source_step(None)));
             let begun = Instant::now();
             let proposed = async {
-                self.inner.members.wait_for_format(command.format(), begun + TIMEOUT).await?;
+                self.inner.members.wait_until_writable(&command, begun + TIMEOUT).await?;
                 self.inner.proposer.propose(command, (begun, TIMEOUT), &Proposed::default()).await
             };
             match proposed.await {

@@ -13,8 +13,8 @@ use etcd_cluster::reads_and_writes::error::{ReadError, Unavailable, WriteError};
 use etcd_cluster::reads_and_writes::permit::authored;
 use etcd_cluster::reads_and_writes::precedence::keeps_alive;
 use etcd_log::{
-    AddressedCommand, Command, Index, KeyPath, LogFormat, RequestId, TokenChange, TokenId, TokenOf,
-    Ttl, UserName,
+    AddressedCommand, Command, Index, KeyPath, RequestId, TokenChange, TokenId, TokenOf, Ttl,
+    UserName,
 };
 use etcd_projections::{
     Access, Commit, Denied, Permission, Position, RecordedResult, Refusal, RequestRecord, State,
@@ -177,14 +177,14 @@ impl Client {
     /// user who is identified by the connection: the owner of the machine's directory, or a client
     /// with a certificate.
     pub(super) fn author(&self, state: &State) -> Option<UserName> {
-        self.author_by(state.access(), state.format())
+        self.author_by(state.access())
     }
 
-    fn author_by(&self, access: &Access, format: LogFormat) -> Option<UserName> {
+    fn author_by(&self, access: &Access) -> Option<UserName> {
         if access.is_enabled() {
             self.principal.name(access)
         } else {
-            self.principal.claimed_user(access).filter(|_| format >= LogFormat(4))
+            self.principal.claimed_user(access)
         }
     }
 
@@ -193,7 +193,7 @@ impl Client {
         self.require_open()?;
         let now = self.node.summary();
         let access = &now.access;
-        let by = self.author_by(access, now.format);
+        let by = self.author_by(access);
         access.permit_command(by.as_ref(), command)?;
         let is_of_accounts = matches!(command, Command::User { .. } | Command::Token { .. });
         let is_logout = matches!(command, Command::Token { id, change: TokenChange::Remove }
@@ -213,11 +213,10 @@ impl Client {
         self.principal.permit(&self.node.summary().access, &Permission::Read(key.clone())).is_ok()
     }
 
-    /// Adds the address of the client to a command without a user, if the log format has it.
+    /// Adds the address of the client to a command without a user.
     pub(super) fn addressed(&self, command: Command) -> Command {
         let has_user = matches!(command, Command::By(_));
-        let is_supported = || self.node.inner.published.format() >= LogFormat(6);
-        match self.address.filter(|_| !has_user && is_supported()) {
+        match self.address.filter(|_| !has_user) {
             Some(address) => {
                 Command::From(AddressedCommand { address, command: Box::new(command) })
             }

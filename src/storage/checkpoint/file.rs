@@ -5,9 +5,9 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use etcd_log::checkpoint::{
-    CheckpointEncoder, CheckpointError, CheckpointReader, FIRST_FORMAT, FORMAT, Meta, read_meta,
+    CheckpointEncoder, CheckpointError, CheckpointReader, FORMAT, Meta, read_meta,
 };
-use etcd_log::{LogFormat, LogId, Membership, RaftIndex};
+use etcd_log::{LogId, Membership, RaftIndex};
 use etcd_projections::{CheckpointItem, Position, Redaction, RestoreError, SnapshotHeader, State};
 
 use super::pace::Pace;
@@ -69,9 +69,8 @@ pub(super) fn write(
     let (membership_at, membership) = checkpoint.membership;
     let summary = checkpoint.state.snapshot_header();
     let applied = checkpoint.applied;
-    let format = if checkpoint.state.format() >= LogFormat::BYTES { FORMAT } else { FIRST_FORMAT };
     let auth_disabled = checkpoint.state.access().last_disabled();
-    let meta = Meta { format, applied, membership, membership_at, summary, auth_disabled };
+    let meta = Meta { format: FORMAT, applied, membership, membership_at, summary, auth_disabled };
     write_items(file, &meta, disk, pace, |sink| checkpoint.state.drain_checkpoint_items(sink))
 }
 

@@ -30,8 +30,7 @@ pub struct Origin {
 impl Origin {
     /// Returns the origin of a command. `state` must include it.
     ///
-    /// Before log format 6 it is empty: the machine may still be downgraded, and earlier versions treat
-    /// origins in files as damage.
+    /// Before log format 6 it is empty, as in the stored events of that time: a history is the same when it is rebuilt.
     pub(super) fn of(command: &Command, proposer: NodeId, state: &State) -> Self {
         if state.format() < LogFormat(6) {
             return Self::default();

@@ -17,24 +17,32 @@ use crate::support::{Server, eventually};
 impl Home {
     /// Starts a machine whose backup has two complete files, and then a base with the secret.
     fn with_base(&self) -> (Server, PathBuf) {
-        // Such a machine adds no bases.
-        let server = self.start("--checkpoint-bytes 4KiB --compatible-with 0.6.0");
+        let server = self.start("");
         // A file with an erasure does not grow.
         for _ in 0..2 {
             set(&server, "other", "1");
             set(&server, "other", "2");
             self.erase("/other");
         }
+        server.kill();
+        // No checkpoint becomes a base while the machine makes no backup.
+        let server = self.start_with("--checkpoint-bytes 4KiB");
         let written = set(&server, "password", SECRET);
         eventually("a checkpoint has the secret", || {
             set(&server, "filler", &"x".repeat(4000));
             files(&self.path("data/checkpoints")).iter().any(|it| index_of(it) > Some(written))
         });
         server.kill();
-        let server = self.start("--compatible-with 0.6.0");
-        self.back_up(&server, "password", "rotated");
+        let server = self.start_with("");
+        set(&server, "password", "rotated");
         server.kill();
-        assert!(self.stored("checkpoints").is_empty());
+        // The checkpoints of the erasures may have become bases. Only the newest checkpoint is left for one.
+        let mut earlier = files(&self.path("data/checkpoints"));
+        earlier.retain(|it| index_of(it).is_some());
+        earlier.pop();
+        for file in [earlier, self.stored("checkpoints"), self.stored("bases")].concat() {
+            fs::remove_file(file).unwrap();
+        }
         let server = self.start("--backup-retain 1h");
         eventually("a base is stored", || !self.stored("checkpoints").is_empty());
         (server, self.stored("checkpoints").remove(0))

@@ -146,13 +146,6 @@ impl World {
         }
     }
 
-    /// Whether the log contains digests of the state, so that a machine detects a damaged one. The
-    /// first format has none.
-    pub(crate) fn compares_states(&self) -> bool {
-        let up = self.machines_up();
-        up.iter().all(|(_, node, _)| node.now().state.format() > LogFormat::FIRST)
-    }
-
     /// Whether all machines that are up have the same state.
     pub(crate) fn has_converged(&self) -> bool {
         let up = self.machines_up();

@@ -17,7 +17,7 @@ use super::check::Checks;
 use super::clock_reading::Reading;
 use super::expiry::{batch_time, extend_ttls, wait_until_due};
 use super::gather::AppliedBatch;
-use super::leases::{Extension, LeaseGuard};
+use super::leases::{Extension, LeaseGuard, stops_time};
 use super::load::LoadGauge;
 use super::pack::Packed;
 use super::queue::{Queued, reverts};
@@ -179,7 +179,8 @@ impl Task {
     ) -> Batch {
         let published = &self.context.published;
         let now = published.summary();
-        let latest = clock.time.max(now.position.time);
+        let logged = now.position.time;
+        let latest = if stops_time(&self.context) { logged } else { clock.time.max(logged) };
         let is_any_due = now.next_deadline.is_some_and(|deadline| deadline <= latest);
         let time =
             if is_any_due { batch_time(published.now().state.expiry(), latest) } else { latest };

@@ -78,8 +78,8 @@ impl Checks {
         now: &Summary,
         commands: usize,
     ) -> Option<Check> {
-        // Some programs that read the first log format reject a check that names its entry.
-        if now.format == LogFormat::FIRST {
+        // An old log takes only what leads to its upgrade.
+        if now.format < LogFormat::OLDEST_WRITTEN {
             return None;
         }
         let last = now.position.index.0 + commands as u64;

@@ -17,7 +17,7 @@ const JUMP: Duration = Duration::from_millis(50);
 const SUSPENSION: Duration = Duration::from_secs(1);
 
 /// A second of logged time.
-pub(super) const SECOND: u64 = 1_000_000_000;
+const SECOND: u64 = 1_000_000_000;
 
 /// A reading of the log clock.
 #[derive(Clone, Copy, Debug)]
@@ -72,17 +72,6 @@ impl Reading {
         LogTime(self.time.0.saturating_add(u64::try_from(advanced.as_nanos()).unwrap_or(u64::MAX)))
     }
 
-    /// Returns the time of an earlier moment, counted back from this reading.
-    pub(super) fn time_at(self, earlier: Instant) -> LogTime {
-        let ago = u64::try_from((self.at - earlier).as_nanos()).unwrap_or(u64::MAX);
-        LogTime(self.time.0.saturating_sub(ago))
-    }
-
-    /// Returns the nanoseconds that the clock has gained since it showed `since`, if it catches up.
-    pub(super) fn gained_since(self, since: LogTime) -> u64 {
-        if self.is_catching_up() { self.time.0.saturating_sub(since.0) / 11 } else { 0 }
-    }
-
     /// Sets `from` in each command about a lease: the clock's time, plus a tenth of the lifetime while
     /// the clock catches up. It is empty if that is the time of the batch. Replaces what another
     /// machine has set.
@@ -100,23 +89,9 @@ impl Reading {
                     _ => published.now().state.tree().leases().get(*id).map(|lease| lease.ttl),
                 };
                 let margin = lifetime.map_or(0, |ttl| ttl.get().saturating_mul(SECOND / 10));
-                let start = LifetimeStart { time: self.time, margin }.with_margin();
+                let start = LogTime(self.time.0.saturating_add(margin));
                 *from = (start > batch).then_some(start);
             }
         }
-    }
-}
-
-/// The start of a lifetime.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct LifetimeStart {
-    pub(super) time: LogTime,
-    /// The nanoseconds that the log clock may gain from then on.
-    pub(super) margin: u64,
-}
-
-impl LifetimeStart {
-    pub(super) fn with_margin(self) -> LogTime {
-        LogTime(self.time.0.saturating_add(self.margin))
     }
 }

@@ -362,7 +362,7 @@ mod tests {
         let mut room = Room::new(&state, 0, 1, 1);
         for command in [
             set("/a", 50_000, 0),
-            // Before log format 9, a binary value is a longer text in the command.
+            // As a data URL, a binary value is a longer text in the command.
             Command::Set { key: key("/a"), value: (&binary(50_000)).into(), ttl: None },
             txn([put("/a", 1), put("/b", 90_000)]),
             txn([put("/moved", 50_000 - 4), delete("/a")]),

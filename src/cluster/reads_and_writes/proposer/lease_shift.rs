@@ -1,4 +1,4 @@
-//! Shifting leases (log format 9): a lease counts only the real time in which it could be kept alive.
+//! Shifting leases: a lease counts only the real time in which it could be kept alive.
 //!
 //! | after | the leader shifts all deadlines |
 //! |---|---|

@@ -11,30 +11,21 @@
 //!
 //! The extension does not advance the logged time. Otherwise the leases would end before it.
 //!
-//! From log format 9 on, it is a shift (`lease_shift`). Earlier formats can only start all lifetimes again,
-//! so an abandoned lease does not end as long as outages or jumps recur within its lifetime:
-//!
-//! | after | the leader extends all leases |
-//! |---|---|
-//! | an outage | from now |
-//! | a jump of the log clock | as if they had been kept alive with its last batch |
-//! | a gain of the log clock beyond the margin of the last extension | as then, with a margin of twice the gain |
+//! It is a shift (`lease_shift`). An old log takes neither that nor keep-alives. So if it has leases, its logged time
+//! stands still until the upgrade, and the shift follows that.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use etcd_base::util::lock::lock;
-use etcd_log::{Batch, Command, LogFormat, LogTime, Term};
+use etcd_log::{Batch, Command, LogFormat, Term};
 use etcd_projections::{KeyTree, LeaseClock, State};
 use tokio::time::Instant;
 
 use super::ProposerContext;
-use super::clock_reading::{LifetimeStart, Reading, SECOND};
+use super::clock_reading::Reading;
 use super::lease_shift::Shifts;
-
-/// The first log format with shifts.
-const SHIFT_FORMAT: LogFormat = LogFormat(9);
 
 /// A proposer that has not worked for this long was stopped.
 const STALL: Duration = Duration::from_millis(1500);
@@ -44,6 +35,11 @@ fn has_own_leases(tree: &KeyTree) -> bool {
     !tree.leases().is_empty() && tree.mirror().is_none()
 }
 
+/// Returns whether the logged time must stand still, since the log is too old to extend its leases.
+pub(super) fn stops_time(context: &ProposerContext) -> bool {
+    context.published.summary().is_old_log && has_own_leases(context.published.now().state.tree())
+}
+
 /// Whether the leases have to be extended.
 #[derive(Debug)]
 pub(super) struct LeaseGuard {
@@ -51,8 +47,6 @@ pub(super) struct LeaseGuard {
     term: Option<Term>,
     /// Whether the last extension took long, and has to be repeated.
     is_repeated: bool,
-    /// How long it took.
-    took: Duration,
     /// Whether clients could not extend their leases since.
     is_interrupted: AtomicBool,
     /// Whether the cluster serves no clients yet. One that was restored has leases nevertheless.
@@ -61,9 +55,7 @@ pub(super) struct LeaseGuard {
     worked: Mutex<Instant>,
     /// The last reading of the log clock.
     reading: Option<Reading>,
-    /// The last extension, if the log clock was catching up then.
-    catch_up_extension: Option<LifetimeStart>,
-    /// `None` until this machine has led with a log format that has shifts.
+    /// `None` until this machine has led.
     shifts: Option<Shifts>,
 }
 
@@ -72,12 +64,10 @@ impl Default for LeaseGuard {
         Self {
             term: None,
             is_repeated: false,
-            took: Duration::ZERO,
             is_interrupted: AtomicBool::default(),
             is_founding: Arc::default(),
             worked: Mutex::new(Instant::now()),
             reading: None,
-            catch_up_extension: None,
             shifts: None,
         }
     }
@@ -102,7 +92,9 @@ impl LeaseGuard {
 
     /// Returns whether there are leases whose keep-alives are refused, so that no time may pass for them.
     pub(super) fn is_held(&self, context: &ProposerContext) -> bool {
-        let refuses = self.is_founding.load(Ordering::Relaxed) || !context.disk.has_half_reserve();
+        let refuses = self.is_founding.load(Ordering::Relaxed)
+            || !context.disk.has_half_reserve()
+            || context.published.summary().is_old_log;
         refuses && has_own_leases(context.published.now().state.tree())
     }
 
@@ -132,8 +124,7 @@ impl LeaseGuard {
         }
         let left = state.expiry().next()?.0.0.saturating_sub(state.position().time.0);
         let until_tick = |shifts: &Shifts| shifts.until_tick(Duration::from_nanos(left));
-        (state.format() >= SHIFT_FORMAT)
-            .then(|| self.shifts.as_ref().map_or(Duration::ZERO, until_tick))
+        Some(self.shifts.as_ref().map_or(Duration::ZERO, until_tick))
     }
 
     /// Notes a batch that advances the logged time.
@@ -159,14 +150,17 @@ impl LeaseGuard {
         if now.applied.is_none_or(|applied| applied.term < term) {
             return Extension::Wait;
         }
+        let can_shift = now.state.format() >= LogFormat::OLDEST_WRITTEN;
+        if !can_shift && has_own_leases(now.state.tree()) {
+            self.interrupt();
+            return Extension::None;
+        }
         // After an outage, an earlier reading has no meaning.
         let last = last.filter(|_| !self.is_due_in(term));
-        let command = if now.state.tree().mirror().is_some() {
-            None
-        } else if now.state.format() >= SHIFT_FORMAT {
+        let command = if can_shift && now.state.tree().mirror().is_none() {
             self.shift(&now.state, last, clock)
         } else {
-            self.restart(now.state.tree(), last, clock)
+            None
         };
         let Some(command) = command else {
             if last.is_none() {
@@ -210,41 +204,9 @@ impl LeaseGuard {
         Some(Command::ShiftLeases(shift))
     }
 
-    /// Returns the command that starts the lifetimes of all leases again, if they need it.
-    fn restart(
-        &mut self,
-        tree: &KeyTree,
-        last: Option<Reading>,
-        clock: Reading,
-    ) -> Option<Command> {
-        let time = self.restarts_from(last, clock)?;
-        self.catch_up_extension = None;
-        if tree.leases().is_empty() {
-            return None;
-        }
-        if clock.is_catching_up() {
-            // If the clock gained the margin during the extension itself, no other command would follow.
-            let min = SECOND * (1 + self.took.as_secs() / 5);
-            let margin = min.max(2 * clock.gained_since(time));
-            self.catch_up_extension = Some(LifetimeStart { time, margin });
-        }
-        let from = self.catch_up_extension.map_or(time, LifetimeStart::with_margin);
-        Some(Command::ExtendLeases { from })
-    }
-
-    /// Returns the time from which all leases need their whole lifetime; `None` if they have it.
-    fn restarts_from(&self, last: Option<Reading>, clock: Reading) -> Option<LogTime> {
-        let Some(last) = last else { return Some(clock.time) };
-        if clock.has_jumped_since(last) {
-            return Some(clock.time_at(last.at));
-        }
-        let LifetimeStart { time, margin } = self.catch_up_extension?;
-        (clock.gained_since(time) > margin).then_some(time)
-    }
-
     /// Notes that the leases were extended, and how long that took.
     pub(super) fn extended(&mut self, term: Term, took: Duration) {
-        (self.term, self.took) = (Some(term), took);
+        self.term = Some(term);
         self.is_repeated = took > STALL && !self.is_repeated;
         if self.is_repeated {
             tracing::debug!("extending the leases again, as that took {took:?}");

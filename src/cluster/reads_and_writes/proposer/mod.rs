@@ -19,6 +19,8 @@
 //! is decided atomically by its queued command (`ticket`). A command is only retried if it was
 //! certainly not proposed, or if it has a request id, which makes it idempotent.
 //!
+//! No command enters the queue while the log is too old for it (`Summary::is_too_old_for`).
+//!
 //! This file is the sending end of the queue. The task at its other end is in `batch_loop`.
 
 mod apply_share;
@@ -120,6 +122,7 @@ pub struct Proposer {
     queue: Queue,
     load: Load,
     consensus: Consensus,
+    published: StateReader,
     is_founding: Arc<AtomicBool>,
 }
 
@@ -128,12 +131,13 @@ impl Proposer {
     pub fn start(context: ProposerContext) -> Self {
         let (queue, requests) = queue(context.published.clone());
         let consensus = context.consensus.clone();
+        let published = context.published.clone();
         let load = Load::default();
         let gauge = LoadGauge::new(load.clone());
         let leases = LeaseGuard::default();
         let is_founding = Arc::clone(&leases.is_founding);
         task::spawn(Task::new(context, requests, gauge, leases).run());
-        Self { queue, load, consensus, is_founding }
+        Self { queue, load, consensus, published, is_founding }
     }
 
     /// Sets whether the cluster waits for its first majority. That time does not count for leases.
@@ -254,7 +258,18 @@ impl Proposer {
         only_in: Option<Term>,
         ticket: &mut Option<QueueTicket>,
     ) -> Result<Receipt, WriteError> {
+        self.check_format(&command)?;
         ticket.insert(self.queue.push(command, only_in).await?).response().await
+    }
+
+    /// Refuses a command for which the log is too old. A client's write has waited for the upgrade before.
+    fn check_format(&self, command: &Command) -> Result<(), WriteError> {
+        let now = self.published.summary();
+        if now.is_too_old_for(command) {
+            let why = Arc::from("the leader has not written the upgrade");
+            return Err(WriteError::OldLog { format: now.format, why });
+        }
+        Ok(())
     }
 
     /// Proposes commands that another machine forwarded. Returns the response to it once they are
@@ -267,6 +282,10 @@ impl Proposer {
         commands: Vec<Command>,
         knows_data_limit: bool,
     ) -> Result<Response, ProposalError> {
+        if commands.iter().any(|command| self.check_format(command).is_err()) {
+            // The sender tries again, since the upgrade may be about to be applied here.
+            return Err(ProposalError::NotLeader);
+        }
         let claim = Claim::default();
         let mut placed = self.queue.push_group(commands, knows_data_limit, claim.clone()).await?;
         loop {

@@ -31,6 +31,7 @@ mod hints;
 mod host;
 mod inspect;
 mod network;
+mod old_log;
 mod probes;
 mod requests;
 mod text_form;

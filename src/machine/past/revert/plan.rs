@@ -5,8 +5,7 @@ use std::collections::BTreeSet;
 
 use etcd_cluster::reads_and_writes::ReadPermit;
 use etcd_log::{
-    Command, EventNumber, KeyPath, KeyRange, LogFormat, LogId, Restore, RestoreChange, RevertGuard,
-    Revision,
+    Command, EventNumber, KeyPath, KeyRange, LogId, Restore, RestoreChange, RevertGuard, Revision,
 };
 use etcd_projections::Position;
 use etcd_storage::events::EventSpan;
@@ -58,26 +57,17 @@ pub struct Preview {
     pub refusal: Option<PastError>,
 }
 
-/// Returns whether a revert fits into one command. From log format 9 on, a larger one is staged.
-fn fits(revert: &Restore, format: LogFormat) -> Result<bool, PastError> {
+/// Returns whether a revert fits into one command. A larger one is staged.
+fn fits(revert: &Restore) -> Result<bool, PastError> {
     let changes = revert.changes.len();
-    let can_stage = format >= LogFormat::BYTES;
-    let max = if can_stage { Command::MAX_CHANGES } else { Restore::MAX_CHANGES };
+    let max = Command::MAX_CHANGES;
     if changes > max {
         return Err(PastError::TooLarge { what: "Changes", found: changes, max });
     }
     if changes > Restore::MAX_CHANGES {
         return Ok(false);
     }
-    let mut command = Command::Restore(revert.clone());
-    if !can_stage {
-        command.encode_values();
-    }
-    let bytes = command.written_size();
-    if bytes > Restore::MAX_BYTES && !can_stage {
-        return Err(PastError::TooLarge { what: "Bytes", found: bytes, max: Restore::MAX_BYTES });
-    }
-    Ok(bytes <= Restore::MAX_BYTES)
+    Ok(Command::Restore(revert.clone()).written_size() <= Restore::MAX_BYTES)
 }
 
 /// Collects what a revert does to each key.
@@ -174,7 +164,7 @@ impl<'a> Planner<'a> {
             Some(query.keys.scope()).filter(|key| !key.is_top()).unwrap_or_else(KeyPath::root);
         let changes = changes_of(&targets, directories);
         let command = Restore { key, at: at.index, base: base.index, changes };
-        let fits = fits(&command, present.tree.format())?;
+        let fits = fits(&command)?;
 
         let preview = Preview {
             source: SourcePlan::of(inputs, &targets, at)?,

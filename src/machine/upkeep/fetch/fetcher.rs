@@ -7,7 +7,7 @@ use etcd_base::retention_types::Point;
 use etcd_base::util::blocking::blocking;
 use etcd_base::util::error_chain::ErrorChain;
 use etcd_cluster::peers::{HistoryPart, PeerRefusal, Request};
-use etcd_log::{Index, LogFormat, LogStorage, MemberRole, NodeId, RaftIndex};
+use etcd_log::{Index, LogStorage, MemberRole, NodeId, RaftIndex};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tempfile::NamedTempFile;
 use tokio::sync::oneshot;
@@ -64,8 +64,7 @@ impl<L: LogStorage> Fetcher<L> {
         let upkeep = &self.context.upkeep;
         let is_young = upkeep.log.first() == RaftIndex(0)
             && upkeep.log.sealed_bytes().is_none_or(|bytes| bytes == 0);
-        // Before that format, the machine may go back to a version that cannot read such files.
-        if is_young || upkeep.published.format() < LogFormat::BYTES {
+        if is_young {
             return Offers::default();
         }
         let (offers, _absent) = self.offers(None).await;

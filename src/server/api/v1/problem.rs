@@ -447,6 +447,9 @@ impl From<WriteError> for Problem {
             WriteError::UpgradeNotFinished(why) => {
                 Self::new(ErrorCode::UpgradeNotFinished, format!("Upgrade Not Finished: {why}"))
             }
+            WriteError::OldLog { .. } => {
+                Self::new(ErrorCode::UpgradeNotFinished, error.to_string())
+            }
             WriteError::Denied(denied) => Refusal::Denied(denied).into(),
             WriteError::Mirror(urls) => {
                 Self::new(ErrorCode::Mirror, format!("This Is A Mirror: Write To {urls}"))

@@ -59,7 +59,6 @@ pub(super) const EMPTY_WATCH: &str = "mvcc: watcher range is empty";
 pub(super) const RESPONSE_TOO_LARGE: Failure =
     Failure(ResourceExhausted, "etcdserver: the response is larger than 2 GiB: use a limit");
 
-/// Some keys need log format 9.
 pub(super) const INVALID_KEY: Failure = Failure(
     InvalidArgument,
     "etcdserver: invalid key: until all members are upgraded, it must have more than slashes, and at most 1350 bytes with a lease",
@@ -123,12 +122,16 @@ const SOURCE_NOT_REACHED: Failure = Failure(
     "etcdserver: the mirror may be behind etcd; use a serializable read (--consistency=s)",
 );
 
-/// Returns the failure of a write to a mirror. A failure owns no text, so each one stays for the life of the
-/// process. There is a further one only if an operator changes the URLs.
+/// Returns the failure of a write to a mirror.
 fn mirror_of(urls: &str) -> Failure {
+    precondition(format!("etcdserver: this is a mirror; write to {urls}"))
+}
+
+/// Returns a failed precondition with a text that names machines. A failure owns no text, so each one stays for the
+/// life of the process. There is a further one only if an operator changes the machines, or the URLs of a mirror.
+fn precondition(text: String) -> Failure {
     static TEXTS: Mutex<BTreeSet<&str>> = Mutex::new(BTreeSet::new());
-    let (text, mut texts) =
-        (format!("etcdserver: this is a mirror; write to {urls}"), lock(&TEXTS));
+    let mut texts = lock(&TEXTS);
     let kept = texts.get(&*text).copied().unwrap_or_else(|| text.leak());
     texts.insert(kept);
     Failure(FailedPrecondition, kept)
@@ -199,6 +202,7 @@ impl From<WriteError> for Failure {
             WriteError::TooLarge => REQUEST_TOO_LARGE,
             WriteError::TooManyDeletions => TOO_MANY_DELETIONS,
             WriteError::UpgradeNotFinished(_) => NOT_CAPABLE,
+            WriteError::OldLog { .. } => precondition(format!("etcdserver: {error}")),
             WriteError::Denied(denied) => denied.into(),
             WriteError::Mirror(urls) => mirror_of(&urls),
             WriteError::Replay => READ_ONLY_REPLAY,

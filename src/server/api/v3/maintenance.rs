@@ -8,7 +8,7 @@ use etcd_base::v3_messages::{
     AlarmAction, AlarmMember, AlarmRequest, AlarmResponse, AlarmType, DowngradeInfo, Empty,
     HashRequest, HashResponse, HealthResponse, MoveLeaderRequest, ServingStatus, StatusResponse,
 };
-use etcd_log::{Alarm, AlarmKind, Command, KeyRange, LogFormat, NodeId, Revision};
+use etcd_log::{Alarm, AlarmKind, Command, KeyRange, NodeId, Revision};
 use etcd_machine::operations::{
     Client, Freshness, MemberAction, MemberError, MemberRefusal, PastError, RangeView,
 };
@@ -150,16 +150,13 @@ pub(super) async fn hash(
     let (current, compacted) = (view.tree.revision(), compacted(&view.tree));
     let revision =
         if request.revision > 0 { Revision(request.revision.cast_unsigned()) } else { current };
-    let format = view.tree.format();
     let hash = if revision == current {
-        busy(true, || hash_of(&RangeView::current(view, KeyRange::all()), format))?
+        busy(true, || hash_of(&RangeView::current(view, KeyRange::all())))?
     } else {
         view.tree.check_readable(revision)?;
         // Calls that each hold a read permit and wait for another would block each other.
         drop(view);
-        client
-            .read_at_revision(revision, &KeyRange::all(), timeout, |view| hash_of(&view, format))
-            .await?
+        client.read_at_revision(revision, &KeyRange::all(), timeout, |view| hash_of(&view)).await?
     };
     let response = HashResponse {
         header: header(client, current),
@@ -170,15 +167,12 @@ pub(super) async fn hash(
     Ok(response.into())
 }
 
-fn hash_of(view: &RangeView, format: LogFormat) -> Result<u32, PastError> {
+fn hash_of(view: &RangeView) -> Result<u32, PastError> {
     let mut hasher = Xxh3::new();
     for found in view.keys(usize::MAX, true) {
         let found = found?;
         let KeyRevisions { created, modified, version } = found.revisions;
-        let (key, value) = (found.key.as_bytes(), &found.value);
-        // Machines of earlier versions hash the text.
-        let text = (format < LogFormat::BYTES).then(|| value.encoded());
-        let value = text.as_deref().map_or(value.as_bytes(), str::as_bytes);
+        let (key, value) = (found.key.as_bytes(), found.value.as_bytes());
         for number in [key.len() as u64, value.len() as u64, created.0, modified.0, version] {
             hasher.update(&number.to_le_bytes());
         }

@@ -10,7 +10,7 @@ use etcd_base::v3_messages::{
     Empty, GrantRequest, HeaderResponse, RangePermission, RevokeRequest, RoleAddRequest,
     RoleRequest, RoleResponse, RolesResponse,
 };
-use etcd_log::{Command, Grant, KeyRange, LogFormat, Right, RoleChange, UserChange, UserName};
+use etcd_log::{Command, Grant, KeyRange, Right, RoleChange, UserChange, UserName};
 use etcd_machine::operations::{Accounts, Client};
 use etcd_projections::Refusal;
 
@@ -46,15 +46,10 @@ pub(super) async fn add(
         return change(client, &request.name, RoleChange::Add, timeout).await;
     }
     let is_listed = client.accounts(Accounts::All, timeout).await?.role(ROOT).is_some();
-    if is_listed || !can_declare_root(client) {
+    if is_listed {
         return Ok(header_only(client, client.revision()));
     }
     change(client, ROOT, RoleChange::Declare, timeout).await
-}
-
-/// Returns whether the log can record that the role `root` was created.
-fn can_declare_root(client: &Client) -> bool {
-    client.log_format() >= LogFormat::BYTES
 }
 
 /// Deletes a role, and revokes it from all users.
@@ -137,16 +132,14 @@ pub(super) async fn get(
     Ok(RoleResponse { header: header(client, client.revision()), perm }.into())
 }
 
-/// Returns the names of all roles. Before log format 9, `root` is among them once a user has it.
+/// Returns the names of all roles.
 pub(super) async fn list(
     client: &Client,
     _request: Empty,
     timeout: Duration,
 ) -> Result<Reply<RolesResponse>, Failure> {
     let access = client.accounts(Accounts::All, timeout).await?;
-    let lists_granted = !can_declare_root(client);
-    let granted = access.users().filter(|_| lists_granted).flat_map(|(_, user)| &user.roles);
-    let roles: BTreeSet<_> = access.roles().chain(granted).collect();
+    let roles: BTreeSet<_> = access.roles().collect();
     let roles = roles.into_iter().map(|role| role.to_string().into()).collect();
     Ok(RolesResponse { header: header(client, client.revision()), roles }.into())
 }

@@ -142,7 +142,7 @@ impl RevertQuery {
     }
 
     /// Returns the key, if this reverts one whole subtree without leases. All other reverts are
-    /// *selective*, and need log format 9.
+    /// *selective*.
     pub fn whole_subtree(&self) -> Option<&KeyPath> {
         let is_plain = !self.only_deleted && !self.leases && self.undo.is_none();
         match (&*self.keys.subtrees, &*self.keys.patterns, &self.undone) {
