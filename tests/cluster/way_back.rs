@@ -49,11 +49,14 @@ fn one_machine_holds_the_format_until_its_setting_is_removed() {
     cluster.add();
     cluster.make_leader(1, 1);
 
+    for server in cluster.running() {
+        assert_eq!(server.put("/v1/keys/a", &[("value", "x")]).status, 200);
+        assert_eq!(format(server), FORMAT_OF_0_9);
+    }
     let shown = "\ncompatible with node1: 0.9.0\n                node2: only its own version\n";
     eventually("both are listed", || status(cluster.server(1)).contains(shown));
     let json = run(&["status", "--json", "-u", &cluster.server(0).url]);
     assert!(json.contains(r#""compatibleWith":"0.9.0""#), "{json}");
-    assert!(cluster.running().all(|server| format(server) == FORMAT_OF_0_9));
     assert_eq!(reported_format(&cluster), Response::LogFormat(LogFormat(FORMAT_OF_0_9)));
 
     cluster.restart(0);
@@ -68,6 +71,7 @@ fn setting_that_comes_too_late_lowers_nothing_and_says_so() {
     cluster.restart(0);
     cluster.add();
 
+    assert!(cluster.running().all(|server| format(server) == NEWEST));
     until_status(
         cluster.server(0),
         " cannot go back to release 0.9.0: the log already has format",
