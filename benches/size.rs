@@ -284,7 +284,7 @@ async fn with_many_keys(column: &mut Column, program: &Program, dir: &Path) {
         others.push(other);
     }
     let term = client.term().await;
-    column.time("their revert", async { member.revert("/d", before) }).await;
+    column.time("their undo", async { member.undo("/d", before) }).await;
     column.add("elections meanwhile", (client.term().await - term).to_string());
 }
 

@@ -99,11 +99,12 @@ impl Member {
         Self::start(&Program::This, dir, &[]).await
     }
 
-    /// Restores a directory of this store as it was at a time.
-    pub(crate) fn revert(&self, key: &str, at: DateTime<Utc>) -> Result<(), String> {
-        let mut revert = command(program());
-        revert.args(["revert", key, "--at", &at.to_rfc3339(), "-u", &self.url]);
-        let output = revert.stdout(Stdio::null()).output().unwrap();
+    /// Puts a directory of this store back as it was at a time.
+    pub(crate) fn undo(&self, key: &str, at: DateTime<Utc>) -> Result<(), String> {
+        let mut undo = command(program());
+        undo.args(["undo", key, "--at", &at.to_rfc3339(), "-u", &self.url]);
+        undo.args(["--yes", "--settle", "0ms"]);
+        let output = undo.stdout(Stdio::null()).output().unwrap();
         let error = || String::from_utf8_lossy(&output.stderr).trim().to_owned();
         output.status.success().then_some(()).ok_or_else(error)
     }

@@ -854,10 +854,10 @@ paths:
     post:
       operationId: undo
       tags: [undo]
-      summary: Plan an undo, or apply a plan
+      summary: Undo changes, or plan that
       description: |
         Select the changes with `at`, `from` or `lost`. Send the request with `dry_run` to get a plan.
-        Then send it again with `plan` in place of `dry_run`.
+        Then send it again with `plan` in place of `dry_run`. Without both, one request plans and applies.
       parameters:
         - $ref: '#/components/parameters/key'
         - $ref: '#/components/parameters/Idempotency-Key'
@@ -878,43 +878,15 @@ paths:
                       type: string
                       description: Also change keys with these hazards, with commas between them.
                       examples: ['lease,orphan']
-                    plan: {type: string, description: Make exactly the changes of this plan. A write requires it.}
-                    within:
-                      type: string
-                      description: In a dry run, leave alone the keys that have changed since this plan.
-      responses:
-        '200': {$ref: '#/components/responses/Reverted'}
-        '404': {$ref: '#/components/responses/NotFound'}
-        '409': {$ref: '#/components/responses/Conflict'}
-        '410': {$ref: '#/components/responses/Gone'}
-        '504': {$ref: '#/components/responses/OutcomeUnknown'}
-        '507': {$ref: '#/components/responses/NoSpace'}
-        default: {$ref: '#/components/responses/Error'}
-
-  /v1/restore/{key}:
-    post:
-      operationId: revert
-      tags: [undo]
-      summary: Undo changes in one step, without a plan
-      description: Select the changes with `at` or `from`.
-      parameters:
-        - $ref: '#/components/parameters/key'
-        - $ref: '#/components/parameters/Idempotency-Key'
-      requestBody:
-        required: true
-        content:
-          application/x-www-form-urlencoded:
-            schema:
-              allOf:
-                - $ref: '#/components/schemas/Selection'
-                - type: object
-                  properties:
                     ttl:
                       type: string
                       description: Keys get the time that they had left, keep their old deadline, or get none.
                       enum: [rest, keep, drop]
                       default: rest
-                    for_source: {type: boolean, description: 'In a dry run on a mirror, list the writes for its etcd.'}
+                    plan: {type: string, description: Make exactly the changes of this plan.}
+                    within:
+                      type: string
+                      description: In a dry run, leave alone the keys that have changed since this plan.
       responses:
         '200': {$ref: '#/components/responses/Reverted'}
         '404': {$ref: '#/components/responses/NotFound'}
@@ -2057,8 +2029,7 @@ components:
         application/json: {schema: {$ref: '#/components/schemas/Change'}}
     Reverted:
       description: |
-        The result. A dry run responds with JSON lines: the changes, and then the conflicts. Before them comes the
-        `Plan` of an undo, or with `for_source` the `Source`.
+        The result. A dry run responds with JSON lines: the `Plan`, the changes, and then the conflicts.
       headers:
         X-Etcd-Index: {$ref: '#/components/headers/X-Etcd-Index'}
         X-Etcd-Time: {$ref: '#/components/headers/X-Etcd-Time'}
@@ -2069,7 +2040,6 @@ components:
         X-Etcd-Replayed: {$ref: '#/components/headers/X-Etcd-Replayed'}
         X-Etcd-Hazards: {schema: {type: string}, description: 'The changed keys with each hazard: `lease=2,orphan=1`.'}
         X-Etcd-Steps: {schema: {type: string}, description: 'What to do first outside the store, for people.'}
-        X-Etcd-Permanent: {schema: {type: integer}, description: 'In a dry run, the keys that would lose their lease.'}
       content:
         application/json: {schema: {$ref: '#/components/schemas/Revert'}}
         application/x-ndjson:
@@ -2077,7 +2047,6 @@ components:
           x-itemSchema:
             anyOf:
               - $ref: '#/components/schemas/Plan'
-              - $ref: '#/components/schemas/Source'
               - $ref: '#/components/schemas/Conflict'
               - $ref: '#/components/schemas/Difference'
     Watched:
@@ -2705,7 +2674,6 @@ components:
         at: {$ref: '#/components/schemas/Count', description: The index that they went back to.}
         changed: {$ref: '#/components/schemas/Count'}
         index: {$ref: '#/components/schemas/Count'}
-        permanent: {type: integer, description: The keys that have lost their lease.}
         conflicts: {type: array, maxItems: 1000, items: {$ref: '#/components/schemas/Conflict'}}
         moreConflicts: {type: integer}
     Conflict:
@@ -2747,7 +2715,6 @@ components:
             urls: {type: string}
             cluster: {type: string}
             revision: {$ref: '#/components/schemas/Count'}
-        unreachable: {type: boolean}
 
     Erasure:
       type: object

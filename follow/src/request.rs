@@ -14,7 +14,7 @@ const ENCODED: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// The routes whose writes take effect only once with an `Idempotency-Key`.
-const ROUTES_WITH_KEYS: [&str; 4] = ["/v1/keys", "/v1/testAndSet", "/v1/restore", "/v1/undo"];
+const ROUTES_WITH_KEYS: [&str; 3] = ["/v1/keys", "/v1/testAndSet", "/v1/undo"];
 
 /// The maximum length of a response, or of a line in one, by default.
 pub(crate) const MAX_RESPONSE_BYTES: usize = 192 << 20;
@@ -156,8 +156,7 @@ impl Request {
 
     pub(crate) fn is_write(&self) -> bool {
         let is_preview = self.path.split_once('?').is_some_and(|(route, query)| {
-            (route.starts_with("/v1/restore") || route.starts_with("/v1/undo"))
-                && query.split('&').any(|field| field == "dry_run=true")
+            route.starts_with("/v1/undo") && query.split('&').any(|field| field == "dry_run=true")
         });
         !is_preview && !matches!(self.method, Method::GET | Method::HEAD)
     }

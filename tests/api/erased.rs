@@ -106,7 +106,7 @@ fn retry_of_a_revert_gets_the_first_response() {
     for value in ["1", "2"] {
         server.put("/v1/keys/a", &[("value", value)]);
     }
-    let revert = || server.ask("POST", "/v1/restore/a?at=rev:2", &[("Idempotency-Key", "k")]);
+    let revert = || server.ask("POST", "/v1/undo/a?at=rev:2", &[("Idempotency-Key", "k")]);
     let first = revert();
     assert_eq!(first.status, 200, "{}", first.body);
     assert_eq!(server.post("/v1/erase/unrelated", &[]).status, 200);

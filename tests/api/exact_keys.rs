@@ -5,7 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::api::past::{fresh, json};
+use crate::api::past::{fresh, json, without_head};
 use crate::support::users::{ALICE, ROOT, enable_auth};
 use crate::support::{Reply, Server, WAIT_TIMEOUT};
 
@@ -76,7 +76,7 @@ fn any_key_is_set_refreshed_and_deleted() {
         assert_eq!(keys(&server.put(&path, &[("refresh", "true"), ("ttl", "600")])), [key]);
         assert_eq!(keys(&server.delete(&format!("{path}&prevValue=2"))), [key]);
         assert!(!all_keys(&server).contains(&key.to_owned()), "{key}");
-        assert_eq!(keys(&server.post("/v1/restore/", &[("exact", key), ("at", &at)])), [key]);
+        assert_eq!(keys(&server.post("/v1/undo/", &[("exact", key), ("at", &at)])), [key]);
         assert_eq!(all_keys(&server), KEYS);
     }
     let deleted = json(&server.delete("/v1/keys/?exact=foo&recursive=true").body);
@@ -136,13 +136,13 @@ fn all_keys_are_restored_only_on_request() {
     assert_eq!(server.delete("/v1/keys/?exact=foo&recursive=true").status, 200);
     assert_eq!(server.post("/v1/auth/roles/dev", &[]).status, 200);
     let restore =
-        |more: &[(&str, &str)]| server.post("/v1/restore/", &[&[("at", &*at)], more].concat());
+        |more: &[(&str, &str)]| server.post("/v1/undo/", &[&[("at", &*at)], more].concat());
     let refusal = "Restore: Exact Must Not Be Empty; For All Keys, Add all=true\n";
     assert_eq!(restore(&[("exact", "")]).body, refusal);
     assert_eq!(restore(&[("exact", "foo"), ("all", "true")]).status, 400);
     assert_eq!(restore(&[("all", "true"), ("if_index", &at)]).status, 409);
     let changed = keys(&server.get(&format!("/v1/diff/?exact=&from={at}")));
-    assert_eq!(keys(&restore(&[("all", "true"), ("dry_run", "true")])), changed);
+    assert_eq!(keys(&without_head(restore(&[("all", "true"), ("dry_run", "true")]))), changed);
     assert_eq!(json(&restore(&[("exact", ""), ("all", "true")]).body)["changed"], 7);
     assert_eq!(keys(&server.get(&format!("/v1/diff/?exact=&from={at}"))), [""; 0]);
     assert_eq!(keys(&server.get("/v1/keys/?exact=")), top, "no new directory remains");
@@ -152,7 +152,7 @@ fn all_keys_are_restored_only_on_request() {
 #[test]
 fn restore_of_all_keys_is_read_back_from_the_log() {
     let (dir, server, _) = with_keys();
-    assert_eq!(server.post("/v1/restore/", &[("all", "true"), ("at", "5")]).status, 200);
+    assert_eq!(server.post("/v1/undo/", &[("all", "true"), ("at", "5")]).status, 200);
     server.kill();
     assert_eq!(all_keys(&Server::start(dir.path())), KEYS[..3]);
 }
@@ -165,7 +165,7 @@ fn key_comes_back_below_a_key_that_had_a_value_too() {
         put(&server, key, "2");
         let at = server.get("/v1/list/").header("x-etcd-index").to_owned();
         call(&server, "deleterange", &json!({"key": STANDARD.encode(key)}));
-        assert_eq!(keys(&server.post("/v1/restore/", &[("exact", key), ("at", &at)])), [key]);
+        assert_eq!(keys(&server.post("/v1/undo/", &[("exact", key), ("at", &at)])), [key]);
     }
     assert_eq!(all_keys(&server), ["/p", "/p/q", "p", "p/q"]);
 }

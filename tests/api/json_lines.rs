@@ -26,7 +26,6 @@ fn json_lines_are_labelled_on_request() {
         ("GET", "/v1/log"),
         ("GET", "/v1/quotas/"),
         ("GET", "/v1/retention"),
-        ("POST", "/v1/restore/d?at=2&dry_run=true"),
     ] {
         assert_labelled(&server, method, path);
     }
@@ -72,7 +71,7 @@ fn other_responses_keep_their_type() {
         ("GET", "/v1/machines?detail=true", JSON),
         ("GET", "/v1/keys/none?recursive=true", "text/plain; charset=utf-8"),
         ("PUT", "/v1/keys/d/a?value=2", JSON),
-        ("POST", "/v1/restore/d?at=3", JSON),
+        ("POST", "/v1/undo/d?at=3", JSON),
     ] {
         let reply = server.ask(method, path, &[("accept", NDJSON)]);
         assert_eq!(reply.header("content-type"), expected, "{method} {path}");

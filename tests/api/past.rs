@@ -50,7 +50,14 @@ fn timeless(body: &str) -> String {
 }
 
 pub(crate) fn restore(server: &Server, key: &str, form: &[(&str, &str)]) -> Reply {
-    server.post(&format!("/v1/restore{key}"), form)
+    server.post(&format!("/v1/undo{key}"), form)
+}
+
+/// Removes the first line of a plan, whose id differs each time. Its changes and conflicts remain.
+pub(crate) fn without_head(mut plan: Reply) -> Reply {
+    assert!(plan.body.starts_with(r#"{"plan":""#), "{}", plan.body);
+    plan.body = plan.body.split_once('\n').unwrap().1.to_owned();
+    plan
 }
 
 /// The files below a key, without the index.
@@ -149,14 +156,14 @@ fn history_and_diff_have_the_exact_response() {
 fn restore_has_the_exact_response() {
     let (_dir, server) = with_history();
     let now = files_below(&server, "/", "");
-    let dry = restore(&server, "/p", &[("at", "4"), ("dry_run", "true")]);
+    let dry = without_head(restore(&server, "/p", &[("at", "4"), ("dry_run", "true")]));
     let diff = "{\"key\":\"/p/a\",\"from\":\"3\",\"to\":\"1\"}\n{\"key\":\"/p/b\",\"to\":\"2\"}\n{\"key\":\"/p/d/x\",\"from\":\"4\"}\n";
     assert_eq!((dry.status, &*dry.body), (200, diff));
     assert_eq!(dry.number("x-etcd-index"), 8, "the index of the current state");
     assert!(dry.number("x-raft-term") > 0 && dry.number("x-raft-index") > 0);
     assert_eq!(files_below(&server, "/", ""), now, "a dry run writes nothing");
     for (key, form, status, body) in [
-        ("/p", [("at", "4"), ("if_index", "5")], 409, "Restore: /p/d/x Was Changed By 7\n"),
+        ("/p", [("at", "4"), ("if_index", "6")], 409, "Restore: /p/d/x Was Changed By 7\n"),
         ("/p/a", [("at", "4"), ("if_index", "4")], 409, "Restore: /p/a Was Changed By 5\n"),
         (
             "/p",
@@ -221,7 +228,7 @@ fn invalid_request_about_the_past_has_the_exact_error() {
         ("/v1/history/p?limit=0", 400, "Limit Must Be A Whole Number, 1 Or More\n"),
         ("/v1/history/p?reverse=maybe", 400, "reverse Must Be true Or false\n"),
         ("/v1/keys/p?at=3&recursive=true&stream=true", 400, "At And Stream Cannot Be Combined\n"),
-        ("/v1/restore/p?at=3", 405, "Method Not Allowed\n"),
+        ("/v1/undo/p?at=3", 405, "Method Not Allowed\n"),
     ] {
         let reply = server.get(path);
         assert_eq!((reply.status, &*reply.body), (status, body), "{path}");
@@ -252,13 +259,13 @@ fn invalid_request_about_the_past_has_the_exact_error() {
 #[test]
 fn restore_to_a_time_before_the_first_command_is_refused() {
     let (_dir, server) = with_history();
-    let end = "Is Before The First Command; To Restore The Empty State, Use at=0\n";
+    let end = "Is Before The First Command; Name A Later Time, Or An Index\n";
     for (at, shown) in
         [("-1w1h30m", "-610200s"), ("2001-01-01T00:00:00Z", "2001-01-01T00:00:00.000000000Z")]
     {
         for dry in ["true", "false"] {
             let refused = restore(&server, "/", &[("at", at), ("dry_run", dry)]);
-            let line = format!("At: {shown} {end}");
+            let line = format!("{shown} {end}");
             assert_eq!((refused.status, refused.body), (400, line), "{at} {dry}");
         }
     }
@@ -423,11 +430,13 @@ fn expired_key_is_in_the_past_and_can_be_restored() {
     // Its deadline has passed: it is not restored, and a dry run does not list it.
     let at = index.to_string();
     for dry in ["true", "false"] {
-        let form = [("at", at.as_str()), ("ttl", "keep"), ("dry_run", dry)];
+        let form = [("at", at.as_str()), ("leases", "true"), ("ttl", "keep"), ("dry_run", dry)];
         assert!(!restore(&server, "/t/lock", &form).body.contains("\"to\":"));
         assert!(gone());
     }
-    let back = restore(&server, "/t/lock", &[("at", &at)]);
+    let left_alone = restore(&server, "/t/lock", &[("at", &at)]);
+    assert!(left_alone.body.contains(r#""hazard":"lease""#) && gone(), "{}", left_alone.body);
+    let back = restore(&server, "/t/lock", &[("at", &at), ("leases", "true")]);
     assert!(back.body.contains(r#""changed":1"#), "{}", back.body);
     // It gets its TTL of one second again.
     let line = server.get("/v1/history/t/lock?reverse=true&limit=2").body;
@@ -435,7 +444,7 @@ fn expired_key_is_in_the_past_and_can_be_restored() {
     assert_eq!(json(line)["index"], back.number("x-etcd-index"));
     eventually("the key expires again", gone);
     assert!(line.contains(r#""action":"SET""#) && line.contains("expiration"), "{line}");
-    let back = restore(&server, "/t/lock", &[("at", &at), ("ttl", "drop")]);
+    let back = restore(&server, "/t/lock", &[("at", &at), ("leases", "true"), ("ttl", "drop")]);
     assert!(back.body.contains(r#""changed":1"#), "{}", back.body);
     let line = server.get("/v1/keys/t/lock").body;
     assert!(line.contains(r#""value":"x""#) && !line.contains("expiration"), "{line}");
@@ -447,7 +456,7 @@ fn restore_brings_back_the_deadline_of_an_unchanged_value() {
     let (_dir, server) = fresh();
     let at = set_for(&server, "/lock", "1000").to_string();
     set(&server, "/lock", "x");
-    let back = restore(&server, "/lock", &[("at", &at)]);
+    let back = restore(&server, "/lock", &[("at", &at), ("leases", "true")]);
     assert!(back.body.contains(r#""changed":1"#), "{}", back.body);
     assert!(server.get("/v1/keys/lock").body.contains("expiration"));
 }
@@ -465,7 +474,7 @@ fn histories_of_all_ranges_match_the_whole_history() {
             eventually("the key expires", gone);
         }
     }
-    let form = [("at", "4")];
+    let form = [("at", "4"), ("leases", "true")];
     assert_eq!(restore(&server, "/h", &form).status, 200);
     let whole = server.get("/v1/history/?recursive=true");
     let newest = whole.number("x-etcd-index");
@@ -500,11 +509,8 @@ fn restore_replaces_what_is_in_the_place_of_an_old_key() {
     set(&server, "/p/d/x/y", "2");
     server.delete("/v1/keys/p/d/x/y");
     // An empty directory is in the place of the file.
-    let dry = restore(&server, "/p", &[("at", "3"), ("dry_run", "true")]);
+    let dry = without_head(restore(&server, "/p", &[("at", "3"), ("dry_run", "true")]));
     assert_eq!(dry.body, "{\"key\":\"/p/d\",\"to\":\"1\"}\n");
     assert!(restore(&server, "/p", &[("at", "3")]).body.contains(r#""changed":1"#));
     assert_eq!(server.get("/v1/list/p").body, "{\"Key\":\"d\",\"Value\":\"1\",\"Type\":\"f\"}\n");
-    // A file is in the place of a parent directory.
-    let above = restore(&server, "/p/d/x/y", &[("at", "5")]);
-    assert_eq!((above.status, &*above.body), (400, "Not A Directory: /p/d\n"));
 }

@@ -124,8 +124,6 @@ fn deleted_history_is_reported_as_deleted() {
         });
         let form = [("at", &*last.to_string()), ("dry_run", "true")];
         let refused = restore(server, "/k", &form);
-        let since = [("at", &*first.to_string()), ("if_index", "1"), ("dry_run", "true")];
-        let since = restore(server, "/elsewhere", &since);
         let at = server.get(&format!("/v1/keys/k?recursive=true&at={first}"));
         let history = server.get("/v1/history/?recursive=true");
         let diff = server.get(&format!("/v1/diff/k?from={first}"));
@@ -136,7 +134,6 @@ fn deleted_history_is_reported_as_deleted() {
             assert_eq!(found, expected, "{path}");
         }
         assert_eq!((refused.status, refused.body), gone("At", last));
-        assert_eq!((since.status, since.body), gone("if_index", 1));
         // Command 3 set the first key.
         assert_eq!((at.status, at.body.lines().count() as u64), (200, first - 2));
         let begins = json(history.body.lines().next().unwrap())["index"].as_u64();

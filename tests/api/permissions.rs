@@ -44,8 +44,8 @@ fn reads(key: &str) -> Vec<(&'static str, String)> {
     ]
     .map(|path| ("GET", path.replace('K', key)))
     .into();
-    reads.push(("POST", format!("/v1/restore{key}?at=2&dry_run=true")));
-    reads.push(("POST", format!("/v1/restore?key={key}/&match={key}/**&from=3&dry_run=true")));
+    reads.push(("POST", format!("/v1/undo{key}?at=2&dry_run=true")));
+    reads.push(("POST", format!("/v1/undo?key={key}/&match={key}/**&from=3&dry_run=true")));
     reads
 }
 
@@ -59,8 +59,8 @@ fn writes(key: &str) -> [Write; 7] {
         ("POST", format!("/v1/testAndSet{key}"), vec![("prevValue", "x"), ("value", "changed")]),
         ("POST", keys.clone(), vec![("value", "changed"), ("prevExist", "false")]),
         ("DELETE", format!("{keys}?prevValue=x"), vec![]),
-        ("POST", format!("/v1/restore{key}"), vec![("at", "2")]),
-        ("POST", format!("/v1/restore?match={key}"), vec![("from", "3")]),
+        ("POST", format!("/v1/undo{key}"), vec![("at", "2")]),
+        ("POST", format!("/v1/undo?match={key}"), vec![("from", "3")]),
         ("DELETE", keys.clone(), vec![]),
         ("PUT", keys, vec![("value", "changed")]),
     ]
@@ -140,7 +140,7 @@ fn try_all(root: &Client<'_>, alice: &Client<'_>, grants: &BTreeMap<&str, &str>)
             let reply = alice.ask(method, &path, &form);
             let read = root.get(&format!("/v1/keys{key}")).body;
             let is_there = read.contains(&value(key));
-            let is_restore = path.starts_with("/v1/restore");
+            let is_restore = path.starts_with("/v1/undo");
             assert_eq!(
                 reply.status == 403,
                 is_restore || !may("write", key),

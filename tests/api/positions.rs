@@ -33,8 +33,8 @@ fn every_response_about_keys_names_its_event() {
         ("GET", "/v1/history/d/a", 200),
         ("GET", "/v1/diff/d?from=2", 200),
         ("GET", "/v1/watch/d?stream=true&timeout=0", 200),
-        ("POST", "/v1/restore/d?at=3", 200),
-        ("POST", "/v1/restore/d?at=2&if_index=2", 409),
+        ("POST", "/v1/undo/d?at=3", 200),
+        ("POST", "/v1/undo/d?at=2&if_index=2", 409),
         ("GET", "/v1/keys/missing", 404),
         ("GET", "/v1/keys/missing?recursive=true", 404),
         ("GET", "/v1/keys/missing?at=3", 404),
@@ -66,8 +66,7 @@ fn part_of_a_history_names_no_event_beyond_it() {
 fn write_of_several_keys_names_its_last_event() {
     let (_dir, server) = machine();
     server.post("/v1/keys/d/b", &[("value", "2")]);
-    for (method, path) in [("DELETE", "/v1/keys/d?recursive=true"), ("POST", "/v1/restore/d?at=4")]
-    {
+    for (method, path) in [("DELETE", "/v1/keys/d?recursive=true"), ("POST", "/v1/undo/d?at=4")] {
         let reply = server.ask(method, path, &[]);
         let newest = server.get("/v1/watch/d?timeout=0").number("x-etcd-event");
         assert_eq!((reply.status, reply.number("x-etcd-event")), (200, newest), "{path}");
@@ -217,6 +216,7 @@ fn frozen_errors_have_a_hint() {
     let (_dir, server) = machine();
     for (method, path, body, hint) in [
         ("GET", "/v2/keys/d", "404 page not found\n", "etcd 2 is not served"),
+        ("POST", "/v1/restore/d?at=2", "404 page not found\n", "Use /v1/undo"),
         ("GET", "/keys/d", "404 page not found\n", "/v1/openapi.yaml"),
         ("DELETE", "/v1/keys/d", "Not A File: /d\n", "dir=true"),
         ("DELETE", "/v1/keys/d?dir=true", "Not Empty: /d\n", "recursive=true"),

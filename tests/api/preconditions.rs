@@ -65,7 +65,7 @@ fn partial_write_and_unclear_condition_are_refused() {
     let (range, others) = (
         ("content-range", "bytes 6-10/11"),
         [
-            ("POST", "/v1/restore/k?at=2"),
+            ("POST", "/v1/undo/k?at=2"),
             ("PUT", "/v1/quotas/k?bytes=1"),
             ("PUT", "/v1/auth/roles/dev"),
         ],

@@ -121,8 +121,11 @@ fn past_deadlines_are_kept() {
     std::fs::remove_dir_all(dir.path().join("events")).unwrap();
     let server = Server::start(dir.path());
     check(&server);
-    // A restore gives the key the time that it had left.
-    let restored = server.post("/v1/restore/job", &[("at", "3")]);
+    // An undo keeps a renewed deadline, and gives a deleted key the time that it had left.
+    let undo = || server.post("/v1/undo/job", &[("at", "3"), ("leases", "true")]);
+    assert_eq!(json(&undo().body)["changed"], 0);
+    assert_eq!(server.delete("/v1/keys/job").status, 200);
+    let restored = undo();
     assert_eq!(json(&restored.body)["changed"], 1, "{}", restored.body);
     assert!(ttl(&server, "/v1/keys/job") < 1000);
 }
@@ -167,7 +170,7 @@ fn recursive_delete_removes_a_directory_with_one_command() {
         assert_eq!((refused.status, refused.body.trim_end()), (status, body), "{path}");
     }
     // A restore undoes it.
-    let restored = server.post("/v1/restore/p", &[("at", "6")]);
+    let restored = server.post("/v1/undo/p", &[("at", "6")]);
     assert_eq!(json(&restored.body)["changed"], 3, "{}", restored.body);
     assert_eq!(server.get("/v1/keys/p?recursive=true").body.lines().count(), 3);
     assert_eq!(server.get("/v1/keys/p?recursive=true&at=8").status, 404);
@@ -201,7 +204,7 @@ fn history_names_clients_restores_and_machines() {
     let (dir, server) = fresh();
     set(&server, "/a", "1");
     set(&server, "/a", "2");
-    server.post("/v1/restore/a", &[("at", "3")]);
+    server.post("/v1/undo/a", &[("at", "3")]);
     let check = |server: &Server| {
         let history = server.get("/v1/history/a").body;
         let made: Vec<_> = history.lines().map(json).collect();

@@ -9,6 +9,7 @@ use std::thread;
 
 use tempfile::TempDir;
 
+use crate::api::past::without_head;
 use crate::support::{Reply, Server, WAIT_TIMEOUT, etcd, eventually};
 
 fn fresh() -> (TempDir, Server) {
@@ -113,7 +114,7 @@ fn repeated_x_request_id_drops_no_write() {
         let value = format!(r#""value":"{value}""#);
         assert!(server.get("/v1/keys/lamp").body.contains(&value), "{headers:?}");
     }
-    let restore = |at: u64| server.ask("POST", &format!("/v1/restore/lamp?at={at}"), &[trace]);
+    let restore = |at: u64| server.ask("POST", &format!("/v1/undo/lamp?at={at}"), &[trace]);
     assert_eq!([restore(3), restore(4)].map(|reply| reply.status), [200; 2]);
     assert!(server.get("/v1/keys/lamp").body.contains(r#""value":"off""#));
     assert_eq!(server.ask("DELETE", "/v1/keys/lamp", &[trace]).status, 200);
@@ -179,7 +180,7 @@ fn other_command_with_the_same_key_is_refused() {
         ("PUT", "/v1/keys/a?value=x&ttl=1"),
         ("PUT", "/v1/keys/a?value=x&prevValue=x"),
         ("DELETE", "/v1/keys/a"),
-        ("POST", "/v1/restore/a?at=2"),
+        ("POST", "/v1/undo/a?at=2"),
     ] {
         let refused = under(&server, "1", method, path);
         assert_eq!(
@@ -212,7 +213,7 @@ fn malformed_key_is_refused() {
             ("PUT", "/v1/keys/a?value=x"),
             ("POST", "/v1/testAndSet/a?value=x&prevValue=y"),
             ("DELETE", "/v1/keys/a"),
-            ("POST", "/v1/restore/a?at=1"),
+            ("POST", "/v1/undo/a?at=1"),
         ] {
             let refused = under(&server, key, method, path);
             assert_eq!((refused.status, &*refused.body), (400, why), "{key:?} {path}");
@@ -234,7 +235,7 @@ fn repeated_restore_is_executed_once() {
     for (key, value) in [("/p/a", "1"), ("/p/b", "1"), ("/p/a", "2"), ("/p/new/c", "2")] {
         assert_eq!(set(key, value).status, 200);
     }
-    let at = "/v1/restore/p?at=4&if_index=6";
+    let at = "/v1/undo/p?at=4&if_index=6";
     let first = under(&server, "r", "POST", at);
     let body = "{\"action\":\"RESTORE\",\"key\":\"/p\",\"at\":4,\"changed\":2,\"index\":7}\n";
     assert_eq!((first.status, &*first.body), (200, body));
@@ -244,7 +245,7 @@ fn repeated_restore_is_executed_once() {
     assert_eq!((again.status, &*again.body, is_replayed(&again)), (200, body, true));
     assert!(server.get("/v1/keys/p/a").body.contains(r#""value":"3""#));
     // A restore without changes is remembered too.
-    let nothing = "/v1/restore/q?at=4";
+    let nothing = "/v1/undo/q?at=4";
     let first = under(&server, "n", "POST", nothing);
     assert!(first.body.contains(r#""changed":0"#) && !is_replayed(&first), "{}", first.body);
     set("/q", "1");
@@ -258,14 +259,14 @@ fn repeated_restore_is_executed_once() {
         server.post(&format!("/v1/keys{key}"), &[("value", "2"), ("ttl", "1")]);
     }
     eventually("the keys expire", || server.get("/v1/keys/e/a").status == 404);
-    let back = format!("/v1/restore/e?at={at}");
+    let back = format!("/v1/undo/e?at={at}");
     let first = under(&server, "e", "POST", &back);
     let again = under(&server, "e", "POST", &back);
     assert!(first.status == 200 && is_replayed(&again) && again.body == first.body);
     // A relative time makes the same command, whenever it is sent.
-    let first = under(&server, "s", "POST", "/v1/restore/p?at=-0s");
+    let first = under(&server, "s", "POST", "/v1/undo/p?at=-0s");
     set("/p/a", "4");
-    let again = under(&server, "s", "POST", "/v1/restore/p?at=-0s");
+    let again = under(&server, "s", "POST", "/v1/undo/p?at=-0s");
     assert!(is_replayed(&again) && again.body == first.body, "{}", again.body);
 }
 
@@ -277,7 +278,7 @@ fn concurrent_restores_with_the_same_key_are_executed_once() {
         server.post("/v1/keys/p/a", &[("value", value)]);
     }
     let responses: Vec<_> = thread::scope(|scope| {
-        let ask = || under(&server, "r", "POST", "/v1/restore/p?at=3&if_index=4");
+        let ask = || under(&server, "r", "POST", "/v1/undo/p?at=3&if_index=4");
         let asking: Vec<_> = (0..16).map(|_| scope.spawn(ask)).collect();
         asking.into_iter().map(|asking| asking.join().unwrap()).collect()
     });
@@ -295,9 +296,9 @@ fn dry_run_does_not_use_up_the_key() {
     for value in ["1", "2"] {
         server.post("/v1/keys/p/a", &[("value", value)]);
     }
-    let dry = under(&server, "r", "POST", "/v1/restore/p?at=3&dry_run=true");
-    assert_eq!(dry.body, "{\"key\":\"/p/a\",\"from\":\"2\",\"to\":\"1\"}\n");
-    let restored = under(&server, "r", "POST", "/v1/restore/p?at=3");
+    let dry = under(&server, "r", "POST", "/v1/undo/p?at=3&dry_run=true");
+    assert_eq!(without_head(dry).body, "{\"key\":\"/p/a\",\"from\":\"2\",\"to\":\"1\"}\n");
+    let restored = under(&server, "r", "POST", "/v1/undo/p?at=3");
     assert!(restored.status == 200 && !is_replayed(&restored), "{}", restored.body);
 }
 

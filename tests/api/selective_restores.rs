@@ -7,16 +7,21 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
-use crate::api::past::{files_below, fresh, json, set};
+use crate::api::past::{files_below, fresh, json, set, without_head};
 use crate::support::users::{ALICE, ROOT, enable_auth};
 use crate::support::{Reply, Server, StopOnDrop, WAIT_TIMEOUT, eventually};
 
 fn ask(server: &Server, query: &str) -> Reply {
-    server.post(&format!("/v1/restore?{query}"), &[])
+    server.post(&format!("/v1/undo?{query}"), &[])
 }
 
-fn revert(server: &Server, query: &str) -> Value {
+fn undo(server: &Server, query: &str) -> Value {
     json(&ask(server, query).body)
+}
+
+/// Returns the changes and the conflicts of a dry run.
+fn plan(server: &Server, query: &str) -> Vec<Value> {
+    without_head(ask(server, &format!("{query}&dry_run=true"))).body.lines().map(json).collect()
 }
 
 /// Returns the values of keys, with `-` for a missing one.
@@ -57,7 +62,7 @@ fn keys_and_patterns_are_one_command_while_keys_beside_them_are_written() {
         }
         for _ in 0..5 {
             keys.split(' ').chain(["/r/new/shop/d"]).for_each(|key| set(&server, key, "2"));
-            let index = &revert(&server, "key=/r/ns/shop&key=z&match=/r/*/shop/**&at=6")["index"];
+            let index = &undo(&server, "key=/r/ns/shop&key=z&match=/r/*/shop/**&at=6")["index"];
             assert_eq!(values(&server, keys), "1111");
             let before = index.as_u64().unwrap() - 1;
             let diff = server.get(&format!("/v1/diff/?from={before}&to={index}")).body;
@@ -75,26 +80,40 @@ fn commands_are_undone_and_keys_that_changed_again_are_left_alone() {
         set(&server, key, value);
     }
     let conflict = json!({"key": "/b", "conflict": "changed", "index": 11});
-    let preview: Vec<_> =
-        ask(&server, "from=6&to=10&dry_run=true").body.lines().map(json).collect();
+    let preview = plan(&server, "from=6&to=10");
     let (a, e) =
         (json!({"key": "/a", "from": "3", "to": "1"}), json!({"key": "/d/e", "from": "2"}));
     assert_eq!(preview, [a, e, conflict.clone()]);
     assert_eq!(ask(&server, "from=6&to=10&if_index=9").body, "Restore: /d/e Was Changed By 10\n");
     for changed in [2, 0] {
-        let result = revert(&server, "from=6&to=10&if_index=10");
+        let result = undo(&server, "from=6&to=10&if_index=10");
         assert_eq!(
             (&result["changed"], &result["conflicts"]),
             (&json!(changed), &json!([conflict]))
         );
         assert_eq!(values(&server, "/a /b /c /d /f"), "141-4");
     }
-    let once = |to| {
-        server.ask("POST", &format!("/v1/restore?from=14&to={to}"), &[("idempotency-key", "k")])
-    };
+    let once =
+        |to| server.ask("POST", &format!("/v1/undo?from=14&to={to}"), &[("idempotency-key", "k")]);
     assert_eq!((once(14).status, once(14).header("x-etcd-replayed")), (200, "true"));
     assert_eq!(once(15).status, 409);
-    assert_eq!(values(&server, "/a /b /d/e"), "342", "a revert can be undone");
+    assert_eq!(values(&server, "/a /b /d/e"), "342", "an undo can be undone");
+}
+
+#[test]
+fn idempotency_key_covers_what_is_skipped_and_included() {
+    let (_dir, server) = fresh();
+    set(&server, "/a", "1");
+    set(&server, "/b", "1");
+    let once = |more: &str| {
+        server.ask("POST", &format!("/v1/undo?at=2&{more}"), &[("idempotency-key", "k")])
+    };
+    assert_eq!(json(&once("skip=/b").body)["changed"], 1);
+    assert_eq!(once("skip=/b").header("x-etcd-replayed"), "true");
+    for other in ["skip=/a", "skip=/b&include=orphan"] {
+        assert_eq!(once(other).status, 409, "{other}");
+    }
+    assert_eq!(values(&server, "/a /b"), "-1");
 }
 
 #[test]
@@ -105,11 +124,8 @@ fn deleted_keys_come_back_with_their_last_value() {
     }
     server.delete("/v1/keys/p?recursive=true");
     set(&server, "/p/b", "3");
-    assert_eq!(
-        revert(&server, "deleted=true&at=4&dry_run=true"),
-        json!({"key": "/p/a", "to": "1"})
-    );
-    assert_eq!(revert(&server, "deleted=true&from=-1h")["changed"], 1);
+    assert_eq!(plan(&server, "deleted=true&at=4"), [json!({"key": "/p/a", "to": "1"})]);
+    assert_eq!(undo(&server, "deleted=true&from=-1h")["changed"], 1);
     assert_eq!(values(&server, "/p/a /p/b"), "23");
 }
 
@@ -124,11 +140,13 @@ fn keys_get_their_lease_or_the_time_that_they_had_left() {
     // The deadline of a later lease with the same id does not count.
     call(&server, "lease/grant", &json!({"ID": 2, "TTL": 9000}));
     call(&server, "lease/revoke", &json!({"ID": 2}));
-    assert_eq!(ask(&server, "at=8&dry_run=true").header("x-etcd-permanent"), "2");
-    assert_eq!(revert(&server, "at=8")["permanent"], 2);
+    let by_default = undo(&server, "at=8");
+    let hazards = by_default["conflicts"].as_array().unwrap().iter().map(|it| &it["hazard"]);
+    assert_eq!(hazards.collect::<Vec<_>>(), ["lease", "lease"]);
+    assert_eq!(values(&server, "/p/lives /p/ended"), "--", "no key becomes permanent");
     for undone in ["from=9&to=9", "at=8"] {
-        let result = revert(&server, &format!("{undone}&leases=true"));
-        assert_eq!((&result["changed"], &result["permanent"]), (&json!(2), &Value::Null));
+        let result = undo(&server, &format!("{undone}&leases=true"));
+        assert_eq!(result["changed"], 2);
         let lease = call(&server, "lease/timetolive", &json!({"ID": 1, "keys": true}));
         assert_eq!(lease["keys"], json!([STANDARD.encode("/p/lives")]));
         let ttl = json(&server.get("/v1/keys/p/ended").body)["ttl"].as_u64().unwrap();
@@ -145,14 +163,8 @@ fn expiry_is_no_part_of_a_command() {
     set(&server, "/a", "0");
     put_leased(&server, "/a", (1, 2));
     eventually("the lease expires", || values(&server, "/a") == "-");
-    assert_eq!(
-        revert(&server, "from=5")["conflicts"],
-        json!([{"key": "/a", "conflict": "expired"}])
-    );
-    assert_eq!(
-        revert(&server, "at=rev:3&leases=true&dry_run=true"),
-        json!({"key": "/a", "to": "1"})
-    );
+    assert_eq!(undo(&server, "from=5")["conflicts"], json!([{"key": "/a", "conflict": "expired"}]));
+    assert_eq!(plan(&server, "at=rev:3&leases=true"), [json!({"key": "/a", "to": "1"})]);
     assert_eq!(server.get("/v1/keys/a?at=rev:4").status, 404);
 }
 
@@ -162,13 +174,13 @@ fn large_selection_is_staged() {
     // Nine of these exceed one command, where each byte takes six.
     (0..9).for_each(|number| set(&server, &format!("/p/{number}"), &"\u{1}".repeat(170_000)));
     server.delete("/v1/keys/p?recursive=true");
-    let result = revert(&server, "match=/p/*&from=12");
+    let result = undo(&server, "match=/p/*&from=12");
     assert!(result["changed"] == 9 && result["index"].as_u64() > Some(13), "{result}");
     assert_eq!(files_below(&server, "/p", "").lines().count(), 9);
 }
 
 #[test]
-fn preview_needs_every_directory_and_a_revert_needs_root() {
+fn preview_needs_every_directory_and_an_undo_needs_root() {
     let (_dir, server) = fresh();
     enable_auth(&server);
     let (root, alice) = (server.client_as("root", ROOT), server.client_as("alice", ALICE));
@@ -181,14 +193,14 @@ fn preview_needs_every_directory_and_a_revert_needs_root() {
         ("all=true&by=alice&dry_run=true", 403),
         ("match=/read/*", 403),
     ] {
-        let reply = alice.ask("POST", &format!("/v1/restore?from=1&{query}"), &[]);
+        let reply = alice.ask("POST", &format!("/v1/undo?from=1&{query}"), &[]);
         assert!(
             reply.status == status && !reply.body.contains("/secret/a"),
             "{query}: {}",
             reply.body
         );
     }
-    let all = root.ask("POST", "/v1/restore?from=1&match=**", &[]);
+    let all = root.ask("POST", "/v1/undo?from=1&match=**", &[]);
     assert_eq!(json(&all.body)["changed"], 1, "users are keys of the system, and stay");
 }
 
@@ -204,7 +216,7 @@ fn invalid_selections_are_refused() {
         ("from=3&match=", "Restore: match Must Not Be Empty"),
         ("from=3&to=2", "From 3 Is After To 2"),
         ("from=3&to=9", "To: 9 Is Not Reached"),
-        ("from=-1w", "From: -604800s Is Before The First Command"),
+        ("from=-1w", "-604800s Is Before The First Command"),
         ("at=rev:3", "At: rev:3 Is Not Reached; The Newest Is rev:2"),
         ("at=2&key=/a&key=", "Restore: key Must Not Be Empty"),
         ("at=2&match=/a**", "Match: Not A Pattern"),

@@ -92,7 +92,7 @@ fn missing_permission_is_named_in_the_error() {
         ("GET", "/v1/watch/other?timeout=0", "May Not Read /other"),
         ("DELETE", "/v1/keys/read/a", "May Not Write /read/a"),
         ("DELETE", "/v1/machines/node", "Is Not root"),
-        ("POST", "/v1/restore/app?at=9", "Is Not root"),
+        ("POST", "/v1/undo/app?at=9", "Is Not root"),
         ("DELETE", "/v1/auth/users/root", "Is Not root"),
         ("POST", "/v1/auth/roles/more", "Is Not root"),
     ] {

@@ -251,7 +251,7 @@ fn body_that_is_not_a_form_gets_415_and_advice() {
             ("POST", "/v1/testAndSet/a?prevValue=x&value=y"),
             ("POST", "/v1/watch/a"),
             ("POST", "/v1/watch/a?stream=true"),
-            ("POST", "/v1/restore/a?at=2"),
+            ("POST", "/v1/undo/a?at=2"),
             ("DELETE", "/v1/keys/a"),
         ] {
             let refused = send(&server, method, path, content_type, body.as_bytes());

@@ -17,7 +17,7 @@ fn form_on_a_foreign_page_cannot_write() {
         ("PUT", "/v1/keys/a?value=theirs"),
         ("DELETE", "/v1/keys/a"),
         ("POST", "/v1/testAndSet/a?prevValue=mine&value=theirs"),
-        ("POST", "/v1/restore/a?at=2"),
+        ("POST", "/v1/undo/a?at=2"),
         ("DELETE", "/v1/machines/default"),
         ("POST", "/nowhere"),
     ] {
@@ -44,11 +44,9 @@ fn page_behind_a_reverse_proxy_can_write() {
     let server = Server::start(dir.path());
     let origin = ("origin", "https://etcd.example");
     let page = [origin, ("sec-fetch-site", "same-origin")];
-    for (method, path) in [
-        ("PUT", "/v1/keys/a?value=1"),
-        ("POST", "/v1/restore/a?at=2"),
-        ("POST", "/v1/auth/roles/dev"),
-    ] {
+    for (method, path) in
+        [("PUT", "/v1/keys/a?value=1"), ("POST", "/v1/undo/a?at=2"), ("POST", "/v1/auth/roles/dev")]
+    {
         let written = server.ask(method, path, &page);
         assert_eq!(written.status, 200, "{method} {path}: {}", written.body);
     }

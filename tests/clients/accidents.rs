@@ -46,7 +46,7 @@ fn values_of_280_megabytes_are_listed_before_and_after_their_deletion() {
     assert_eq!(diff.count(), 700);
 
     let printed = tempfile::NamedTempFile::new().unwrap();
-    let mut preview = etcd(&["revert", "/secrets/0", "--dry-run", "--json", "-u", &server.url]);
+    let mut preview = etcd(&["undo", "/secrets/0", "--dry-run", "--json", "-u", &server.url]);
     let preview =
         preview.args(["--at", &index.to_string()]).stdout(Stdio::from(printed.reopen().unwrap()));
     let done = preview.output().unwrap();
@@ -62,7 +62,7 @@ fn overwrites_of_three_quarters_of_the_limit_are_reverted() {
         Server::start_command(etcd_with_memory(512, &["-c", "0", "-s", "0", "-d"]).arg(dir.path()));
     let index = write(&server, 315, "a");
     write(&server, 315, "b");
-    let reverted = server.post(&format!("/v1/restore/secrets?at={index}"), &[]);
+    let reverted = server.post(&format!("/v1/undo/secrets?at={index}"), &[]);
     assert!(reverted.body.contains(r#""changed":315"#), "{}", reverted.body);
     assert!(server.get("/v1/keys/secrets/2/314?raw=true").body.starts_with('a'));
 }
@@ -76,8 +76,7 @@ fn revert_without_room_says_how_to_do_it_in_parts() {
     write(&server, 30, "b");
     server.kill();
     let server = Server::start_with(dir.path(), &["-c", "0", "-s", "0", "--data-limit", "10MiB"]);
-    let revert =
-        |directory| server.post(&format!("/v1/restore/secrets{directory}?at={index}"), &[]);
+    let revert = |directory| server.post(&format!("/v1/undo/secrets{directory}?at={index}"), &[]);
     let mut undo = etcd(&["undo", "/secrets", "--json", "-u", &server.url]);
     let asked = undo.args(["--at", &index.to_string()]).stdout(Stdio::null()).output().unwrap();
     let error = String::from_utf8(asked.stderr).unwrap();

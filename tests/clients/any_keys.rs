@@ -43,10 +43,10 @@ fn any_key_is_read_compared_and_restored() {
         assert_eq!(keys(&get("history", "to=8")), [key]);
         assert_eq!(keys(&get("watch", "index=3")), [key]);
         assert_eq!(keys(&get("diff", "from=8")), [key]);
-        assert_eq!(keys(&server.post("/v1/restore/", &[("exact", key), ("at", "8")])), [key]);
+        assert_eq!(keys(&server.post("/v1/undo/", &[("exact", key), ("at", "8")])), [key]);
         assert_eq!(get("keys", "raw=true").body, format!("old {key}"));
     }
-    assert_eq!(server.post("/v1/restore/", &[("exact", ""), ("at", "2")]).status, 400);
+    assert_eq!(server.post("/v1/undo/", &[("exact", ""), ("at", "2")]).status, 400);
     assert_eq!(server.get("/v1/keys/a?exact=foo").status, 400);
 }
 

@@ -84,10 +84,9 @@ fn reads_of_route(route: &str, Then { index, revision }: Then) -> Vec<Read> {
             vec![get(format!("/v1/feed?start={index}")), get("/v1/feed?start=now&prefix=/d/1")]
         }
         "/v1/state" => vec![get(format!("/v1/state?at={index}"))],
-        "/v1/restore" => ["at=0".to_owned(), format!("at={index}"), format!("from={index}")]
-            .map(|undone| post(format!("/v1/restore/d?dry_run=true&{undone}")))
+        "/v1/undo" => ["at=0".to_owned(), format!("at={index}"), format!("from={index}")]
+            .map(|undone| post(format!("/v1/undo/d?dry_run=true&{undone}")))
             .into(),
-        "/v1/undo" => vec![post(format!("/v1/undo/d?dry_run=true&at={index}"))],
         "/v1/erase" => vec![post("/v1/erase?prefix=/d/&dry_run=true".to_owned())],
         "/v1/timeline" => vec![get("/v1/timeline?prefix=/d")],
         "/v1/top" => vec![get("/v1/top?from=0&limit=1000"), get("/v1/top/d?depth=8&sort=bytes")],

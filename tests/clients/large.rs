@@ -52,7 +52,7 @@ fn many_keys_are_deleted_and_come_back_with_one_revision_each() {
         });
     }
     assert_eq!(now(), (full + 1, 0));
-    let restored = server.post("/v1/restore/deep", &[("at", &index)]);
+    let restored = server.post("/v1/undo/deep", &[("at", &index)]);
     assert!(restored.body.contains(&format!(r#""changed":{KEYS}"#)), "{}", restored.body);
     assert_eq!(now(), (full + 2, KEYS));
     let deleted = server.delete("/v1/keys/deep?recursive=true&timeout=60");
@@ -68,7 +68,7 @@ fn restore_of_many_bytes_is_staged_through_a_follower_once_the_format_permits_it
         (0..9).for_each(|key| drop(caller.put(&format!("/big/{key}"), &value)));
         let index = server.get("/v1/keys/").header("x-etcd-index").to_owned();
         caller.succeed("kv/deleterange", &range_below("/big"));
-        let path = format!("/v1/restore/big?at={index}");
+        let path = format!("/v1/undo/big?at={index}");
         [(); 2].map(|()| server.ask("POST", &path, &[("idempotency-key", "once")]))
     };
     let dir = TempDir::new().unwrap();

@@ -121,7 +121,7 @@ fn user_who_may_not_use_a_queue_gets_the_lock_with_a_warning() {
     );
 }
 
-/// A restore sets keys without their leases, so a place in a queue would stay for ever.
+/// A place in a queue would hold the lock for a client that has released it.
 #[test]
 fn restore_brings_back_no_place_in_a_queue() {
     let dir = TempDir::new().unwrap();
@@ -132,7 +132,7 @@ fn restore_brings_back_no_place_in_a_queue() {
     caller.succeed("lock/lock", &json!({"name": bytes("/app/lock"), "lease": 10}));
     let held = server.get("/v1/keys/app").header("x-etcd-index").to_owned();
     caller.succeed("lease/revoke", &json!({"ID": 10}));
-    assert_eq!(server.post("/v1/restore/app", &[("at", &held)]).status, 200);
+    assert_eq!(server.post("/v1/undo/app", &[("at", &held), ("leases", "true")]).status, 200);
     assert_eq!(server.get("/v1/keys/app/service").status, 200);
     assert_eq!(run(&server, "/app/lock", &[]), (Some(0), String::new()));
 }

@@ -99,7 +99,7 @@ fn outage_moves_many_leases_with_one_key() {
     }
     let check_past = |server: &Server, key: &str| {
         assert_lifetime(server, &format!("{listing}&at={then}"));
-        let reverted = server.post(&format!("/v1/restore{key}?at={then}&leases=true"), &[]);
+        let reverted = server.post(&format!("/v1/undo{key}?at={then}&leases=true"), &[]);
         assert_eq!(reverted.status, 200, "{reverted:?}");
         assert_lifetime(server, &format!("/v1/keys{key}?"));
     };

@@ -62,9 +62,9 @@ fn reads_at(index: u64, last: u64) -> Vec<(&'static str, String)> {
         reads.extend(kinds.map(|kind| ("GET", format!("/v1/keys/?{exact}&at={index}&{kind}"))));
         reads.push(("GET", format!("/v1/list/?{exact}&at={index}")));
         reads.push(("GET", format!("/v1/diff/?{exact}&from={index}&to={}", index.midpoint(last))));
-        let undone = ["at", "deleted=true&at", "ttl=drop&at", "from"];
+        let undone = ["at", "deleted=true&at", "leases=true&at", "from"];
         reads.extend(
-            undone.map(|it| ("POST", format!("/v1/restore/?{exact}&dry_run=true&{it}={index}"))),
+            undone.map(|it| ("POST", format!("/v1/undo/?{exact}&dry_run=true&{it}={index}"))),
         );
     }
     reads
@@ -99,7 +99,10 @@ fn compare_reads_with(released: &Path) {
             (0..12).flat_map(|_| reads_at(1 + choices.below(last - 1), last)).collect();
         let ask = |server: &Server, (method, path): &(&str, String)| {
             let reply = server.ask(method, path, &[]);
-            (reply.status, reply.next_entry().to_owned(), reply.body)
+            // The id of a plan has the time of the request.
+            let lines = reply.body.split_inclusive('\n');
+            let body: String = lines.filter(|line| !line.starts_with(r#"{"plan":"#)).collect();
+            (reply.status, reply.next_entry().to_owned(), body)
         };
         let expected: Vec<_> = reads.iter().map(|read| ask(&old, read)).collect();
         assert!(expected.iter().filter(|it| it.0 == 200).count() > reads.len() / 2);

@@ -80,7 +80,7 @@ fn leak(server: &Server) -> u64 {
         assert_eq!(reply.status, status, "{}", reply.body);
     }
     fill();
-    assert_eq!(server.post("/v1/restore/db", &[("at", &first.to_string())]).status, 200);
+    assert_eq!(server.post("/v1/undo/db", &[("at", &first.to_string())]).status, 200);
     // The command sends an idempotency key, so the response is stored, with the previous value.
     run(&["set", "/db/password", "rotated", "-u", &server.url]);
     first
@@ -163,8 +163,17 @@ fn erased_value_leaves_every_machine_and_its_backup() {
         assert_hidden(cluster.server(at), first);
         run(&["log", "verify", "-d", text(&cluster.dir(at))]);
     }
-    let (_, reverted) =
-        try_run(&["revert", "/db", "--at", &first.to_string(), "-u", &cluster.server(leader).url]);
+    let (_, reverted) = try_run(&[
+        "undo",
+        "/db",
+        "--yes",
+        "--settle",
+        "0ms",
+        "--at",
+        &first.to_string(),
+        "-u",
+        &cluster.server(leader).url,
+    ]);
     assert!(reverted.contains("erased"), "{reverted}");
     assert!(cluster.server(leader).get("/v1/keys/db/password").body.contains("rotated"));
     drop(cluster);

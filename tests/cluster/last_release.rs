@@ -282,7 +282,13 @@ pub(super) fn write_all_kinds(server: &Server, below: &str) {
         call(method, format!(r#"{{"ID":{lease}}}"#));
     }
     let index = before.header("x-etcd-index").to_owned();
-    ok(server.post(&format!("/v1/restore/{below}/new"), &[("at", &index)]));
+    // 0.9.0 has this route. Its command is executed, or refused if it is overtaken; 0.10.0 lacks the route.
+    let old = server.post(&format!("/v1/restore/{below}/new"), &[("at", &index)]);
+    assert!(matches!(old.status, 200 | 404 | 409), "{}", old.body);
+    set(server, &format!("{below}/new"), "b");
+    let undo = format!("/v1/undo/{below}/new?at={index}");
+    let plan = ok(server.post(&undo, &[("dry_run", "true")])).body;
+    ok(server.post(&undo, &[("plan", plan.split('"').nth(3).unwrap())]));
     for query in ["recursive=true&at=-1s", "recursive=true&at=-0s", "recursive=true&stale=true"] {
         let read = server.get(&format!("/v1/keys/{below}?{query}"));
         assert!(matches!(read.status, 200 | 404), "{query}: {}", read.body);

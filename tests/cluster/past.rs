@@ -18,7 +18,7 @@ fn set(server: &Server, key: &str, value: &str) {
 /// Restores a key with an idempotency key, so that the request can be retried.
 fn restore(server: &Server, key: &str, at: u64) -> Reply {
     let id = format!("restore-{}-{at}", key.replace('/', "-"));
-    server.ask("POST", &format!("/v1/restore{key}?at={at}&timeout=60"), &[("idempotency-key", &id)])
+    server.ask("POST", &format!("/v1/undo{key}?at={at}&timeout=60"), &[("idempotency-key", &id)])
 }
 
 fn index(reply: &Reply) -> u64 {
@@ -88,7 +88,7 @@ fn relative_times_count_from_now_on_every_machine() {
         eventually("the value was good a second ago", || is_good(server, ""));
         let future = server.get("/v1/keys/cfg?at=2199-01-01T00:00:00Z");
         assert!(future.status == 400 && future.body.contains("; The Time Is "), "{}", future.body);
-        let restored = server.post("/v1/restore/cfg", &[("at", "-1s")]);
+        let restored = server.post("/v1/undo/cfg", &[("at", "-1s")]);
         assert!(restored.body.contains("\"changed\":0"), "{}", restored.body);
     }
     let alone = (cluster.leader() + 1) % 3;
@@ -138,8 +138,8 @@ fn restore_is_refused_until_all_machines_are_upgraded() {
         assert!(refused.status == 409 && named.is_some(), "{}", refused.body);
         assert!(refused.body.ends_with(" Reads Log Format 1\n"), "{}", refused.body);
         let dry = [("at", &*(at - 1).to_string()), ("dry_run", "true")];
-        let dry = server.post("/v1/restore/p", &dry);
-        assert_eq!(dry.body, "{\"key\":\"/p/a\",\"from\":\"2\",\"to\":\"1\"}\n");
+        let dry = server.post("/v1/undo/p", &dry);
+        assert!(dry.body.ends_with("}\n{\"key\":\"/p/a\",\"from\":\"2\",\"to\":\"1\"}\n"));
         let was = read_past(server, &format!("/v1/keys/p/a?at={}", at - 1));
         assert!(was.contains("\"value\":\"1\""), "{was}");
         cluster.kill(machine);

@@ -235,14 +235,14 @@ def undo_changes(client: Client) -> None:
     plan = client.first("undo", "app", at=3, dry_run=True)["plan"]
     client.call("undo", "app", at=3, plan=plan)
     client.call("undo", "app", at=4, plan=plan, status=409)
-    client.call("revert", "app", at=5, dry_run=True)
-    client.call("revert", "/", key=["/app/port", "/app/db"], at=5, ttl="drop")
+    client.call("undo", "app", at=5, dry_run=True)
+    client.call("undo", "/", key=["/app/port", "/app/db"], at=5, ttl="drop")
 
     overwritten = client.first("setKey", "app/name", value="first")["index"]
     client.call("setKey", "app/name", value="second")
-    assert client.first("revert", "app", from_=overwritten, to=overwritten, dry_run=True)["conflict"] == "changed"
-    assert client.first("revert", "app", from_=overwritten, to=overwritten)["conflicts"]
-    client.call("revert", "app", at=3, dry_run=True, for_source=True, status=404)
+    lines = client.call("undo", "app", from_=overwritten, to=overwritten, dry_run=True).documents()
+    assert lines[1]["conflict"] == "changed"
+    assert client.first("undo", "app", from_=overwritten, to=overwritten)["conflicts"]
 
 
 def erase_values(client: Client) -> None:
@@ -364,7 +364,6 @@ def mirror(folder: Path) -> None:
             client.call("getHistory", "a", from_=0)
             client.call("getTop", "/")
             client.call("undo", "a", at=f"rev:{copied}", dry_run=True)
-            client.call("revert", "a", at=f"rev:{copied}", dry_run=True, for_source=True)
             client.call("setKey", "a", value="3", status=403)
 
 

@@ -50,7 +50,7 @@ fn deletion_revert_and_transaction_are_one_entry_each() {
 
     let deleted = server.delete("/v1/keys/many?recursive=true").number("x-etcd-index");
     let at = (deleted - 1).to_string();
-    assert_eq!(server.post("/v1/restore/many", &[("at", &at)]).status, 200);
+    assert_eq!(server.post("/v1/undo/many", &[("at", &at)]).status, 200);
     let delete = json!({"request_delete_range": {"key": STANDARD.encode("/before")}});
     call(&server, "kv/txn", &json!({"success": [put("/a", 0), put("b", 0), delete]}));
     let deletion = "450 keys in /many/deep: deleted";

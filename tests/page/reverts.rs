@@ -129,7 +129,8 @@ fn span_of_time_brings_back_no_key_that_was_deleted_before_the_takeover() {
     let server = taken_over(&dir);
     server.delete("/v1/keys/b");
     let preview = |from| {
-        server.post("/v1/restore?all=true&deleted=true&dry_run=true", &[("from", from)]).body
+        let plan = server.post("/v1/undo?all=true&deleted=true&dry_run=true", &[("from", from)]);
+        plan.body.split_once('\n').unwrap().1.to_owned()
     };
     assert_eq!(preview("-1h"), "{\"key\":\"/b\",\"to\":\"old\"}\n");
     assert!(preview("rev:3").contains("/gone"));

@@ -30,6 +30,7 @@ fn command_of_etcdctl_names_its_equivalent() {
         ("snapshot --at 3 save", "run etcd snapshot FILE"),
         ("-w table endpoint status", "run etcd status"),
         ("--dial-timeout 3s --command-timeout=5s lease list", "lease is a command of etcdctl"),
+        ("revert /app --at -1h", "run etcd undo; in a script, add --yes"),
         ("help defrag", "defrag is a command of etcdctl"),
     ] {
         let error = refusal(line);

@@ -74,9 +74,9 @@ fn commands_without_a_key_cover_all_keys() {
     assert_eq!(quiet(run(&server, "list -r")), "/app\nservice/web/1\n");
     assert_eq!(quiet(run(&server, "diff --from 3")), format!("+ /app = \"1\"\n{CHANGE}"));
     assert_eq!(quiet(run(&server, "history --from 3")).lines().count(), 3);
-    noted(run(&server, "revert --at 3"), 2, "<KEY|--all>");
-    noted(run_with("revert --at 3", &["", "-u", &server.url]), 2, "the key is empty");
-    quiet(run(&server, "revert --all --at 3"));
+    noted(run(&server, "undo --at 3"), 2, "<KEY|--all>");
+    noted(run_with("undo --at 3", &["", "-u", &server.url]), 2, "the key is empty");
+    quiet(run(&server, "undo --all --at 3 -y --settle 0ms"));
     assert_eq!(quiet(run(&server, "list -r -v")), "service/web/1\tA\n");
 }
 
@@ -84,16 +84,21 @@ fn commands_without_a_key_cover_all_keys() {
 fn result_for_the_root_counts_the_keys_outside_it() {
     let (_dir, server) = start();
     put(&server, "!first", "1");
-    for line in
-        ["list /", "get /", "history /", "diff / --from 3", "revert / --at 5", "log diff 3 --key /"]
-    {
+    for line in [
+        "list /",
+        "get /",
+        "history /",
+        "diff / --from 3",
+        "undo / --at 5 -y --settle 0ms",
+        "log diff 3 --key /",
+    ] {
         let out = noted(run(&server, line), 0, " 2 keys lie outside /;");
         assert!(!out.contains("service"), "{line}: {out}");
     }
     noted(run(&server, "list / --at 4"), 0, " 1 key lies outside / at 4;");
     call(&server, "kv/deleterange", &json!({"key": "AA==", "range_end": "AA=="}));
     quiet(run(&server, "list /"));
-    noted(run(&server, "revert / --at 6"), 0, " 2 keys lie outside / at 6;");
+    noted(run(&server, "undo / --at 6 -y --settle 0ms"), 0, " 2 keys lie outside / at 6;");
 }
 
 #[test]
@@ -135,7 +140,6 @@ fn writes_need_exact_or_the_path() {
         "set service/web/1 C --if-absent",
         "set service/web/1 --refresh --ttl 1h",
         "delete service/web/1",
-        "revert service/web/1 --at 3",
         "undo service/web/1 --at 3 --yes",
     ] {
         noted(run(&server, line), 4, hint);
@@ -147,7 +151,7 @@ fn writes_need_exact_or_the_path() {
     quiet(run(&server, "set /service/web/1 C"));
     // Once the path exists, reads and writes both mean it.
     quiet(run(&server, "set service/web/1 C"));
-    quiet(run(&server, "revert --exact service/web/1 --at 3"));
+    quiet(run(&server, "undo --exact service/web/1 --at 3 -y --settle 0ms"));
     assert_eq!(quiet(run(&server, "list -r -v")), "/app\t1\n/service/web/1\tC\nservice/web/1\tA\n");
     noted(run(&server, "set --exact service/web/1 D --if-value B"), 5, "has another value");
     quiet(run(&server, "set --exact a&b=?//c D --if-absent --ttl 1h"));
@@ -161,8 +165,8 @@ fn writes_need_exact_or_the_path() {
 fn key_that_never_existed_is_reported() {
     let (_dir, server) = start();
     for (line, status) in [
-        ("revert /typo --at 3", 4),
-        ("revert --exact typo --at 3 --dry-run", 4),
+        ("undo /typo --at 3", 4),
+        ("undo --exact typo --at 3 --dry-run", 4),
         ("history typo", 4),
         ("diff typo --from 3", 0),
         ("log history typo", 0),
@@ -171,7 +175,7 @@ fn key_that_never_existed_is_reported() {
     }
     // This one did not exist at that time, and does not exist now.
     quiet(run(&server, "delete /app"));
-    quiet(run(&server, "revert /app --at 3"));
+    quiet(run(&server, "undo /app --at 3 -y --settle 0ms"));
 }
 
 #[test]

@@ -118,8 +118,7 @@ fn archive_of_a_program_runs_the_first_example() {
     let outside = outside.path();
     run(Command::new(checkout.join("ops/release.sh")).arg(outside).arg(env!("CARGO_BIN_EXE_etcd")));
     shell(outside, "sha256sum --check SHA256SUMS; tar -xf etcd-*.tar.gz --strip-components 1");
-    for file in
-        ["man/man1/etcd-revert.1.gz", "bash-completion/completions/etcd", "doc/etcd/LICENSE"]
+    for file in ["man/man1/etcd-undo.1.gz", "bash-completion/completions/etcd", "doc/etcd/LICENSE"]
     {
         assert!(outside.join("share").join(file).is_file(), "{file}");
     }

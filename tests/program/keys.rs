@@ -1,4 +1,4 @@
-//! The commands for keys: `etcd get`, `set`, `delete`, `list`, `history`, `diff` and `revert`, for
+//! The commands for keys: `etcd get`, `set`, `delete`, `list`, `history`, `diff` and `undo`, for
 //! people and for scripts.
 
 use std::fs;
@@ -302,11 +302,11 @@ fn earlier_values_are_read_compared_and_restored() {
     assert_eq!(output(&["history", "/app", "--to", "2", "-u", url]), "");
     let diff = output(&["diff", "/app", "--from", "3", "-u", url]);
     assert_eq!(diff, "~ /app/port = \"443\", was \"80\"\n");
-    let revert = ["revert", "/app", "--at", "3", "-u", url];
-    let preview = output(&[&revert[..], &["--dry-run"]].concat());
-    assert_eq!(preview, "~ /app/port = \"80\", was \"443\"\n");
+    let undo = ["undo", "/app", "--at", "3", "--settle", "0ms", "-u", url];
+    let preview = output(&[&undo[..], &["--dry-run"]].concat());
+    assert!(preview.starts_with("~ /app/port = \"80\", was \"443\"\n1 key to undo"), "{preview}");
     assert_eq!(output(&["get", "/app/port", "-u", url]), "443\n");
-    assert_eq!(output(&revert), "");
+    assert!(output(&[&undo[..], &["--yes"]].concat()).contains("undid 1 key in command 5"));
     assert_eq!(output(&["get", "/app/port", "-u", url]), "80\n");
 }
 

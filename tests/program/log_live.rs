@@ -226,7 +226,7 @@ fn replay_serves_a_past_state_read_only() {
     assert!(ask("/v1/machines").body_mut().read_to_string().unwrap().starts_with("http://"));
     assert_eq!(ask("/v1/keys/d/a?at=5").status(), 400);
     assert_eq!(ask("/v1/watch/d").status(), 204);
-    for path in ["/v1/keys/d/a", "/v1/testAndSet/d/a", "/v1/restore/d"] {
+    for path in ["/v1/keys/d/a", "/v1/testAndSet/d/a", "/v1/undo/d"] {
         let form = [("value", "x"), ("at", "3")];
         let refused = agent(WAIT_TIMEOUT).post(format!("{url}{path}")).send_form(form).unwrap();
         assert_eq!(refused.status(), 405, "{path}");

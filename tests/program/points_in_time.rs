@@ -71,7 +71,7 @@ fn every_command_takes_dates_and_durations() {
         "history --from WHEN --to WHEN -d DIR",
         "diff --from WHEN --to WHEN -d DIR",
         "top --from WHEN --to WHEN -d DIR",
-        "revert /a --at WHEN -d DIR",
+        "undo /a --at WHEN -d DIR",
         "watch --from WHEN -d DIR",
         "restore DIR --at WHEN -d DIR",
         "log show --from WHEN --to WHEN -d DIR",

@@ -82,6 +82,7 @@ fn error_codes_are_current() {
 fn commands_of_etcdctl_are_current() {
     let rows = FOREIGN_COMMANDS
         .iter()
+        .filter(|it| ["etcdctl", "etcdutl"].contains(&it.program))
         .map(|it| [format!("`{} {}`", it.program, it.words), escaped(it.instead)]);
     assert_current("docs/with-etcd/etcdctl.md", &table(["command", "here"], rows));
 }

@@ -1,4 +1,4 @@
-//! `etcd revert` for some keys and some changes, and revisions as points in time.
+//! `etcd undo` for some keys and some changes, and revisions as points in time.
 
 use std::fs;
 
@@ -23,11 +23,16 @@ fn changes_of_a_user_are_undone_and_conflicts_are_listed() {
     let run = |line: &str| run_with(line, &["-d", dir.path().to_str().unwrap()]);
     let conflict =
         format!("! /app/\\u{{1b}} is left alone: changed by root in command {between}\n");
-    let preview = quiet(run("revert --by alice --from -1h --dry-run"));
-    assert_eq!(preview, format!("~ /app/a = \"1\", was \"2\"\n{conflict}"));
-    assert_eq!(noted(run("revert --by alice --from -1h"), 5, "undid 1 of 2 keys"), conflict);
+    let plan = format!("~ /app/a = \"1\", was \"2\"\n{conflict}1 key to undo, 1 left alone");
+    let preview = quiet(run("undo --by alice --from -1h --dry-run"));
+    assert!(preview.starts_with(&plan), "{preview}");
+    let done = noted(run("undo --by alice --from -1h -y --settle 0ms"), 5, "1 left alone");
+    assert!(done.starts_with(&plan), "{done}");
     assert_eq!(quiet(run("get /app/a")) + &quiet(run("get /app/\x1b")), "1\n4\n");
-    noted(run("revert --by alcie --from 00:00"), 0, "nothing to undo");
+    let (status, out, _) = run("undo --by alcie --from 00:00");
+    assert!(status == 0 && out.starts_with("nothing to undo"), "{out}");
+    let out = quiet(run("undo --by alcie --from -1h --json"));
+    assert!(out.lines().last().unwrap().contains(r#""changed":0"#), "{out}");
 }
 
 #[test]
@@ -38,25 +43,26 @@ fn keys_patterns_commands_and_leases_are_selected() {
     for key in ["/a", "b", "/c/x", "/c/y"] {
         put(&server, key, "1");
     }
-    quiet(run("revert --exact /a b --match /*/x --at 2"));
+    quiet(run("undo --exact /a b --match /*/x --at 2 -y --settle 0ms"));
     assert_eq!(quiet(run("list -r")), "/c/y\n");
-    quiet(run("revert --command 6..7"));
+    quiet(run("undo --command 6..7 -y --settle 0ms"));
     assert_eq!(quiet(run("list -r")), "/a\n/c/x\nb\n");
     call(&server, "lease/grant", &json!({"ID": 1, "TTL": 1000}));
     call(&server, "kv/put", &json!({"key": "L2E=", "lease": 1}));
     quiet(run("delete /a"));
-    noted(run("revert /a --at 10 --dry-run"), 0, "1 key had a lease, and would never expire");
-    noted(run("revert /a --at 10"), 0, "1 key had a lease, and will now never expire");
-    noted(run("revert /a --at 10 --leases"), 0, "1 key with the hazard lease");
+    noted(run("undo /a --at 10 -y"), 5, "1 left alone");
+    noted(run("get /a"), 4, "does not exist");
+    let out = quiet(run("undo /a --at 10 --leases -y --settle 0ms"));
+    assert!(out.contains("1 key with the hazard lease") && out.contains("undid 1 key"), "{out}");
     call(&server, "lease/revoke", &json!({"ID": 1}));
     noted(run("get /a"), 4, "does not exist");
     for (line, status, message) in [
-        ("revert /a /typo --at 3", 4, "/typo never existed"),
-        ("revert --command 5..4", 2, "after the last"),
-        ("revert --command 5..", 2, "expected the index"),
-        ("revert --by bob", 2, "--from"),
-        ("revert --from 3", 2, "no keys"),
-        ("revert --match /a** --at 3", 2, "whole part"),
+        ("undo /a /typo --at 3", 4, "/typo never existed"),
+        ("undo --command 5..4", 2, "after the last"),
+        ("undo --command 5..", 2, "expected the index"),
+        ("undo --by bob", 2, "--from"),
+        ("undo --from 3", 2, "no keys"),
+        ("undo --match /a** --at 3", 2, "whole part"),
     ] {
         noted(run(line), status, message);
     }
@@ -72,7 +78,7 @@ fn revision_is_the_same_point_for_a_machine_and_for_its_files() {
     eventually("revision 4", || server.get("/v1/keys/a").status == 404);
     put(&server, "/a", "five");
     assert_eq!(quiet(run(&server, "get /a --at rev:3")), "three\n");
-    quiet(run(&server, "revert /a --at rev:2"));
+    quiet(run(&server, "undo /a --at rev:2 -y --settle 0ms"));
     assert_eq!(quiet(run(&server, "get /a")), "two\n");
     let cases = [
         ("log diff rev:2 rev:3", "~ /a = \"three\", was \"two\""),

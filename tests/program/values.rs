@@ -40,7 +40,7 @@ fn kubernetes_object_is_shown_and_compared_by_field() {
 ";
     assert_eq!(run("diff /app --from 3"), changed);
     assert!(
-        run("revert /app --at 3 --dry-run").contains("+ spec.containers[name=web].image: shop:1\n")
+        run("undo /app --at 3 --dry-run").contains("+ spec.containers[name=web].image: shop:1\n")
     );
     assert_eq!(run("diff /app --from 3 --json"), server.get("/v1/diff/app?from=3").body);
     assert_eq!(run("history /app/key --json"), server.get("/v1/history/app/key?detail=true").body);
@@ -66,7 +66,7 @@ fn secret_is_masked_unless_asked_for_also_in_the_log_of_a_stopped_machine() {
         "get /app/key --decode",
         "history /app/key",
         "diff /app --from 3",
-        "revert /app --at 3 --dry-run",
+        "undo /app --at 3 --dry-run",
     ] {
         check(line, ["-u", &server.url]);
     }

@@ -50,8 +50,7 @@ pub(crate) async fn restore_own_directory(world: &World, name: &str, node: &Clie
         return;
     }
     let point = PointInTime::Index(at);
-    // With leases it is selective, which is another command.
-    let query = RevertQuery { leases: at.0 % 2 == 0, ..RevertQuery::of(top.clone(), point) };
+    let query = RevertQuery::of(top.clone(), point);
     let id: Option<RequestId> = world.dice().one_in(2).then(|| world.unique().parse().unwrap());
     let restored = node.revert(query.clone(), id.clone(), TIMEOUT).await;
     if let (Ok(first), Some(id)) = (&restored, id)

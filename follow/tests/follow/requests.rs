@@ -88,7 +88,7 @@ async fn error_text_is_reworded_in_the_message_but_not_in_the_body() {
 async fn unanswered_preview_is_no_write_with_an_unknown_outcome() {
     timeout::begin();
     for dry_run in [true, false] {
-        let request = Request::new(Method::POST, "/v1/restore/a").query("dry_run", dry_run);
+        let request = Request::new(Method::POST, "/v1/undo/a").query("dry_run", dry_run);
         let mut client = Client::new([machine([String::new()]).url]);
         let error = client.send(request.retry_for(Duration::ZERO)).await.unwrap_err();
         assert_eq!(error.to_string().contains("may or may not"), !dry_run, "{error}");

@@ -18,6 +18,6 @@ pub use view::{ReadPermit, View};
 
 pub use permit::{Permit, authored};
 pub use proposed::Proposed;
-pub use proposer::{Proposer, concerns, is_confirmed};
+pub use proposer::{Proposer, is_confirmed};
 pub use read_barrier::Barrier;
 pub use view::Views;

@@ -25,7 +25,7 @@ const COLUMNS: usize = 80;
 const GROUPS: [(&str, &[&str]); 6] = [
     ("Keys", &["get", "set", "delete", "list", "watch", "import"]),
     ("Coordination", &["lock", "register"]),
-    ("History", &["history", "diff", "undo", "revert", "erase", "retain", "log"]),
+    ("History", &["history", "diff", "undo", "erase", "retain", "log"]),
     ("Cluster", &["status", "top", "machine", "mirror", "quota", "bench"]),
     ("Security", &["user", "role", "token", "auth", "cert", "ca", "join-token"]),
     ("Operations", &["backup", "check", "snapshot", "restore", "recover", "pages"]),

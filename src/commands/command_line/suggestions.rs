@@ -28,7 +28,6 @@ const DESTRUCTIVE: &[&str] = &[
     "remove",
     "restore",
     "retain",
-    "revert",
     "revoke",
     "rm",
     "rotate",

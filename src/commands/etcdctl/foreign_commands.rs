@@ -52,6 +52,7 @@ pub const FOREIGN_COMMANDS: &[ForeignCommand] = &[
     etcdutl("migrate", "a machine reads the data of every earlier release as it is"),
     etcdctl("move-leader", "to choose the leader, run etcd machine lead NAME"),
     etcdctl("options", "to list the flags for a connection, run etcd get --help"),
+    ForeignCommand { program: "etcd 0.9.0", words: "revert", instead: "to put keys back, run etcd undo; in a script, add --yes" },
     etcdctl("role delete", "to remove a role, run etcd role remove ROLE"),
     etcdctl("role get", "to see the permissions of all roles, run etcd role list"),
     etcdctl("role grant-permission", "to grant access, run etcd role grant ROLE readwrite KEY"),

@@ -78,14 +78,6 @@ pub enum KeyError {
     /// The condition of a write does not hold.
     #[error("condition failed: {0}")]
     Condition(String),
-    /// A revert has left keys alone.
-    #[error("undid {reverted} of {} keys; the others have conflicts", reverted + left)]
-    Conflicts {
-        /// The number of keys with a conflict.
-        left: usize,
-        /// The number of reverted keys.
-        reverted: usize,
-    },
     /// An undo has not put all keys back for good.
     #[error("not all keys are undone: {left} left alone, {overwritten} did not stay")]
     PartlyUndone {
@@ -206,7 +198,6 @@ impl KeyError {
             | Self::ErasesDirectory(_)
             | Self::NeverExisted(_) => 4,
             Self::Condition(_)
-            | Self::Conflicts { .. }
             | Self::Outdated(_)
             | Self::PartlyUndone { .. }
             | Self::Locked { .. } => 5,

@@ -1,7 +1,7 @@
 //! The commands that read, write, watch and lock keys of a running cluster.
 //!
 //! ```text
-//! Client ─▶ read: get, list    write: set, delete   revert   lock, register ─┐
+//! Client ─▶ read: get, list    write: set, delete   undo     lock, register ─┐
 //! Follower ─▶ sync: watch --sync ────────────────────────────────────────────┤
 //! Follower ─▶ changes ─▶ exec: watch --exec ─────────────────────────────────┴─▶ process
 //! ```
@@ -35,6 +35,6 @@ pub(crate) use lookup::{
 };
 pub(crate) use read::{Format, ListQuery, get, get_all, history, list};
 pub(crate) use register::{Registration, register};
-pub(crate) use revert::{Consent, UndoCommand, WriteTo, preview_revert, revert};
+pub(crate) use revert::{Consent, UndoCommand, WriteTo};
 pub(crate) use sync::sync;
 pub(crate) use write::{Condition, Report, delete, delete_prefix, refresh, set};

@@ -112,7 +112,7 @@ pub(crate) fn warn_of_keys_outside_root(amount: &str, count: u64, when: &str) {
     if count > 0 {
         let keys = if count == 1 { "key lies" } else { "keys lie" };
         tracing::warn!(
-            "{amount}{count} {keys} outside /{when}; for all keys, name no key (undo, revert and role: use --all)"
+            "{amount}{count} {keys} outside /{when}; for all keys, name no key (undo and role: use --all)"
         );
     }
 }

@@ -65,11 +65,6 @@ impl Recorder {
         }
     }
 
-    /// Describes the etcd at the URLs of the mirror, of whichever cluster it is.
-    pub(crate) async fn find_source(&self) -> Result<FoundSource, PastError> {
-        self.describe(&self.connect_to_any().await?).await
-    }
-
     /// Prefers the recorded cluster, if only some URLs lead to another one.
     async fn connect_to_any(&self) -> Result<Member, Halt> {
         match self.connect().await {
@@ -83,7 +78,7 @@ impl Recorder {
         Ok(FoundSource { urls, cluster: member.cluster, revision: member.revision().await? })
     }
 
-    /// Reads how that etcd differs from the keys of the mirror. Fails if the mirror may still follow it.
+    /// Reads how the etcd at the URLs of the mirror differs from its keys. Fails if the mirror may still follow it.
     pub(crate) async fn read_source(&self) -> Result<SourceKeys, PastError> {
         let _only_one = self.0.comparing.lock().await;
         let member = self.connect_to_any().await?;

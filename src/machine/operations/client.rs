@@ -34,8 +34,8 @@ use tokio::time::Instant;
 use super::Node;
 use super::reads::Freshness;
 use crate::past::{
-    Diff, HistoryQuery, PastError, PastEvents, PastState, PointInTime, Preview, RevertQuery,
-    RevertTarget, Reverted, Start, StateError, StatePoint, TimelinePart, TreeView, Watch,
+    Diff, HistoryQuery, PastError, PastEvents, PastState, PointInTime, RevertQuery, RevertTarget,
+    Reverted, Start, StateError, StatePoint, TimelinePart, TreeView, Watch,
 };
 
 /// A client of the machine. Clones are separate handles for the same principal.
@@ -409,19 +409,6 @@ impl Client {
         let (now, left) = self.wait_for_state(&moments, freshness, timeout).await?;
         let range = self.permit_scope(scope)?.range().cloned();
         Ok(self.node.inner.past.diff(scope.directory(), between, now, left).await?.within(range))
-    }
-
-    /// Returns what a revert would change, without changing anything.
-    ///
-    /// # Errors
-    ///
-    /// As [`Self::revert`], but permission to read is enough.
-    pub async fn preview_revert(
-        &self,
-        query: RevertQuery,
-        timeout: Duration,
-    ) -> Result<Preview, PastError> {
-        self.preview_against(None, query, timeout).await
     }
 
     /// Undoes changes of keys, as `Past::revert`.

@@ -1,4 +1,4 @@
-//! The plans of reverts and undos. A mirror only makes these, and the client writes them to its source.
+//! The plans of undos. A mirror only makes these, and the client writes them to its source.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use etcd_projections::Permission;
 
 use super::client::Client;
 use super::reads::Freshness;
-use crate::past::{PastError, Preview, RevertQuery, Review, SourceKeys};
+use crate::past::{PastError, Preview, RevertQuery, SourceKeys};
 
 /// How long a plan waits for the changes that the source has.
 const SOURCE_TIMEOUT: Duration = Duration::from_secs(8);
@@ -26,30 +26,6 @@ impl Client {
         Ok(urls)
     }
 
-    /// Returns the preview of a revert once the mirror has the current revision of its source, or has diverged.
-    pub async fn preview_for_source(
-        &self,
-        query: RevertQuery,
-        timeout: Duration,
-    ) -> Result<Preview, PastError> {
-        let reached = self.reach_source(Freshness::Linearizable, timeout.min(SOURCE_TIMEOUT)).await;
-        if self.node.current().state.tree().mirror().is_none_or(|it| it.diverged.is_none()) {
-            reached?;
-            return self.preview_revert(query, timeout).await;
-        }
-        let recorder = self.node.inner.recorder.get();
-        let found = match recorder {
-            Some(recorder) => Box::pin(recorder.find_source()).await.ok(),
-            None => None,
-        };
-        let mut preview = self.preview_revert(query, timeout).await?;
-        if let Some(source) = &mut preview.source {
-            source.state.unreachable = recorder.is_some() && found.is_none();
-            source.state.found = found;
-        }
-        Ok(preview)
-    }
-
     /// Returns the plan of an undo. A mirror that no longer follows reads the keys of its source first.
     pub async fn plan_undo(
         &self,
@@ -57,7 +33,9 @@ impl Client {
         timeout: Duration,
     ) -> Result<Preview, PastError> {
         let reached = self.reach_source(Freshness::Linearizable, timeout.min(SOURCE_TIMEOUT)).await;
-        let Err(unreached) = reached else { return self.preview_revert(query, timeout).await };
+        let Err(unreached) = reached else {
+            return self.preview_against(None, query, timeout).await;
+        };
         let recorder = self.node.inner.recorder.get().ok_or(unreached)?;
         // It costs etcd as much as reading them.
         self.permit(Permission::ReadBelow(KeyPath::top())).map_err(|_| unreached)?;
@@ -67,7 +45,7 @@ impl Client {
     }
 
     /// Plans for the current keys, or for those of a source.
-    pub(super) async fn preview_against(
+    async fn preview_against(
         &self,
         source: Option<Arc<SourceKeys>>,
         query: RevertQuery,
@@ -81,10 +59,9 @@ impl Client {
             self.permit_at(first, &moments, Freshness::Linearizable, timeout).await?;
         required.try_for_each(|other| self.permit(other).map(drop))?;
 
-        let basis = query.basis();
-        let is_undo = query.undo.is_some();
+        let basis = query.undo.basis;
         // The undo of a mirror is written to its source, with the permissions and the limits of that.
-        let is_written_here = is_undo && !self.node.summary().is_mirror;
+        let is_written_here = !self.node.summary().is_mirror;
         let limits = is_written_here.then_some(&self.node.inner.data_limits);
         let mut preview =
             self.node.inner.past.preview_revert(query, source, limits, now, left).await?;
@@ -92,11 +69,10 @@ impl Client {
             preview.refusal = Some(denied.into());
         }
 
-        let mut reviewed = preview.review.registries.iter().cloned().map(Permission::ReadBelow);
-        match reviewed.try_for_each(|registry| self.permit(registry).map(drop)) {
-            Ok(()) => basis.check(preview.id).map(|()| preview),
-            Err(denied) if is_undo => Err(denied.into()),
-            Err(_) => Ok(Preview { review: Review::default(), ..preview }),
+        for registry in &preview.review.registries {
+            self.permit(Permission::ReadBelow(registry.clone()))?;
         }
+        basis.check(preview.id)?;
+        Ok(preview)
     }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use etcd_base::memory::Hold;
 use etcd_cluster::reads_and_writes::View;
-use etcd_log::{Batch, Command, Index, KeyPath, LogTime, Value};
+use etcd_log::{Batch, Command, Index, KeyPath, LogTime, Revert, Value};
 use etcd_projections::{
     KeyTree, Position, State, TreeChange, TreeEntry, TreeEvent, unknown_variant,
 };
@@ -28,7 +28,7 @@ use super::revert::model::inputs::PlanInputs;
 use super::revert::model::present::Present;
 use super::revert::plan::Plan;
 use super::revert::selection::plan;
-use super::revert::{RevertQuery, TtlPolicy, is_untouched};
+use super::revert::{Hazard, RevertQuery, TtlPolicy};
 use super::tree_view::{Traversal, TreeView};
 use super::{Items, PastError, PointInTime, Step};
 use arbitrary_logs::{log, prefix};
@@ -59,8 +59,8 @@ impl World {
             commands.for_each(|command| world.apply(batch.time, vec![command.clone()]));
             for (_, key, at, ttl) in reverts.iter().filter(|it| it.0.index(log.len()) == number) {
                 let at = at.index(world.states.len());
-                if let Ok(Plan { command, .. }) = world.plan(key, at, *ttl) {
-                    world.apply(batch.time, vec![Command::Restore(command)]);
+                if let Ok(plan) = world.plan(key, at, *ttl) {
+                    world.apply(batch.time, vec![command_of(&plan)]);
                 }
             }
             if number % 3 == 0 {
@@ -121,7 +121,8 @@ impl World {
     fn plan(&self, key: &KeyPath, at: usize, ttl: TtlPolicy) -> Result<Plan, PastError> {
         let (then, base) = (self.states[at].0, self.state.position());
         let moment = PointInTime::Index(then.index);
-        let query = RevertQuery { ttl, ..RevertQuery::of(key.clone(), moment) };
+        let mut query = RevertQuery { ttl, ..RevertQuery::of(key.clone(), moment) };
+        query.undo.included.insert(Hazard::Lease);
         let present = Present { tree: self.state.tree(), source: None };
         let reader = &self.reader();
         let inputs =
@@ -139,6 +140,11 @@ impl World {
             PastEvents::new(self.store.after(from, interest), query, to, (newest, None))
         }
     }
+}
+
+fn command_of(Plan { command, guard, .. }: &Plan) -> Command {
+    let changes = command.changes.clone();
+    Command::Revert(Revert { at: command.at, base: command.base, guard: *guard, changes })
 }
 
 type Held = BTreeMap<KeyPath, TreeEntry>;
@@ -311,25 +317,6 @@ proptest! {
         prop_assert_eq!(found, all);
     }
 
-    /// Events at the key, below it or above it that happen while a revert is computed are noticed,
-    /// and no others.
-    #[test]
-    fn conflicting_events_are_noticed(
-        log in log(),
-        key in prefix(),
-        ends in (any::<Any>(), any::<Any>()),
-    ) {
-        let world = World::of(&log, &[]);
-        let at = |end: Any| world.states[end.index(world.states.len())].0;
-        let (base, newest) = (at(ends.0).min(at(ends.1)), at(ends.0).max(at(ends.1)));
-        let root = KeyPath::root();
-        let query = HistoryQuery { key: root, recursive: true, from: None, to: None, reverse: false };
-        let events = collected(world.history(query, base, newest));
-        let concerned = events.iter().any(|event| event.key.covers(&key) || key.covers(&event.key));
-        let untouched = is_untouched(&world.reader(), (base, newest), &key);
-        prop_assert_eq!(untouched, Ok(!concerned));
-    }
-
     /// A revert brings back the past state with one command, and its dry run shows the same
     /// changes.
     #[test]
@@ -344,24 +331,20 @@ proptest! {
         let at = at.index(world.states.len());
         let (base, (then, tree)) = (world.state.position(), world.states[at].clone());
         let (then_held, before) = (shown(&tree, &key), shown(world.state.tree(), &key));
-        let Plan { command, preview, .. } = match world.plan(&key, at, ttl) {
-            Ok(plan) => plan,
-            Err(error) => {
-                let above = world.state.tree().file_above(&key);
-                let expected = above.map(|file| {
-                    PastError::Refused(etcd_projections::Refusal::NotADirectory(file))
-                });
-                prop_assert_eq!(Some(error), expected);
-                return Ok(());
-            }
-        };
+        if world.state.tree().file_above(&key).is_some() {
+            // The key comes back below that file, as for etcd v3, where no path leads to it.
+            return Ok(());
+        }
+        let plan = world.plan(&key, at, ttl).unwrap();
+        world.apply(base.time, vec![command_of(&plan)]);
+        let Plan { command, preview, .. } = plan;
         let steps = command.changes.len();
-        world.apply(base.time, vec![Command::Restore(command)]);
         let after = shown(world.state.tree(), &key);
-        // The revert is one command, and each of its changes is an event.
+        // The revert is one command, and each change of a key is an event. A directory above the key may stay.
         let position = world.state.position();
         prop_assert_eq!(position.index, base.index.next());
-        prop_assert_eq!(position.event.0 - base.event.0, steps as u64);
+        let events = position.event.0 - base.event.0;
+        prop_assert!((preview.changes.len() as u64..=steps as u64).contains(&events));
         // The changes are those of the dry run, and no others.
         let (mut unchanged_before, mut changed) = (before.clone(), 0);
         let (held, holds) = (values(&before), values(&after));
@@ -400,11 +383,14 @@ proptest! {
                 TtlPolicy::Drop => was,
             });
             let is_dropped = ttl == TtlPolicy::Drop && is.is_none();
-            prop_assert!(is == was || is == expected || is_dropped, "{key}: {was:?} {is:?}");
+            let is_renewed = was.is_some() && is >= was && before.get(key) == Some(node);
+            let is_right = is == was || is == expected || is_dropped || is_renewed;
+            prop_assert!(is_right, "{key}: {was:?} {is:?}");
         }
-        // No new directory is left, and every directory with a file is back.
+        // A change leaves no new directory, and every directory with a file is back.
         let (was, is) = (directories(&then_held), directories(&after));
-        prop_assert!(is.iter().all(|directory| was.contains(directory)), "{was:?} {is:?}");
+        let has_only_old = is.iter().all(|directory| was.contains(directory));
+        prop_assert!(has_only_old || preview.changes.is_empty(), "{was:?} {is:?}");
         let holds = |directory: &&&KeyPath| {
             expected.iter().any(|(key, node)| {
                 directory.covers(key) && *node != TreeEntry::Directory

@@ -27,7 +27,7 @@ use super::v1::below;
 use super::v1::idempotency::X_REQUEST_ID;
 
 /// The routes that are counted separately; the last one stands for all others.
-pub(super) const ROUTES: [&str; 43] = [
+pub(super) const ROUTES: [&str; 42] = [
     "/v1/keys",
     "/v1/testAndSet",
     "/v1/list",
@@ -38,7 +38,6 @@ pub(super) const ROUTES: [&str; 43] = [
     "/v1/commits",
     "/v1/feed",
     "/v1/state",
-    "/v1/restore",
     "/v1/undo",
     "/v1/decode",
     "/v1/auth",

@@ -166,7 +166,7 @@ fn help<B>(request: &Request<B>) -> String {
          watch events     curl '{at}/v1/watch/?exact=&stream=true'\n\
          read the past    curl '{at}/v1/keys/message?at=-10m'\n\
          show changes     curl {at}/v1/history/message\n\
-         preview restore  curl {at}/v1/restore/message -d at=-10m -d dry_run=true\n\
+         plan an undo     curl {at}/v1/undo/message -d at=-10m -d dry_run=true\n\
          list machines    curl '{at}/v1/machines?detail=true'\n",
         version = env!("CARGO_PKG_VERSION"),
     )

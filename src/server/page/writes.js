@@ -1,6 +1,6 @@
 // Changes of keys: save, create, delete and revert, each with a message that can undo it.
 
-import { ask, curl, inPath } from "./api.js";
+import { ask, curl, inPath, streamed } from "./api.js";
 import { difference } from "./compare.js";
 import { ask as dialog, button, byId, copy, el, grid, head, notify, peek, shown, whileLoading } from "./dom.js";
 import { remaining, supervise } from "./edit.js";
@@ -26,7 +26,7 @@ export function changeTable(changes, most, name = (key) => shown(key, 200)) {
     el("tbody", changes.slice(0, most).map(row), rest));
 }
 
-const restorePath = (key) => (key === ALL ? "/v1/restore/?all=true" : `/v1/restore${inPath(key)}`);
+const undoPath = (key) => (key === ALL ? "/v1/undo/?all=true" : `/v1/undo${inPath(key)}`);
 
 /** Returns the condition that a key has a value, or with null that it does not exist. */
 const guard = (value) => (value === null ? { prevExist: false } : { prevValue: value });
@@ -71,7 +71,10 @@ export class Writes {
         this.undo(key, null, "Saved.", () => swap(key, value, before));
       } else {
         const answer = await ask("PUT", path, { value, ttl, ...guard(before) });
-        this.undo(key, (await answer.json()).index, "Saved.", before === null ? null : () => putBack({ key, before, expires }, value, lease));
+        const { index } = await answer.json();
+        // An undo takes a longer TTL of the same value for a renewal by its owner, and keeps it.
+        const isRenewal = before === value && Boolean(expires);
+        this.undo(key, isRenewal ? null : index, "Saved.", before === null ? null : () => putBack({ key, before, expires }, value, lease));
       }
     } catch (error) {
       const isChanged = ["test-failed", "key-not-found", "key-exists"].includes(error.code);
@@ -175,7 +178,7 @@ export class Writes {
 
   /** Shows a message with a button that reverts a command, unless the keys have changed since. A hazard leads to a plan. */
   undo(key, index, message, instead = null) {
-    const restore = (more = {}) => ask("POST", restorePath(key), { at: index - 1, leases: true, if_index: index, ...more });
+    const restore = (more = {}) => ask("POST", undoPath(key), { at: index - 1, leases: true, if_index: index, ...more });
     const revert = async () => {
       try {
         if (index) return await (await restore()).json();
@@ -198,10 +201,12 @@ export class Writes {
   }
 }
 
-/** Whether a preview has hazards. A lease is none if the user takes back their own write. */
-async function hasHazards(preview) {
-  await preview.body.cancel();
-  return (preview.headers.get("x-etcd-hazards") ?? "").split(",").some((hazard) => hazard && !hazard.startsWith("lease="));
+/** Whether a plan has hazards. A lease is none if the user takes back their own write. */
+async function hasHazards(plan) {
+  const lines = streamed(plan);
+  const { value: head } = await lines.next();
+  await lines.return();
+  return Object.keys(head.harms).some((hazard) => hazard !== "lease");
 }
 
 /** Asks whether a value should be saved although it is broken JSON, unless that before it was broken too. */

@@ -162,7 +162,8 @@ fn read_with_tls(mut pair: Pair) {
 
     etcdctl(&pair, &["put", "/a", "wrong"]);
     until_value(&pair, "wrong");
-    let line = format!("revert /a --at rev:4 -d mirror --write-to {}", pair.source.url);
+    let line =
+        format!("undo /a --yes --settle 0ms --at rev:4 -d mirror --write-to {}", pair.source.url);
     let output = pair.run(&line.split(' ').collect::<Vec<_>>());
     assert!(String::from_utf8_lossy(&output.stderr).contains("set --write-ca-file"), "{output:?}");
     etcdctl(&pair, &["role", "grant-permission", "reader", "readwrite", "/a"]);

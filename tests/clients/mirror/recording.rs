@@ -209,7 +209,7 @@ fn writes_are_refused_with_the_url_of_etcd() {
         mirror.post("/v1/keys/b", &[("value", "2"), ("ttl", "5")]),
         mirror.delete("/v1/keys/a"),
         mirror.post("/v1/testAndSet/a", &[("prevValue", "1"), ("value", "2")]),
-        mirror.post("/v1/restore/a", &[("at", "rev:2")]),
+        mirror.post("/v1/undo/a", &[("at", "rev:2")]),
     ] {
         assert_eq!(
             (reply.status, reply.body),

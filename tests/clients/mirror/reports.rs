@@ -215,7 +215,7 @@ fn history_has_a_line_for_each_gap_in_its_span() {
     assert_has(&run(&pair, "diff /none --from rev:2", 0), "/none");
     for command in [
         "history --by alice",
-        "revert /a --from rev:5 --by alice --dry-run",
+        "undo /a --from rev:5 --by alice --dry-run",
         "log history /a --by alice -d mirror",
         "log show --by alice -d mirror",
         &format!("log show --by alice -u {url}"),

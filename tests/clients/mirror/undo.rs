@@ -247,16 +247,9 @@ fn diverged_mirror_does_not_write_to_another_etcd_with_the_same_id() {
     let mut other = Pair::without_mirror(require(&ETCD_3_4).as_path());
     other.source.restore_as(&pair.source.peer, "etcdctl", &snapshot, &[]);
     let words = format!("/password --at rev:{at} --write-to {}", other.source.url);
-    let refusal = |pair: &Pair, command: &str| {
-        let (status, out) = run(pair, &format!("{command} {words}"));
-        assert!(status == 1 && out.contains("is not the source of the mirror: the "), "{out}");
-        out
-    };
-    refusal(&pair, "undo --yes");
-    refusal(&pair, "revert");
-    pair.source.kill();
-    let out = refusal(&pair, "revert");
+    let (status, out) = run(&pair, &format!("undo --yes {words}"));
+    assert!(status == 1 && out.contains("is not the source of the mirror: the "), "{out}");
     assert_eq!(contents(&other.etcd()), "");
-    assert_eq!(run(&pair, &format!("revert {words} {}", after(&out, ", add "))).0, 0);
+    assert_eq!(run(&pair, &format!("undo --yes {words} {}", after(&out, ", add "))).0, 0);
     assert_eq!(contents(&other.etcd()), "/password=production");
 }

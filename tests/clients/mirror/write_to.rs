@@ -1,4 +1,4 @@
-//! `etcd revert --write-to`: a mirror plans, and the command writes to a real etcd.
+//! `etcd undo --write-to`: a mirror plans, and the command writes to a real etcd.
 
 use std::process::{Command, Output};
 
@@ -13,20 +13,28 @@ use crate::clients::caller::{Caller, bytes, list, number, revision, text};
 use crate::support::require::{ETCD_3_4, ETCD_3_7, require};
 use crate::support::{Server, etcd, eventually};
 
-/// Runs a revert with these words, which writes to a URL.
-fn revert_to(pair: &Pair, url: &str, words: &str) -> Output {
-    let words = words.split(' ').chain(["--json", "--write-to", url]);
-    pair.run(&std::iter::once("revert").chain(words).collect::<Vec<_>>())
+/// Runs an undo with these words, which writes to a URL.
+fn undo_to(pair: &Pair, url: &str, words: &str) -> Output {
+    let mut line = vec!["undo", "--json", "--settle", "0ms", "--write-to", url];
+    line.extend(words.split(' '));
+    if !line.contains(&"--dry-run") {
+        line.push("--yes");
+    }
+    pair.run(&line)
 }
 
-fn revert(pair: &Pair, words: &str) -> Output {
-    revert_to(pair, &pair.source.url, words)
+fn undo(pair: &Pair, words: &str) -> Output {
+    undo_to(pair, &pair.source.url, words)
 }
 
-/// Returns the last line of a revert that has succeeded.
+/// Returns the last line of an undo that has succeeded.
 #[track_caller]
 fn result(output: &Output) -> Value {
     assert!(output.status.success(), "{output:?}");
+    last_line(output)
+}
+
+fn last_line(output: &Output) -> Value {
     serde_json::from_str(String::from_utf8_lossy(&output.stdout).lines().last().unwrap()).unwrap()
 }
 
@@ -66,10 +74,10 @@ fn any_bytes_come_back_in_one_revision(pair: &Pair) {
     for (count, changed) in [(0, 4), (300, 301)] {
         fill(&source, "/many", count, 1);
         let last = revision(&source.put("/app/port", "443"));
-        let preview = revert(pair, &format!("--all --at rev:{at} --dry-run"));
+        let preview = undo(pair, &format!("--all --at rev:{at} --dry-run"));
         ends(&preview, 0, "");
-        assert_eq!(String::from_utf8_lossy(&preview.stdout).lines().count(), changed);
-        let done = result(&revert(pair, &format!("--all --at rev:{at}")));
+        assert_eq!(String::from_utf8_lossy(&preview.stdout).lines().count(), 1 + changed);
+        let done = result(&undo(pair, &format!("--all --at rev:{at}")));
         assert_eq!((&done["changed"], &done["revision"]), (&json!(changed), &json!(last + 1)));
         assert_eq!(contents(&source), before);
         assert_eq!(contents(&pair.copy()), before, "the command waits for the mirror");
@@ -84,21 +92,22 @@ fn parts_stop_at_a_conflict_and_continue(pair: &Pair) {
     let at = delete_below(&source, "/large");
     let deletion = delete_below(&source, "/larger") + 1;
     for directory in ["/large", "/larger"] {
-        ends(&revert(pair, &format!("{directory} --at rev:{at}")), 1, "add --in-parts");
+        ends(&undo(pair, &format!("{directory} --at rev:{at}")), 1, "add --in-parts");
     }
     assert_eq!(pair.catch_up(), deletion, "nothing is written");
 
     let url =
         relay(pair, ("/larger/000", 1), |source| source.put("/larger/299", "new").is_object());
     let words = format!("/larger --from rev:{deletion} --to rev:{deletion} --in-parts");
-    let stopped = ends(&revert_to(pair, &url, &words), 5, "/larger/299 has changed");
+    let stopped = ends(&undo_to(pair, &url, &words), 5, "/larger/299 has changed");
     let written =
         contents(&source).iter().filter(|[_, value]| value.to_string().len() > 99).count();
     assert!(written > 0 && stopped.contains(&format!("undid {written} of 300")), "{stopped}");
-    let rest = 299 - written;
-    ends(&revert(pair, &words), 5, &format!("undid {rest} of {} keys", rest + 1));
+    let rest = undo(pair, &words);
+    ends(&rest, 5, "1 left alone");
+    assert_eq!(last_line(&rest)["changed"], 299 - written);
     assert_eq!(text(&get(&source, "/larger/299")["value"]), "new");
-    let done = result(&revert(pair, &format!("/large --at rev:{at} --in-parts")));
+    let done = result(&undo(pair, &format!("/large --at rev:{at} --in-parts")));
     assert_eq!((&done["changed"], &done["transactions"]), (&json!(200), &json!(2)));
 }
 
@@ -119,11 +128,11 @@ fn leases_come_back_on_request(pair: &Pair) {
         ["alive", "ended", "shared"]
             .map(|it| number(&get(&source, &format!("/leased/{it}"))["lease"]))
     };
-    ends(&revert(pair, &format!("/leased --at rev:{at}")), 0, "3 keys had a lease");
-    assert_eq!(leases(), [0; 3]);
+    ends(&undo(pair, &format!("/leased --at rev:{at}")), 5, "3 left alone");
+    assert_eq!(get(&source, "/leased/alive"), Value::Null);
     let deletion = format!("--from rev:{0} --to rev:{0}", at + 1);
     for (changed, selection) in [(3, deletion), (0, format!("--at rev:{at}"))] {
-        let done = result(&revert(pair, &format!("/leased {selection} --leases")));
+        let done = result(&undo(pair, &format!("/leased {selection} --leases")));
         assert_eq!((&done["changed"], leases()), (&json!(changed), [71, 72, 72]));
     }
     assert_eq!(granted(&source), 900);
@@ -131,14 +140,14 @@ fn leases_come_back_on_request(pair: &Pair) {
 
 #[test]
 #[ignore = "slow_clients: needs etcd 3.4"]
-fn revert_is_one_revision_with_exact_bytes() {
+fn undo_is_one_revision_with_exact_bytes() {
     let pair = Pair::start();
     any_bytes_come_back_in_one_revision(&pair);
 }
 
 #[test]
 #[ignore = "slow_clients: needs etcd 3.4"]
-fn large_revert_needs_parts_and_can_be_run_again() {
+fn large_undo_needs_parts_and_can_be_run_again() {
     let pair = Pair::start();
     parts_stop_at_a_conflict_and_continue(&pair);
 }
@@ -152,7 +161,7 @@ fn keys_get_their_leases_only_on_request() {
 
 #[test]
 #[ignore = "slow_clients: builds etcd 3.7"]
-fn revert_writes_to_etcd_3_7() {
+fn undo_writes_to_etcd_3_7() {
     let folder = require(&ETCD_3_7);
     let mut pair = Pair::without_mirror(folder);
     pair.start_mirror(&[]);
@@ -171,15 +180,15 @@ fn conflict_writes_nothing_and_a_lost_connection_is_not_retried() {
         fill(&source, "/app", count, 1);
         let words = format!("/app --at rev:{}", delete_below(&source, "/app"));
         let url = relay(&pair, ("/app/000", 1), |source| source.put("/app/049", "new").is_object());
-        let messages = ends(&revert_to(&pair, &url, &words), 5, "/app/049 has changed");
+        let messages = ends(&undo_to(&pair, &url, &words), 5, "/app/049 has changed");
         assert!(messages.contains(&format!("undid 0 of {count} keys")), "{messages}");
         assert_eq!(contents(&source).len(), 1);
     }
     let words = format!("/app --from rev:{} --to -0s", pair.catch_up());
     let url = relay(&pair, ("/app/049", 1), |_| false);
-    let messages = ends(&revert_to(&pair, &url, &words), 6, "is unknown");
-    let (_, time) = messages.trim_end().split_once("again with --to ").unwrap();
-    assert_eq!(result(&revert(&pair, &words.replace("-0s", time)))["changed"], 1);
+    let messages = ends(&undo_to(&pair, &url, &words), 6, "is unknown");
+    let (_, time) = messages.trim_end().split_once("plan with --to ").unwrap();
+    assert_eq!(result(&undo(&pair, &words.replace("-0s", time)))["changed"], 1);
 }
 
 #[test]
@@ -191,7 +200,7 @@ fn conflict_after_the_check_of_a_nested_transaction_is_reported_with_what_is_wri
     let words = format!("/app --at rev:{}", delete_below(&source, "/app"));
     // The flat transaction, which is too large, names the key three times, and the check twice.
     let url = relay(&pair, ("/app/049", 6), |source| source.put("/app/049", "new").is_object());
-    ends(&revert_to(&pair, &url, &words), 5, "undid 149 of 150 keys");
+    ends(&undo_to(&pair, &url, &words), 5, "undid 149 of 150 keys");
     assert_eq!(text(&get(&source, "/app/049")["value"]), "new");
 }
 
@@ -205,20 +214,20 @@ fn only_the_source_of_a_mirror_is_written_to() {
     pair.catch_up();
     pair.etcd().put("/a", "2");
     let (last, url) = (pair.catch_up(), pair.source.url.as_str());
-    ends(&pair.run(&["revert", "/a", "--at", &at]), 1, &format!("add --write-to {url}"));
+    ends(&pair.run(&["undo", "/a", "--at", &at]), 1, &format!("add --write-to {url}"));
     for too_early in ["/a --at -10m", "--all --from 1"] {
-        ends(&revert(&pair, too_early), 1, "before the mirror's first copy");
+        ends(&undo(&pair, too_early), 1, "before the mirror's first copy");
     }
-    ends(&revert(&pair, &format!("--from {at} --by bob")), 1, "a mirror knows no users");
+    ends(&undo(&pair, &format!("--from {at} --by bob")), 1, "a mirror knows no users");
 
     let other = Pair::without_mirror(&pair.source.folder);
     other.etcd().put("/a", "1");
     other.etcd().put("/a", "2");
-    ends(&revert_to(&pair, &other.source.url, &format!("/a --at {at}")), 1, "it is of cluster");
+    ends(&undo_to(&pair, &other.source.url, &format!("/a --at {at}")), 1, "it is of cluster");
     assert_eq!(text(&get(&other.etcd(), "/a")["value"]), "2");
 
     let plain = Server::start(&pair.dir.path().join("plain"));
-    let line = ["revert", "--all", "--at", "0", "-u", &plain.url, "--write-to", url];
+    let line = ["undo", "--all", "--at", "0", "-u", &plain.url, "--write-to", url];
     ends(&etcd(&line).output().unwrap(), 1, "is not a mirror");
     assert_eq!(pair.catch_up(), last);
 }
@@ -249,7 +258,8 @@ fn operator_needs_permission_to_write() {
     let password = password.to_str().unwrap();
     pair.start_mirror(&["--mirror-user", "reader", "--mirror-password-file", password]);
     let run = |key: &str, variable: &str, flags: &[&str]| {
-        let mut command = etcd(&["revert", key, "--at", &format!("rev:{at}"), "--json"]);
+        let mut command = etcd(&["undo", key, "--at", &format!("rev:{at}"), "--json"]);
+        command.args(["--yes", "--settle", "0ms"]);
         command.args(["--write-to", &pair.source.url]).args(flags).env("ETCDCTL_USER", variable);
         command.arg("-d").arg(pair.mirror_dir()).output().unwrap()
     };
@@ -257,9 +267,9 @@ fn operator_needs_permission_to_write() {
     for key in ["/app/000", "/app"] {
         ends(&run(key, "reader:secret", &[]), 1, "permission denied");
 
-        let mut undo = etcd(&["undo", key, "--at", &format!("rev:{at}")]);
-        undo.args(["--write-to", &pair.source.url]).env("ETCDCTL_USER", "reader:secret");
-        let asked = undo.arg("-d").arg(pair.mirror_dir()).output().unwrap();
+        let mut asking = etcd(&["undo", key, "--at", &format!("rev:{at}")]);
+        asking.args(["--write-to", &pair.source.url]).env("ETCDCTL_USER", "reader:secret");
+        let asked = asking.arg("-d").arg(pair.mirror_dir()).output().unwrap();
         assert!(!ends(&asked, 1, "permission denied").contains("[y/N]"));
     }
     ends(&run("/app", "", &[]), 1, "--write-user");
@@ -293,20 +303,20 @@ fn values_are_compared_after_a_divergence() {
     pair.etcd().put("/b", "other");
     pair.start_mirror(&[]);
 
-    let conflict = ends(&revert(&pair, &format!("/b --at rev:{at}")), 5, "/b has changed");
-    assert!(conflict.contains("etcd get --at"), "{conflict}");
+    let left_alone = undo(&pair, &format!("/b --at rev:{at}"));
+    ends(&left_alone, 5, "1 left alone");
+    assert!(String::from_utf8_lossy(&left_alone.stdout).contains(r#""hazard":"rewritten""#));
     assert_eq!(text(&get(&pair.etcd(), "/b")["value"]), "other");
-    ends(&revert(&pair, &format!("/c --at rev:{}", at + 3)), 1, "to get lost writes back");
-    // The mirror does not see the first run.
+    // The mirror does not record the first run, but reads the keys of etcd again.
     for changed in [1, 0] {
-        assert_eq!(result(&revert(&pair, &format!("/a /c --at rev:{at}")))["changed"], changed);
+        assert_eq!(result(&undo(&pair, &format!("/a /c --at rev:{at}")))["changed"], changed);
         assert_eq!(text(&get(&pair.etcd(), "/a")["value"]), "1");
     }
 }
 
 #[test]
 #[ignore = "slow_clients: needs etcd 3.4"]
-fn revert_passes_a_gap_but_does_not_end_in_one() {
+fn undo_passes_a_gap_but_does_not_end_in_one() {
     let mut pair = Pair::start();
     pair.etcd().put("/app/a", "1");
     let before = contents(&pair.etcd());
@@ -315,7 +325,7 @@ fn revert_passes_a_gap_but_does_not_end_in_one() {
             source.put(key, "2");
         }
     });
-    ends(&revert(&pair, &format!("/app --at rev:{}", at + 1)), 1, "is in a gap of the mirror");
-    assert_eq!(result(&revert(&pair, &format!("/app --at rev:{at}")))["changed"], 3);
+    ends(&undo(&pair, &format!("/app --at rev:{}", at + 1)), 1, "is in a gap of the mirror");
+    assert_eq!(result(&undo(&pair, &format!("/app --at rev:{at}")))["changed"], 3);
     assert_eq!(contents(&pair.etcd()), before);
 }

@@ -79,7 +79,6 @@ const CLIENTS: &[&str] = &[
     "log diff {at} -u {url}",
     "snapshot {new} --at {at} -u {url}",
     "undo /db --at {at} --dry-run -u {url}",
-    "revert /db --at {at} --dry-run -u {url}",
 ];
 
 /// The routes that a served replay has too. A body follows the path. `{revision}` is that of the value.
@@ -104,7 +103,6 @@ const ROUTES_OF_MACHINE: &[&str] = &[
     "/v1/feed?after={bookmark}",
     "/v1/state?at={at}",
     "/v1/undo/db at={at}&dry_run=true",
-    "/v1/restore/db at={at}&dry_run=true",
 ];
 
 const ROUTES_OF_REPLAY: &[&str] = &["/v1/log/{at}"];
@@ -183,8 +181,7 @@ impl Store {
                 if !args.contains(&VALUE) {
                     output += &error;
                 }
-                let may_fail =
-                    args.contains(&VALUE) || ["get", "undo", "revert"].contains(&args[0]);
+                let may_fail = args.contains(&VALUE) || ["get", "undo"].contains(&args[0]);
                 assert!(status.success() || may_fail, "{when}: {line}: {error}");
             }
             output += &contents(&new);

@@ -63,7 +63,6 @@ fn objects_come_back_after_their_owners_or_not_at_all() {
     assert!(reason(&without, chain[3]).starts_with("its owner Thing web is deleted"));
     assert!(without.starts_with("+ /registry/namespaces/shop"), "{without}");
 
-    noted(run(&server, &format!("revert {all} --dry-run")), 0, "stop kube-controller-manager");
     let out = quiet(undo(&server, &format!("{all} --yes")));
     assert!(out.starts_with("first, stop kube-controller-manager") && out.contains("\nnow start"));
     let command = index(&server);
@@ -93,7 +92,6 @@ fn object_comes_back_as_before_its_deletion_began() {
 
     let alone = plan(&server, "/registry/example.com --from 1 --deleted");
     assert!(reason(&alone, cart).starts_with(&format!("its definition /registry/{DEFINITION}")));
-    noted(run(&server, "revert --all --from 1 --deleted --dry-run"), 0, "the hazard terminating");
     for words in ["--from 1 --deleted".to_owned(), format!("--at {during}")] {
         quiet(undo(&server, &format!("/registry {words} --yes")));
         assert!(value(&server, &format!("/registry/{DEFINITION}")).contains("last"));

@@ -166,7 +166,6 @@ fn keys_with_a_lease_or_ttl_stay_with_their_program() {
     quiet(run(&server, "set /db/session 1 --ttl 900"));
     put(&server, "/db/config", "bad");
 
-    noted(run(&server, &format!("revert {at} --dry-run")), 0, "3 keys with the hazard lease");
     let out = noted(undo(&server, &format!("{at} --yes")), 5, "2 left alone");
     assert!(after(&out, "! /db/leader is left alone").ends_with("(--include lease)"), "{out}");
     assert_eq!([value(&server, "/db/config"), value(&server, "/db/leader")], ["good", "n2"]);
@@ -177,7 +176,7 @@ fn keys_with_a_lease_or_ttl_stay_with_their_program() {
 }
 
 #[test]
-fn held_lock_is_a_conflict_also_for_a_revert() {
+fn held_lock_is_a_conflict_with_and_without_leases() {
     let (_dir, server) = start();
     put(&server, "/app/port", "80");
     put_leased(&server, "/app/theirs/1f", "", 0x1f);
@@ -187,7 +186,10 @@ fn held_lock_is_a_conflict_also_for_a_revert() {
     let _holder = KillOnDrop(holder.unwrap());
     eventually("the lock is held", || value(&server, "/app/ours").contains(" pid "));
 
-    for line in ["revert /app --at 3", "undo /app --at 3 --yes --include lease --settle 0ms"] {
+    for line in [
+        "undo /app --at 3 --yes --settle 0ms",
+        "undo /app --at 3 --yes --include lease --settle 0ms",
+    ] {
         put(&server, "/app/port", "443");
         let out = noted(run(&server, line), 5, "");
         for key in ["/app/theirs/1f", "/app/ours"] {
@@ -199,7 +201,7 @@ fn held_lock_is_a_conflict_also_for_a_revert() {
 }
 
 #[test]
-fn route_applies_only_a_plan_and_only_for_root() {
+fn route_applies_a_plan_once_and_only_for_root() {
     let (_dir, server) = start();
     enable_auth(&server);
     let root = server.client_as("root", ROOT);
@@ -209,7 +211,7 @@ fn route_applies_only_a_plan_and_only_for_root() {
     let id = plan.split('"').nth(3).unwrap();
     assert_eq!(alice.ask("POST", &route, &[("plan", id)]).status, 403);
     for (field, text) in [
-        (("within", id), "Plan Required"),
+        (("within", id), "is for a dry run"),
         (("plan", "7"), "expected the id"),
         (("include", "leases"), "expected one of lease, "),
         (("skip", "/a**"), "Not A Pattern"),

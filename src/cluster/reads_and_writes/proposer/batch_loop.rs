@@ -20,8 +20,7 @@ use super::gather::AppliedBatch;
 use super::leases::{Extension, LeaseGuard};
 use super::load::LoadGauge;
 use super::pack::Packed;
-use super::queue::{Queued, reverts};
-use super::rebase::rebase;
+use super::queue::Queued;
 use super::recipient::{Recipient, refuse_all, respond_to_all};
 use super::{BATCH_COMMANDS, ProposerContext, RETRY};
 use crate::consensus::{Applied, Consensus, Role};
@@ -185,9 +184,6 @@ impl Task {
             if is_any_due { batch_time(published.now().state.expiry(), latest) } else { latest };
         extend_ttls(Duration::from_nanos(latest.0 - time.0), &mut commands);
         clock.start_lifetimes(published, time, &mut commands);
-        if commands.iter().any(reverts) {
-            rebase(&published.now().state, &mut commands);
-        }
         self.leases.note_batch();
         let check = may_check.then(|| self.checks.next(&self.context, &now, commands.len()));
         Batch { check: check.flatten(), ..Batch::new(time, commands) }

@@ -35,7 +35,6 @@ mod load;
 mod overlap;
 mod pack;
 mod queue;
-mod rebase;
 mod recipient;
 mod ticket;
 
@@ -69,7 +68,6 @@ use ticket::QueueTicket;
 pub use check::TIMEOUT as CHECK_TIMEOUT;
 pub use check::is_confirmed;
 pub use growth::Room;
-pub use rebase::concerns;
 
 /// The maximum number of commands in a batch: enough that the cost of an fsync per command is
 /// negligible, and few enough that applying them delays no other request.

@@ -128,7 +128,7 @@ impl Queued {
 }
 
 /// Returns whether a command is a revert, or a part of one.
-pub(super) fn reverts(command: &Command) -> bool {
+fn reverts(command: &Command) -> bool {
     matches!(
         command.inner(),
         Command::Restore(_) | Command::Stage(_) | Command::RestoreStaged(_) | Command::Revert(_)

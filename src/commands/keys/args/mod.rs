@@ -3,7 +3,7 @@
 pub(crate) mod history;
 pub(crate) mod lock;
 pub(crate) mod register;
-pub(crate) mod revert;
+mod revert;
 pub(crate) mod undo;
 pub(crate) mod watch;
 pub(crate) mod write_args;
@@ -37,7 +37,6 @@ use crate::shared::warn_of_clock_gap;
 use history::{DiffArgs, HistoryArgs};
 use lock::LockArgs;
 use register::RegisterArgs;
-use revert::RevertArgs;
 use undo::UndoArgs;
 use watch::WatchArgs;
 
@@ -112,9 +111,6 @@ Print what has changed below /app in the last hour:
     /// Undo changes safely: show a plan, ask, and apply it
     #[command(after_help = undo::HELP)]
     Undo(Box<UndoArgs>),
-    /// Put keys back at once, whatever program owns them
-    #[command(after_help = revert::HELP)]
-    Revert(RevertArgs),
     /// Run a command while holding a lock
     #[command(after_help = lock::HELP)]
     Lock(LockArgs),
@@ -249,7 +245,6 @@ impl KeyCommand {
             Self::History(args) => args.run(),
             Self::Diff(args) => args.run(),
             Self::Undo(args) => args.run(),
-            Self::Revert(args) => args.run(),
             Self::Lock(args) => args.run(),
             Self::Register(args) => args.run(),
         }
@@ -388,7 +383,7 @@ impl ListArgs {
 }
 
 /// Returns what to print after a change: for scripts, nothing.
-pub(crate) fn report(json: bool) -> Report {
+fn report(json: bool) -> Report {
     if json {
         Report::Json
     } else if io::stdout().is_terminal() {

@@ -1,4 +1,4 @@
-//! The arguments of `etcd revert`, which `etcd undo` has too.
+//! The arguments of `etcd undo` that select keys and changes, and say where they are.
 
 use std::error::Error;
 
@@ -9,10 +9,10 @@ use etcd_base::util::point_in_time::PointInTime;
 use etcd_base::util::scope::Scope;
 use etcd_follow::Client;
 use etcd_log::{Index, UserName};
-use etcd_machine::operations::{KeySelection, RevertQuery, TtlPolicy, Undone};
+use etcd_machine::operations::{Hazard, KeySelection, RevertQuery, TtlPolicy, Undo, Undone};
 
+use super::style;
 use super::write_args::WriteArgs;
-use super::{report, run, style};
 use crate::flags::cluster_arg::ClusterArg;
 use crate::flags::key_arg::ExactArg;
 use crate::flags::secrets_arg::SecretsArg;
@@ -21,28 +21,8 @@ use crate::keys::{self, KeyError, WriteTo};
 use crate::log::DiffQuery;
 use crate::shared::{KeyName, warn_of_clock_gap};
 
-/// Examples, and the exit statuses.
-pub(crate) const HELP: &str = "\
-See what would change, and put keys back as they were an hour ago:
-  etcd revert /app --at -1h --dry-run
-  etcd revert /app /db --match '/hosts/*/app/**' --at -1h
-
-Undo only some changes. Keys that have changed again are listed and left alone:
-  etcd revert --command 81..85
-  etcd revert --by bob --from 02:00
-
-On a mirror, write to its etcd. Keys that change meanwhile are not overwritten:
-  etcd revert /app --at -10m --write-to http://10.0.0.1:2379
-
-This does not ask, and also writes keys that a running program owns: etcd undo
-is safer. To create a new cluster from a backup, use etcd restore.
-
-Exit status: 4 if a key never existed, 5 if keys were left alone, 6 if no
-machine responds.";
-
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("changes").args(["at", "command", "from"]).required(true))]
-#[command(override_usage = "etcd revert [OPTIONS] <--at|--command|--from> [KEY]...")]
 pub(crate) struct RevertArgs {
     /// Only print what would change
     #[arg(long)]
@@ -130,22 +110,6 @@ pub(crate) struct Prepared {
 }
 
 impl RevertArgs {
-    pub(crate) fn run(self) -> Result<(), Box<dyn Error>> {
-        let dry_run = self.dry_run;
-        let report = report(self.json);
-        let Prepared { names, query, shown, mut client, write_to } = self.prepare(None)?;
-        run(async |out| {
-            let client = &mut client;
-            check_names(client, &names, &query).await?;
-            match (&write_to, dry_run) {
-                (None, true) => keys::preview_revert(client, &query, &shown, out).await,
-                (None, false) => keys::revert(client, &query, (report, out)).await,
-                (Some(to), true) => Box::pin(to.preview(client, &query, &shown, out)).await,
-                (Some(to), false) => Box::pin(to.revert(client, &query, (report, out))).await,
-            }
-        })
-    }
-
     /// Reads passwords, or asks for them. `lost` takes the place of a point in time.
     pub(super) fn prepare(self, lost: Option<Undone>) -> Result<Prepared, Box<dyn Error>> {
         let Self { selection, at, command, by, leases, json, .. } = self;
@@ -158,14 +122,17 @@ impl RevertArgs {
         let to = self.to.or(last_command.map(PointInTime::Index));
         let undone = lost.or(at.map(Undone::After)).unwrap_or(Undone::Commands { from, to, by });
         let subtrees = names.iter().map(|name| name.key().clone()).collect();
+        let mut undo = Undo::default();
+        if leases {
+            undo.included.insert(Hazard::Lease);
+        }
         let query = RevertQuery {
             keys: KeySelection { subtrees, patterns: selection.patterns, skipped: Vec::new() },
             undone,
             only_deleted: selection.deleted,
             if_index: self.if_index.map(Index),
             ttl: TtlPolicy::default(),
-            leases,
-            undo: None,
+            undo,
         };
         let shown = DiffQuery {
             from,

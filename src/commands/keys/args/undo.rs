@@ -1,4 +1,4 @@
-//! The arguments of `etcd undo`: those of `etcd revert`, and a few more.
+//! The arguments of `etcd undo`. Those that select its changes are in `revert`.
 
 use std::error::Error;
 use std::ffi::OsString;
@@ -8,7 +8,7 @@ use clap::error::ErrorKind;
 use clap::{Args, Command};
 use etcd_base::util::key_pattern::KeyPattern;
 use etcd_log::Revision;
-use etcd_machine::operations::{Basis, Hazard, KeySelection, PlanId, Undo, Undone};
+use etcd_machine::operations::{Basis, Hazard, KeySelection, PlanId, Undone};
 
 use super::revert::{Prepared, RevertArgs, check_names};
 use super::run;
@@ -31,7 +31,8 @@ On a mirror, write to its etcd. --lost returns the writes lost in a restore:
   etcd undo --lost --write-to http://10.0.0.1:2379
 
 It shows its plan, and asks. It leaves a key alone if writing it may do harm,
-and never overwrites one that has changed since the plan.
+and never overwrites one that has changed since the plan. In a script,
+add --yes, and --settle 0ms if it should not wait.
 
 Exit status: 4 if a key never existed; 5 if the plan is outdated, or keys were
 left alone or did not stay; 6 if no machine responds.";
@@ -84,10 +85,11 @@ impl UndoArgs {
         for pattern in self.skip {
             skip(&mut query.keys, pattern)?;
         }
+        query.undo.included.extend(self.include);
         let basis = self.plan.map_or(Basis::Fresh, Basis::Exactly);
         let line: Vec<_> = std::env::args_os().collect();
         let command = UndoCommand {
-            query: query.into_undo(Undo { included: self.include.into_iter().collect(), basis }),
+            query: query.based_on(basis),
             shown,
             write_to,
             consent,

@@ -1,4 +1,4 @@
-//! The flags with which `etcd undo` and `etcd revert` write to the etcd of a mirror.
+//! The flags with which `etcd undo` writes to the etcd of a mirror.
 //!
 //! Their defaults are the variables of etcdctl, which name that etcd. So they exclude `--etcdctl-env`, which uses the
 //! variables for the mirror.

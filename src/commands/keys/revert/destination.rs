@@ -11,17 +11,27 @@ use etcd_base::util::error_chain::ErrorChain;
 use etcd_base::util::printable::Printable;
 use etcd_follow::{Client, dial};
 use etcd_log::{ClusterId, Revision};
-use etcd_machine::etcd_client::{CallError, Endpoint, code, socket_of};
+use etcd_machine::etcd_client::{CallError, Connection, Endpoint, code, socket_of};
 use etcd_machine::operations::SourceState;
 use tokio::time::{Instant, sleep};
 
-use super::write_to::WriteTo;
 use crate::keys::error::KeyError;
 use crate::mirror;
 
 /// How long the member may take to apply the planned revision, and the pause between two requests.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Where and how the undo of a mirror is written.
+#[derive(Debug)]
+pub(crate) struct WriteTo {
+    /// The etcd, and the credentials for it.
+    pub(crate) connection: Connection,
+    /// Whether it may take several transactions.
+    pub(crate) in_parts: bool,
+    /// The cluster that has replaced the source, as the user says.
+    pub cluster: Option<ClusterId>,
+}
 
 /// A member that was reached before the plan was made.
 pub(super) struct Destination {
@@ -79,8 +89,6 @@ impl WriteTo {
                 None => destination.other_revision(found.revision).await?,
                 doubt => doubt,
             }
-        } else if source.unreachable {
-            Some("the mirror cannot reach its source, to compare the two".to_owned())
         } else {
             other_address(url, &mirror::read(client).await?.source, mirror_url).await
         };

@@ -1,9 +1,9 @@
-//! The requests of a revert and of an undo.
+//! The requests of an undo.
 
 use std::time::Duration;
 
 use etcd_base::util::printable::Printable;
-use etcd_follow::{Client, Method, Request, Response, StatusCode};
+use etcd_follow::{Client, Method, Request, Response};
 use etcd_machine::operations::{Basis, PointInTime, RevertQuery, Undone};
 
 use crate::keys::error::KeyError;
@@ -19,10 +19,8 @@ const LOST_TIMEOUT: Duration = Duration::from_mins(30);
 /// What a request asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mode {
-    Revert,
+    Apply,
     Preview,
-    /// A preview with what is needed to write it to the source of a mirror. That of an undo always has it.
-    ForSource,
 }
 
 pub(super) async fn send(
@@ -35,10 +33,10 @@ pub(super) async fn send(
             return Err(KeyError::NeverExisted(key.clone()));
         }
     }
-    let request =
-        request(query).query_some("for_source", (mode == Mode::ForSource).then_some(true));
-    let request =
-        if mode == Mode::Revert { request } else { request.query("dry_run", true).streamed() };
+    let request = match mode {
+        Mode::Apply => request(query),
+        Mode::Preview => request(query).query("dry_run", true).streamed(),
+    };
     let response = client.send(request).await?;
     if response.is_ok() {
         return Ok(response);
@@ -46,12 +44,8 @@ pub(super) async fn send(
     let url = &response.url;
     Err(match response.code() {
         "mirror" => lacks_destination(client).await,
-        "name-not-found" if mode == Mode::ForSource => not_a_mirror(url, "--write-to"),
         "name-not-found" if query.undone.is_lost() => not_a_mirror(url, "--lost"),
-        "plan-outdated" if let Basis::Exactly(id) = query.basis() => KeyError::Outdated(id),
-        _ if query.undo.is_some() && response.status == StatusCode::NOT_FOUND => KeyError::Refused(
-            format!("{url} runs a version without undo; upgrade it, or use etcd revert"),
-        ),
+        "plan-outdated" if let Basis::Exactly(id) = query.undo.basis => KeyError::Outdated(id),
         _ => KeyError::of_response(&response, &query.keys.scope()),
     })
 }
@@ -71,7 +65,6 @@ pub(super) fn not_a_mirror(url: &str, flag: &str) -> KeyError {
     KeyError::Refused(format!("{url} is not a mirror; omit {flag}"))
 }
 
-/// Returns the request with only the fields that it needs: machines of earlier versions refuse others.
 fn request(query: &RevertQuery) -> Request {
     let request = request_for_keys(query).timeout(REVERT_TIMEOUT);
     let request = match &query.undone {
@@ -85,20 +78,19 @@ fn request(query: &RevertQuery) -> Request {
             .query("timeout", LOST_TIMEOUT.as_secs())
             .timeout(LOST_TIMEOUT + REVERT_TIMEOUT),
     };
-    let request = match query.basis() {
+    let request = match query.undo.basis {
         Basis::Fresh => request,
         Basis::Within(id) => request.query("within", id),
         Basis::Exactly(id) => request.query("plan", id),
     };
     request
-        .query_some("include", query.undo.as_ref().map(|it| itertools::join(&it.included, ",")))
+        .query("include", itertools::join(&query.undo.included, ","))
         .query_some("deleted", query.only_deleted.then_some(true))
-        .query_some("leases", query.leases.then_some(true))
         .query_some("if_index", query.if_index.map(|index| index.0))
 }
 
 fn request_for_keys(query: &RevertQuery) -> Request {
-    let route = if query.undo.is_some() { "/v1/undo" } else { "/v1/restore" };
+    let route = "/v1/undo";
     let keys = &query.keys;
     let request = if let ([key], []) = (&*keys.subtrees, &*keys.patterns) {
         Request::for_key(Method::POST, route, key).query_some("all", key.is_top().then_some(true))

@@ -16,16 +16,15 @@ use etcd_base::util::printable::Printable;
 use etcd_follow::Client;
 use etcd_log::Index;
 use etcd_machine::etcd_client::Endpoint;
-use etcd_machine::operations::{Basis, HazardCounts, RevertQuery, Undo};
+use etcd_machine::operations::{Basis, HazardCounts, RevertQuery};
 use etcd_server::api::v1::PlanHead;
 use serde_json::json;
 
-use super::destination::Destination;
+use super::destination::{Destination, WriteTo};
 use super::dialogue::{Dialogue, ask, confirm};
 use super::request::{Mode, lacks_destination, not_a_mirror, send};
 use super::spool::Spool;
 use super::stayed::{OverwrittenKey, overwritten_keys_in_etcd, overwritten_keys_in_store};
-use super::write_to::WriteTo;
 use super::writer::{Writer, rehearse};
 use super::{Reverted, hazards_of, keys};
 use crate::keys::error::KeyError;
@@ -152,6 +151,8 @@ impl UndoCommand {
             let applied = self.apply(client, &mut plan, out).await?;
             self.let_settle(&plan, out).await;
             overwritten = self.read_again(client, &applied, &mut plan.lines, out).await?;
+        } else {
+            out.json(&json!({"action": "UNDO", "changed": 0, "undo": []}));
         }
         if left + overwritten > 0 {
             Err(KeyError::PartlyUndone { left, overwritten })
@@ -186,8 +187,9 @@ impl UndoCommand {
     }
 
     fn query_with(&self, basis: Basis) -> RevertQuery {
-        let undo = self.query.undo.clone().map(|undo| Undo { basis, ..undo });
-        RevertQuery { undo, ..self.query.clone() }
+        let mut query = self.query.clone();
+        query.undo.basis = basis;
+        query
     }
 
     async fn apply(
@@ -213,8 +215,8 @@ impl UndoCommand {
             return written.map(|()| Applied::Etcd(writer.endpoint));
         }
 
-        let response = send(client, &query, Mode::Revert).await?;
-        let Reverted { index, changed, .. } = serde_json::from_slice(&response.body)?;
+        let response = send(client, &query, Mode::Apply).await?;
+        let Reverted { index, changed } = serde_json::from_slice(&response.body)?;
         let back = Self::way_back(&format!("etcd undo --command {index}"), plan, &self.connection);
         out.json(&json!({"action": "UNDO", "changed": changed, "index": index, "undo": [back]}));
         out.text(&format!("undid {} in command {index}", keys(changed)));
@@ -244,7 +246,10 @@ impl UndoCommand {
             selections.map(|command| Self::way_back(&command, plan, connection)).collect();
 
         let changed = writer.changed;
-        out.json(&json!({"action": "UNDO", "changed": changed, "revision": last, "undo": back}));
+        out.json(&json!({
+            "action": "UNDO", "changed": changed, "revision": last,
+            "transactions": writer.transactions, "undo": back,
+        }));
         out.text(&format!("undid {} in revision {last}", keys(changed)));
         out.text(&format!("to undo this{place}: {}", back.join("; ")));
         if writer.is_diverged {

@@ -40,9 +40,8 @@ pub(super) struct Writer {
     in_parts: bool,
     /// The number of keys in the plan.
     total: usize,
-    /// The advice that ends an error, and that for a key which has changed.
+    /// The advice that ends an error.
     again: String,
-    after_conflict: String,
     /// Whether the mirror has stopped. etcd may then have used revisions again.
     pub(super) is_diverged: bool,
     pub(super) changed: usize,
@@ -58,20 +57,11 @@ impl Writer {
         query: &RevertQuery,
         total: usize,
     ) -> Self {
-        let again = how_to_repeat(query, source.time);
-        let after_conflict = match query.undo {
-            Some(_) => format!("{again}, and leave out a key with --skip"),
-            None if source.diverged => {
-                "the mirror has stopped, so leave that key out, and get its value with etcd get --at".to_owned()
-            }
-            None => format!("check that key, and {again}, which may overwrite it"),
-        };
         Self {
             endpoint: destination.endpoint,
             in_parts: destination.in_parts,
             total,
-            again,
-            after_conflict,
+            again: how_to_repeat(query, source.time),
             is_diverged: source.diverged,
             changed: 0,
             transactions: 0,
@@ -156,9 +146,8 @@ impl Writer {
         let done = format!("; undid {} of {}", self.changed, keys(self.total));
         Err(match error {
             TxnError::Conflict(key) => KeyError::Condition(format!(
-                "{} has changed at {url}{done}; {}",
-                name(&key),
-                self.after_conflict
+                "{} has changed at {url}{done}; {again}, and leave out a key with --skip",
+                name(&key)
             )),
             TxnError::TooManyOperations | TxnError::TooLarge => {
                 KeyError::Refused(exceeds_alone(&writes[0], url) + &done)
@@ -262,8 +251,7 @@ fn how_to_repeat(query: &RevertQuery, now: LogTime) -> String {
     });
     let fixed = itertools::join(fixed, " ");
     let with = if fixed.is_empty() { "" } else { " with " };
-    let what = if query.undo.is_some() { "make a new plan" } else { "run the command again" };
-    format!("{what}{with}{fixed}")
+    format!("make a new plan{with}{fixed}")
 }
 
 /// Waits until the mirror has a revision, so that the next read there shows the result.

@@ -1,29 +1,21 @@
-//! Reverts: bring keys back to a past state, with one command.
+//! Undo: brings keys back to a past state, with one command.
 //!
 //! ```text
-//! request ─▶ changes since then ─▶ changes meanwhile? ─▶ revert, based on command N ─▶ log
-//!               ▲                     │ at these keys     │ refused: another command after N
-//!               └─────────────────────┴───────────────────┘
+//! request ─▶ changes since then ─▶ review ─▶ command with a guard ─▶ log
+//!               ▲                                                     │ refused: one of its keys has changed
+//!               └─────────────────────────────────────────────────────┘
 //! ```
 //!
-//! The command is only valid for the state from which it was computed, and is refused if another
-//! command comes first. Under constant writes to other keys there is always another one. Therefore
-//! the events that arrived during the computation are checked, which is fast however long it took,
-//! and the leader updates the base of the command for those that follow (`proposer::rebase`). Only
-//! if an event affects the reverted keys is the revert computed again. Keys without events since
-//! the point in time are not read. A refresh does not conflict with a revert: the key keeps the
-//! deadline that was renewed meanwhile.
+//! The log refuses the command only if one of the keys that it changes has changed meanwhile, so writes to other keys
+//! do not disturb it. Keys without events since the point in time are not read.
 //!
-//! That describes the revert of one whole subtree. A *selective* one has a guard
-//! instead: the log refuses it only if one of the keys that it changes has changed meanwhile.
-//!
-//! The changes of a large revert are written first, in several commands (`stages`). The last
+//! The changes of a large undo are written first, in several commands (`stages`). The last
 //! command then takes the place of the single one.
 //!
-//! An *undo* is a selective revert with two more rules. It leaves alone the keys in which the `review` finds a
-//! `hazard`, and it fails unless it has the changes that the user has seen (`plan_id`).
+//! An undo leaves alone the keys in which the `review` finds a `hazard`. If it names a plan, it fails unless it has
+//! the changes that the user has seen (`plan_id`).
 //!
-//! With a request id, a revert is idempotent. An earlier result is looked up before the
+//! With a request id, an undo is idempotent. An earlier result is looked up before the
 //! computation, and again if that fails: the current state says nothing about the earlier result.
 //!
 //! Values, deadlines and the absence of directories are reverted. *Limit*: an empty directory does
@@ -46,24 +38,22 @@ mod stages;
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_base::memory::Hold;
 use etcd_base::util::blocking::busy;
 use etcd_cluster::publishing::recent_commits::Receipt;
 use etcd_cluster::reads_and_writes::data_limit::DataLimits;
-use etcd_cluster::reads_and_writes::{ReadPermit, Unavailable, WriteError, authored, concerns};
+use etcd_cluster::reads_and_writes::{ReadPermit, Unavailable, WriteError, authored};
 use etcd_log::{
-    Command, IdempotentCommand, Index, KeyPath, LogTime, RequestHash, RequestId, Restore, Revert,
-    Revision, StagedRestore, UserName, Value,
+    Command, IdempotentCommand, Index, LogTime, RequestHash, RequestId, Revert, Revision, UserName,
+    Value,
 };
-use etcd_projections::{KeyTree, Position, Refusal, RequestRecord, is_reserved};
-use etcd_storage::events::{EventStore, Interest};
+use etcd_projections::{KeyTree, Position, Refusal, RequestRecord};
+use etcd_storage::events::EventStore;
 
 use crate::past::deadline::Deadline;
 use crate::past::error::PastError;
 use crate::past::handle::Past;
 use crate::past::mirror_gaps::{KnownGaps, check_complete};
 use crate::past::moment::{PointInTime, Reached, check_not_skipped};
-use crate::past::reader::Reader;
 
 use lost::plan_lost;
 pub use model::hazard::{Hazard, HazardCounts};
@@ -97,8 +87,6 @@ pub struct Reverted {
     pub position: Option<Position>,
     /// Whether this is the result of an earlier request with the same id.
     pub is_repeated: bool,
-    /// The number of keys that had a lease, and now never expire; 0 in a repeated result.
-    pub permanent: usize,
     /// The keys that were left alone; none in a repeated result.
     pub conflicts: Vec<Conflict>,
     /// The hazards of the changes; empty in a repeated result.
@@ -136,8 +124,6 @@ struct ComputedRevert {
     result: Reverted,
     /// Whether it has no changes.
     is_empty: bool,
-    /// Whether no event has affected the keys since the computation began.
-    is_current: bool,
 }
 
 /// What a revert needs of the machine.
@@ -211,7 +197,7 @@ impl Past {
                     return Ok(before);
                 }
             }
-            let ComputedRevert { command, result, is_empty, is_current } =
+            let ComputedRevert { command, result, is_empty } =
                 match self.compute_revert(target, (&query, now), by.as_ref(), deadline).await {
                     Ok(computed) => computed,
                     // The revert may have succeeded meanwhile, which may have caused the error.
@@ -225,9 +211,6 @@ impl Past {
                 };
             if is_empty && once.is_none() {
                 return Ok(result);
-            }
-            if !is_current && tried < TRIES {
-                continue;
             }
             let command = authored(by.clone(), command_of(command, once.as_ref()));
             let commit = target.propose(command, deadline.left()).await?.commit;
@@ -274,8 +257,8 @@ impl Past {
     ) -> Result<ComputedRevert, PastError> {
         let Plan { command, guard, fits, preview, .. } =
             self.plan(query.clone(), None, now, deadline).await?;
-        query.basis().check(preview.id)?;
-        let Preview { changes, position: base, permit, permanent, conflicts, review, .. } = preview;
+        query.undo.basis.check(preview.id)?;
+        let Preview { changes, position: base, permit, conflicts, review, .. } = preview;
         let hold = permit.map_or_default(ReadPermit::into_hold);
         let (at, changed, key) = (command.at, changes.len(), query.keys.scope());
         let result = Reverted {
@@ -284,36 +267,19 @@ impl Past {
             index: None,
             position: Some(base),
             is_repeated: false,
-            permanent,
             conflicts,
             review,
         };
         busy(!fits, || drop(changes));
         hold.keep_only(0);
         let is_empty = command.changes.is_empty();
-        let mut command = if !fits {
-            let staged = stage(target, (&key, command), by, (deadline, &hold)).await?;
-            Command::RestoreStaged(StagedRestore { guard, ..staged })
-        } else if let Some(guard) = guard {
+        let command = if fits {
             Command::Revert(Revert { at, base: base.index, guard, changes: command.changes })
         } else {
-            Command::Restore(command)
+            let staged = stage(target, (&key, command), guard, by, (deadline, &hold)).await?;
+            Command::RestoreStaged(staged)
         };
-        if is_empty || guard.is_some() {
-            return Ok(ComputedRevert { command, result, is_empty, is_current: true });
-        }
-        let events = self.events.clone().ok_or(PastError::NoStore)?;
-        let newest = self.published.position();
-        let reader = Reader { events, hold: Hold::default(), deadline };
-        let looking = deadline.within(move || is_untouched(&reader, (base, newest), &key));
-        let is_current = looking.await?;
-        if let Command::Restore(Restore { base, .. })
-        | Command::RestoreStaged(StagedRestore { base, .. }) = &mut command
-            && is_current
-        {
-            *base = newest.index;
-        }
-        Ok(ComputedRevert { command, result, is_empty, is_current })
+        Ok(ComputedRevert { command, result, is_empty })
     }
 
     /// Computes a revert for the current state, once the events since then are stored.
@@ -349,7 +315,7 @@ impl Past {
     }
 
     fn plan_in(&self, inputs: PlanInputs<'_>, reached: &Reached) -> Result<Plan, PastError> {
-        let PlanInputs { reader, query, present, base, now, .. } = inputs;
+        let PlanInputs { reader, query, present, now, .. } = inputs;
         let span = self.undone_span(&reader.events, query, reached);
         if let Err(PastError::BeforeFirst { moment }) = span {
             // A mirror knows no empty state, and names its oldest one instead.
@@ -357,9 +323,6 @@ impl Past {
         }
         let Some(span) = span? else { return plan_lost(self, inputs) };
         check_undone(present.tree, (&query.undone, now), span)?;
-        if let Some((key, index)) = query.whole_subtree().zip(query.if_index) {
-            self.check_unchanged(&reader.events, (index, base), key, reader.deadline)?;
-        }
         selection::plan(inputs, span)
     }
 
@@ -398,71 +361,6 @@ impl Past {
             return Ok(Some((taken_over, end.max(taken_over))));
         }
         Ok(Some((begin, end)))
-    }
-
-    /// Fails if a key has changed after a command, or if that is no longer known.
-    fn check_unchanged(
-        &self,
-        events: &EventStore,
-        (index, now): (Index, Position),
-        key: &KeyPath,
-        deadline: Deadline,
-    ) -> Result<(), PastError> {
-        let oldest = self.oldest();
-        let since = index.max(Index(oldest.0 - 1));
-        check_unchanged(events, (since, now), key, deadline)?;
-        if index.next() >= oldest {
-            return Ok(());
-        }
-        Err(if self.upkeep.is_fetching() {
-            PastError::not_stored(index)
-        } else {
-            PastError::Gone { moment: PointInTime::Index(index), oldest }
-        })
-    }
-}
-
-/// Returns whether no event between two positions affects the revert of a key.
-pub(super) fn is_untouched(
-    reader: &Reader,
-    between: (Position, Position),
-    key: &KeyPath,
-) -> Result<bool, PastError> {
-    reader.visit(between, Interest::All, |record| {
-        Ok(record.change().is_none_or(|change| !concerns(&change.event().key, key)))
-    })
-}
-
-/// Fails if a key has changed after a command, with that key and the command that changed it.
-fn check_unchanged(
-    events: &EventStore,
-    (index, now): (Index, Position),
-    key: &KeyPath,
-    deadline: Deadline,
-) -> Result<(), PastError> {
-    let mut reader = events.before(now, Interest::Below(key.clone()));
-    // Reads backwards, to name the latest change.
-    loop {
-        deadline.check()?;
-        let chunk = match reader.next(1) {
-            Ok(Some(chunk)) => chunk,
-            Ok(None) => return Ok(()),
-            Err(gap) if gap.at.index <= index => return Ok(()),
-            Err(gap) => return Err(gap.into()),
-        };
-        for stored in &chunk.stored {
-            if stored.position.index <= index {
-                return Ok(());
-            }
-            if let Some(event) = stored.change().map(etcd_projections::KeyChange::event)
-                && !is_reserved(&event.key)
-            {
-                return Err(PastError::Changed { key: event.key.to_string(), index: event.index });
-            }
-        }
-        if chunk.reached.index <= index {
-            return Ok(());
-        }
     }
 }
 

@@ -24,8 +24,8 @@ use crate::past::error::PastError;
 /// The command of a revert, and its net changes.
 pub(in crate::past) struct Plan {
     pub(in crate::past) command: Restore,
-    /// The guard of a selective revert.
-    pub(super) guard: Option<RevertGuard>,
+    /// What the log checks before it makes the changes.
+    pub(in crate::past) guard: RevertGuard,
     /// Whether the log can hold it as it is, and not only in stages.
     pub(super) fits: bool,
     pub(in crate::past) preview: Preview,
@@ -42,8 +42,6 @@ pub struct Preview {
     pub applied: Option<LogId>,
     /// The read permit, held until the response is sent.
     pub permit: Option<ReadPermit>,
-    /// The number of keys that had a lease, and would never expire.
-    pub permanent: usize,
     /// The keys that it would leave alone.
     pub conflicts: Vec<Conflict>,
     /// On a mirror, what its source needs to make the changes.
@@ -143,10 +141,6 @@ impl<'a> Planner<'a> {
         Ok(())
     }
 
-    pub(super) fn targets(&self) -> &[KeyTarget] {
-        &self.targets
-    }
-
     /// Returns the plan that goes back to a position. It also removes these directories if they become empty.
     pub(super) fn finish(
         mut self,
@@ -164,12 +158,9 @@ impl<'a> Planner<'a> {
             }
         };
 
-        let mut guard = None;
-        if query.whole_subtree().is_none() {
-            directories.retain(|_| !query.only_deleted && !targets.is_empty());
-            let existing = targets.iter().filter(|it| it.net.from.is_some()).count() as u64;
-            guard = Some(RevertGuard { revision: present.tree.revision(), existing });
-        }
+        directories.retain(|_| !query.only_deleted && !targets.is_empty());
+        let existing = targets.iter().filter(|it| it.net.from.is_some()).count() as u64;
+        let guard = RevertGuard { revision: present.tree.revision(), existing };
         let key =
             Some(query.keys.scope()).filter(|key| !key.is_top()).unwrap_or_else(KeyPath::root);
         let changes = changes_of(&targets, directories);
@@ -178,7 +169,6 @@ impl<'a> Planner<'a> {
 
         let preview = Preview {
             source: SourcePlan::of(inputs, &targets, at)?,
-            permanent: targets.iter().filter(|target| target.is_permanent).count(),
             changes: targets.into_iter().map(|target| target.net).collect(),
             position: base,
             applied: None,

@@ -23,7 +23,7 @@ pub struct Review {
     pub(crate) registries: Vec<KeyPath>,
 }
 
-/// Reviews changes, which are in the order of their keys. For an undo, it turns those with a hazard into conflicts,
+/// Reviews changes, which are in the order of their keys. It turns those with a hazard into conflicts,
 /// and puts owners before their dependents.
 pub(super) fn review(
     inputs: PlanInputs<'_>,
@@ -35,9 +35,7 @@ pub(super) fn review(
         let mut found = Vec::new();
         let review = review_once(inputs, &roots, targets, &mut found)?;
         if found.is_empty() {
-            if inputs.query.undo.is_some() {
-                owners_first(inputs.present, &roots, targets);
-            }
+            owners_first(inputs.present, &roots, targets);
             return Ok(review);
         }
         // A Service that leaves for another reason takes no address.

@@ -12,14 +12,14 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use etcd_log::{EventNumber, KeyPath, KeyRange};
+use etcd_log::{EventNumber, KeyPath};
 use etcd_projections::{
-    Key, KeyChange, KeyRef, KeyState, KeyTree, LeaseOffset, Position, Refusal, TreeChange,
-    lease_key,
+    Key, KeyChange, KeyRef, KeyState, KeyTree, LeaseOffset, Position, TreeChange, lease_key,
 };
 use etcd_storage::events::{Effect, EventSpan, Interest, Record, RecordKind, Subject};
 use itertools::Itertools as _;
 
+use super::model::hazard::Hazard;
 use super::model::inputs::PlanInputs;
 use super::model::key::{ConflictReason, Earlier};
 use super::model::query::{RevertQuery, Undone};
@@ -90,7 +90,7 @@ pub(in crate::past) fn plan(
     }
     let Search { mut selected, mut directories, .. } = search;
     // The leases of a mirror have no deadlines.
-    if query.leases && !is_mirror {
+    if query.includes(Hazard::Lease) && !is_mirror {
         find_lease_deadlines(reader, selected.values_mut().map(|it| &mut **it), (base, now))?;
     }
     let mut planner = Planner::new(inputs, selected.len());
@@ -113,17 +113,7 @@ pub(in crate::past) fn plan(
         }
         directories.extend(above(key, found.made));
     }
-    let whole = query.whole_subtree();
-    directories.retain(|it| now.is_directory(it) && whole.is_none_or(|top| top.covers(it)));
-    let Some(top) = whole else { return planner.finish(span.0, directories) };
-    // Clients of etcd v3 put keys below files. Such a key comes back below its file, if that was there.
-    let since = EventSpan { after: span.0.event, upto: base.event };
-    if let Some(file) = now.file_above(top).filter(|_| top.is_clean())
-        && planner.targets().iter().any(|target| target.value().is_some())
-        && let Some((_, Effect::Created)) = reader.first_change(&KeyRange::of(&file), since)?
-    {
-        return Err(PastError::Refused(Refusal::NotADirectory(file)));
-    }
+    directories.retain(|it| now.is_directory(it));
     planner.finish(span.0, directories)
 }
 
@@ -233,7 +223,7 @@ impl Search<'_> {
         // After a revert, the key may still lack its lease. To a mirror, a revert is a write like any other.
         let may_be_revert = record.origin.restored.is_some()
             || (self.is_mirror && change.revisions().lease.is_none());
-        if is_back && !(self.query.leases && may_be_revert) {
+        if is_back && !(self.query.includes(Hazard::Lease) && may_be_revert) {
             self.forget(&event.key);
         }
         Ok(())

@@ -27,9 +27,6 @@ pub struct SourceState {
     /// After a divergence, the etcd that the mirror reaches now, if it does.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub found: Option<FoundSource>,
-    /// Whether it has tried that in vain.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub unreachable: bool,
 }
 
 /// What the source needs to make a change.
@@ -79,14 +76,8 @@ impl SourcePlan {
         });
         let found = inputs.present.source.map(|keys| keys.source.clone());
         let diverged = mirror.diverged.is_some() || found.is_some();
-        let state = SourceState {
-            cluster,
-            revision: tree.revision(),
-            diverged,
-            time: inputs.now,
-            found,
-            unreachable: false,
-        };
+        let state =
+            SourceState { cluster, revision: tree.revision(), diverged, time: inputs.now, found };
         Ok(Some(Self { state, writes: writes.collect() }))
     }
 }

@@ -2,7 +2,9 @@
 
 use etcd_base::memory::Hold;
 use etcd_cluster::reads_and_writes::{Unavailable, WriteError, authored};
-use etcd_log::{Command, Index, KeyPath, Restore, RestoreChange, Stage, StagedRestore, UserName};
+use etcd_log::{
+    Command, Index, KeyPath, Restore, RestoreChange, RevertGuard, Stage, StagedRestore, UserName,
+};
 
 use super::RevertTarget;
 use super::selection::KEY_BYTES;
@@ -16,6 +18,7 @@ const PART_BYTES: usize = 1 << 20;
 pub(super) async fn stage(
     target: &impl RevertTarget,
     (scope, revert): (&KeyPath, Restore),
+    guard: RevertGuard,
     by: Option<&UserName>,
     (deadline, hold): (Deadline, &Hold),
 ) -> Result<StagedRestore, PastError> {
@@ -41,7 +44,7 @@ pub(super) async fn stage(
         }
     }
     let after = last.unwrap_or_default();
-    Ok(StagedRestore { key, at: revert.at, base: revert.base, after, guard: None, lag: 0 })
+    Ok(StagedRestore { key, at: revert.at, base: revert.base, after, guard: Some(guard), lag: 0 })
 }
 
 fn next_part(changes: &mut impl Iterator<Item = RestoreChange>) -> Vec<RestoreChange> {

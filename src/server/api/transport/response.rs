@@ -52,7 +52,7 @@ const FOR_REQUESTS: HeaderValue = HeaderValue::from_static(
 
 /// The headers that they may read.
 const FOR_PAGES: HeaderValue = HeaderValue::from_static(
-    "x-etcd-index, x-etcd-event, x-etcd-time, x-etcd-next, x-etcd-oldest, x-etcd-prefix, x-etcd-replayed, x-etcd-ignored, x-etcd-hint, x-etcd-permanent, x-etcd-hazards, x-etcd-steps, x-etcd-error, x-etcd-gap, x-etcd-condition, x-etcd-cluster-id, x-raft-index, x-raft-term, retry-after",
+    "x-etcd-index, x-etcd-event, x-etcd-time, x-etcd-next, x-etcd-oldest, x-etcd-prefix, x-etcd-replayed, x-etcd-ignored, x-etcd-hint, x-etcd-hazards, x-etcd-steps, x-etcd-error, x-etcd-gap, x-etcd-condition, x-etcd-cluster-id, x-raft-index, x-raft-term, retry-after",
 );
 
 const X_ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");

@@ -158,11 +158,10 @@ async fn respond(client: &Client, request: &mut ApiRequest) -> Result<Response, 
         {
             Err(problem)
         }
-        ("/v1/restore", &Method::POST) => Box::pin(revert::revert(client, key?, request)).await,
         ("/v1/undo", &Method::POST) => Box::pin(undo::undo(client, key?, request)).await,
         ("/v1/quotas", _) => Box::pin(quotas::route(client, key?, request)).await,
         ("/v1/erase", &Method::POST) => Box::pin(erase::erase(client, key?, request)).await,
-        ("/v1/restore" | "/v1/undo" | "/v1/erase", _) => key.and(Err(Problem::method("POST"))),
+        ("/v1/undo" | "/v1/erase", _) => key.and(Err(Problem::method("POST"))),
         ("/v1/retention", _) if rest.len() <= 1 => {
             Box::pin(erase::retention(client, request)).await
         }

@@ -1,13 +1,10 @@
-//! Reverts and their previews.
+//! The selection of an undo, and its responses: a result, or the lines of a plan.
 //!
 //! ```text
-//! POST /v1/restore/P?at=3                       {"action":"RESTORE","key":"/p","at":3,"changed":2,"index":42}
-//! POST /v1/restore?key=/a&match=/b/*&at=3       the same, for several keys
-//! POST /v1/restore/P?from=4&to=5&dry_run=true   {"key":"/p/a","from":"2","to":"1"}
-//!                                               {"key":"/p/b","conflict":"changed","index":7,"by":"eve"}
-//! POST /v1/restore/P?at=3&dry_run=true&for_source=true
-//!                                               {"cluster":"cdf818194e3a8c32","revision":9,"diverged":false,"time":"…"}
-//!                                               {"key":"/p/a","from":"2","to":"1","modRevision":8}
+//! {"action":"RESTORE","key":"/p","at":3,"changed":2,"index":42}    a result
+//! {"key":"/p/a","from":"2","to":"1"}                               a change
+//! {"key":"/p/a","from":"2","to":"1","modRevision":8}               the same, on a mirror
+//! {"key":"/p/b","conflict":"changed","index":7,"by":"eve"}         a key that is left alone
 //! ```
 
 use std::borrow::Cow;
@@ -17,18 +14,15 @@ use std::time::Duration;
 use etcd_log::{KeyPath, RequestId, UserName};
 use etcd_machine::operations::{
     Client, Conflict, ConflictReason, NetChange, PastError, PointInTime, Preview, RevertQuery,
-    RevertTarget as _, Reverted, Review, SourceWrite, Undone, WriteError,
+    RevertTarget as _, Reverted, Review, SourceWrite, Undo, Undone,
 };
 use etcd_projections::{Refusal, is_reserved};
 use hyper::header::{HeaderName, HeaderValue};
 use itertools::Itertools as _;
 use serde::Serialize;
 
-use super::api_request::ApiRequest;
 use super::escapes::to_vec;
 use super::event_line::text_of;
-use super::idempotency::idempotency_key;
-use super::mirror::not_a_mirror;
 use super::past::{change_line, send_lines};
 use super::problem::Problem;
 use super::request::{Fields, REQUEST_TIMEOUT};
@@ -39,17 +33,8 @@ use crate::api::transport::slow_readers::{RESPONSE_TIMEOUT, spawn_writer};
 /// The default timeout of a revert, which is enough for a million keys.
 const REVERT_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// The fields that a revert and an undo have.
-pub(super) const FIELDS: [&str; 13] = [
-    "exact", "all", "key", "match", "at", "from", "to", "by", "deleted", "leases", "if_index",
-    "dry_run", "timeout",
-];
-
 /// The number of conflicts that the result of a revert lists. A preview lists all.
 const MAX_CONFLICTS: usize = 1000;
-
-/// The number of keys of a preview that had a lease, and would never expire.
-const X_ETCD_PERMANENT: HeaderName = HeaderName::from_static("x-etcd-permanent");
 
 /// The number of changed keys with each hazard, as `lease=2,orphan=1`.
 const X_ETCD_HAZARDS: HeaderName = HeaderName::from_static("x-etcd-hazards");
@@ -66,8 +51,6 @@ struct ResultLine<'a> {
     at: u64,
     changed: usize,
     index: u64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    permanent: Option<usize>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     conflicts: Vec<ConflictLine<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -125,40 +108,6 @@ impl<'a> ConflictLine<'a> {
     }
 }
 
-/// Undoes changes of keys, or shows what that would do.
-pub(super) async fn revert(
-    client: &Client,
-    path: KeyPath,
-    request: &mut ApiRequest,
-) -> Result<Response, Problem> {
-    let (connection, id) = (Arc::clone(&request.connection), idempotency_key(request)?);
-    let fields = Fields::of_selection(request).await?;
-    fields.allow_only(&[&FIELDS[..], &["ttl", "for_source"]].concat())?;
-    let query = query(path, &fields)?;
-    let timeout = timeout(client, &fields).await?;
-    let undone = query.undone.clone();
-    let problem = |error| Problem::past(subject(&undone, &error), error);
-    let (dry_run, for_source) = (fields.flag("dry_run")?, fields.flag("for_source")?);
-    let source = client.source_to_revert(&query).map_err(problem)?;
-    match source {
-        None if for_source => {
-            return Err(not_a_mirror());
-        }
-        Some(urls) if !dry_run => return Err(WriteError::Mirror(urls).into()),
-        _ => {}
-    }
-    if for_source {
-        let planned = Box::pin(client.preview_for_source(query, timeout)).await.map_err(problem)?;
-        let state = planned.source.as_ref().map(|source| to_vec(&source.state));
-        return Ok(preview(state, planned, connection));
-    }
-    if dry_run {
-        let planned = client.preview_revert(query, timeout).await.map_err(problem)?;
-        return Ok(preview(None, Preview { source: None, ..planned }, connection));
-    }
-    apply(client, (query, id), timeout, problem).await
-}
-
 pub(super) async fn timeout(client: &Client, fields: &Fields) -> Result<Duration, Problem> {
     if let Some(timeout) = fields.timeout()? {
         return Ok(timeout);
@@ -185,22 +134,19 @@ pub(super) async fn apply(
         }
         Err(error) => return Err(problem(error)),
     };
-    let Reverted { at, changed, index, position, is_repeated, permanent, conflicts, review } =
-        reverted;
+    let Reverted { at, changed, index, position, is_repeated, conflicts, review } = reverted;
     let position = match (position, index) {
         (None, Some(first)) => client.position_of_command(first).await,
         _ => position,
     };
-    let if_any = |count| (count > 0).then_some(count);
     let mut response = Response::json(to_vec(&ResultLine {
         action: "RESTORE",
         key,
         at: at.0,
         changed,
         index: index.or(position.map(|it| it.index)).unwrap_or_default().0,
-        permanent: if_any(permanent),
         conflicts: conflicts.iter().take(MAX_CONFLICTS).map(ConflictLine::of).collect(),
-        more_conflicts: if_any(conflicts.len().saturating_sub(MAX_CONFLICTS)),
+        more_conflicts: conflicts.len().checked_sub(MAX_CONFLICTS).filter(|more| *more > 0),
     }));
     if let Some(position) = position {
         response = response.decided_at(position);
@@ -216,7 +162,7 @@ fn with_review(response: Response, review: &Review) -> Response {
     response.with(X_ETCD_HAZARDS, if_any(hazards)).with(X_ETCD_STEPS, if_any(steps))
 }
 
-pub(super) fn query(path: KeyPath, fields: &Fields) -> Result<RevertQuery, Problem> {
+pub(super) fn query(path: KeyPath, fields: &Fields, undo: Undo) -> Result<RevertQuery, Problem> {
     let keys = fields.selection(path)?;
     if let Some(key) = keys.roots().into_iter().find(is_reserved) {
         return Err(Refusal::Reserved(key).into());
@@ -244,8 +190,7 @@ pub(super) fn query(path: KeyPath, fields: &Fields) -> Result<RevertQuery, Probl
         only_deleted: fields.flag("deleted")?,
         if_index: fields.if_index()?,
         ttl: fields.ttl_policy()?,
-        leases: fields.flag("leases")?,
-        undo: None,
+        undo,
     })
 }
 
@@ -253,8 +198,7 @@ pub(super) fn query(path: KeyPath, fields: &Fields) -> Result<RevertQuery, Probl
 pub(super) fn subject(undone: &Undone, error: &PastError) -> &'static str {
     match (error.point_in_time(), undone) {
         (None, _) | (_, Undone::Lost(_)) => "Restore",
-        (Some(point), Undone::After(at)) if point == *at => "At",
-        (Some(_), Undone::After(_)) => "if_index",
+        (Some(_), Undone::After(_)) => "At",
         (Some(point), Undone::Commands { from, .. }) if point == *from => "From",
         (Some(_), Undone::Commands { .. }) => "To",
     }
@@ -265,28 +209,25 @@ fn write_line(NetChange { key, from, to }: &NetChange, write: SourceWrite) -> Ve
     to_vec(&WriteLine { key: key.escaped(), from, to, write })
 }
 
-/// Streams a first line if there is one, the changes as a diff does, and then the conflicts.
+/// Streams a first line, the changes as a diff does, and then the conflicts.
 pub(super) fn preview(
-    head: Option<Vec<u8>>,
+    head: Vec<u8>,
     preview: Preview,
     connection: Arc<ConnectionState>,
 ) -> Response {
-    let Preview {
-        changes, position, applied, permit, permanent, conflicts, source, review, ..
-    } = preview;
+    let Preview { changes, position, applied, permit, conflicts, source, review, .. } = preview;
     let mut writes = source.map_or_default(|source| source.writes).into_iter();
     let conflicts = conflicts.into_iter().map(|conflict| to_vec(&ConflictLine::of(&conflict)));
     let changes = changes.into_iter().map(move |change| match writes.next() {
         Some(write) => write_line(&change, write),
         None => change_line(&change),
     });
-    let lines = head.into_iter().chain(changes).chain(conflicts);
-    let permanent = (permanent > 0).then(|| HeaderValue::from(permanent));
+    let lines = std::iter::once(head).chain(changes).chain(conflicts);
     let hold = permit.as_ref().map_or_default(|permit| permit.hold.clone());
     let pieces = spawn_writer(connection, Some(RESPONSE_TIMEOUT), hold, |output| async move {
         let _permit = permit;
         send_lines(lines, &output).await
     });
     let response = Response::pieces(pieces).of_json_lines().read_at(position, applied);
-    with_review(response, &review).with(X_ETCD_PERMANENT, permanent)
+    with_review(response, &review)
 }

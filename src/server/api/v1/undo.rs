@@ -1,4 +1,4 @@
-//! An undo: a dry run makes a plan, and a second request applies it by its id.
+//! An undo: a dry run makes a plan, and a second request applies it by its id. Without an id, one request does both.
 //!
 //! ```text
 //! POST /v1/undo/P?at=3&dry_run=true    {"plan":"9-18…-5e…","before":[],"after":[],"harms":{…}}
@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use etcd_log::{KeyPath, Revision};
 use etcd_machine::operations::{
-    Basis, Client, Conflict, PastError, PlanId, Preview, RevertQuery, SourceState, Undo, WriteError,
+    Basis, Client, Conflict, Hazard, PlanId, Preview, RevertQuery, SourceState, Undo, WriteError,
 };
 use serde::{Deserialize, Serialize};
 
@@ -24,11 +24,14 @@ use super::idempotency::idempotency_key;
 use super::mirror::not_a_mirror;
 use super::problem::Problem;
 use super::request::Fields;
-use super::revert::{self, FIELDS, apply, preview, subject, timeout};
+use super::revert::{self, apply, preview, subject, timeout};
 use crate::api::transport::response::Response;
 
-/// The fields that only an undo has.
-const OWN_FIELDS: [&str; 5] = ["lost", "skip", "include", "plan", "within"];
+/// The fields of an undo.
+const FIELDS: [&str; 19] = [
+    "exact", "all", "key", "match", "skip", "at", "from", "to", "by", "lost", "deleted", "include",
+    "leases", "ttl", "if_index", "dry_run", "plan", "within", "timeout",
+];
 
 /// The first line of a plan.
 #[derive(Debug, Serialize, Deserialize)]
@@ -69,7 +72,7 @@ impl PlanHead {
     }
 }
 
-/// Plans an undo, or applies a plan.
+/// Plans an undo, or makes its changes.
 pub(super) async fn undo(
     client: &Client,
     path: KeyPath,
@@ -80,13 +83,7 @@ pub(super) async fn undo(
     let query = query(path, &fields)?;
     let timeout = timeout(client, &fields).await?;
     let undone = query.undone.clone();
-    let problem = |error| match error {
-        // A revert advises `at=0`, which deletes all selected keys.
-        PastError::BeforeFirst { moment } => Problem::invalid(format!(
-            "{moment} Is Before The First Command; Name A Later Time, Or An Index"
-        )),
-        error => Problem::past(subject(&undone, &error), error),
-    };
+    let problem = |error| Problem::past(subject(&undone, &error), error);
     let source = client.source_to_revert(&query).map_err(problem)?;
     if source.is_none() && undone.is_lost() {
         return Err(not_a_mirror());
@@ -98,19 +95,19 @@ pub(super) async fn undo(
             problem(error).naming_data_limit(client.kind_of_data_limit()).text().to_owned()
         });
         let head = to_vec(&PlanHead::of(&planned, refusal));
-        return Ok(preview(Some(head), planned, Arc::clone(&request.connection)));
+        return Ok(preview(head, planned, Arc::clone(&request.connection)));
     }
     if let Some(urls) = source {
         return Err(WriteError::Mirror(urls).into());
     }
-    if !matches!(query.basis(), Basis::Exactly(_)) {
-        return Err(Problem::invalid("Undo: Plan Required; Get One With dry_run=true"));
+    if matches!(query.undo.basis, Basis::Within(_)) {
+        return Err(Problem::invalid("within= is for a dry run; to apply a plan, use plan="));
     }
     apply(client, (query, id), timeout, problem).await
 }
 
 fn query(path: KeyPath, fields: &Fields) -> Result<RevertQuery, Problem> {
-    fields.allow_only(&[&FIELDS[..], &OWN_FIELDS].concat())?;
+    fields.allow_only(&FIELDS)?;
     let basis = match (fields.text("plan")?, fields.text("within")?) {
         (None, None) => Basis::Fresh,
         (Some(id), None) => Basis::Exactly(parse("Plan", &id)?),
@@ -119,8 +116,11 @@ fn query(path: KeyPath, fields: &Fields) -> Result<RevertQuery, Problem> {
     };
     let names = fields.text("include")?.unwrap_or_default();
     let included = names.split_terminator(',').map(|name| parse("Include", name));
-    let undo = Undo { included: included.collect::<Result<_, _>>()?, basis };
-    Ok(revert::query(path, fields)?.into_undo(undo))
+    let mut undo = Undo { included: included.collect::<Result<_, _>>()?, ..Undo::default() };
+    if fields.flag("leases")? {
+        undo.included.insert(Hazard::Lease);
+    }
+    Ok(revert::query(path, fields, undo)?.based_on(basis))
 }
 
 fn parse<T: FromStr<Err: Display>>(field: &str, text: &str) -> Result<T, Problem> {

@@ -1,4 +1,4 @@
-"""Accidents that a plain revert makes worse. Each happens once for each of several names."""
+"""Accidents that writing the past back as it was makes worse. Each happens once for each of several names."""
 
 import subprocess
 

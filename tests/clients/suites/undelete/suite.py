@@ -74,7 +74,7 @@ def undelete(report: Report, part: str, plane: ControlPlane) -> None:
         lines = plane.etcd(f"history /registry/pods/shop --from rev:{revision} --json").splitlines()
         # On a busy computer, a mirror marks changes as late.
         changes = [it for it in map(json.loads, lines) if it.get("cause") != "late"]
-        # For a mirror, a revert is a transaction like any other.
+        # For a mirror, an undo is a transaction like any other.
         assert ["restored" in it for it in changes] == [not plane.source] * 3 + [False], changes
         assert changes[-1].get("newKey"), changes
         after = objects("shop")

@@ -1,6 +1,6 @@
 //! Hazards: the closed list of reasons why writing the past back may do harm, and the steps outside the store.
 //!
-//! An undo leaves a key with a hazard alone, unless that is included. A revert only counts them.
+//! An undo leaves a key with a hazard alone, unless that is included.
 
 use std::collections::BTreeMap;
 use std::fmt;

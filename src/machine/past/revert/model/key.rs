@@ -76,8 +76,6 @@ pub(in crate::past) struct KeyTarget {
     pub(in crate::past) to_revision: Revision,
     ttl: Option<Ttl>,
     pub(in crate::past) lease: Option<LeaseId>,
-    /// Whether the key had a lease, and will never expire.
-    pub(in crate::past) is_permanent: bool,
     /// Whether it has or had a lease or a deadline.
     pub(in crate::past) is_temporary: bool,
     pub(in crate::past) is_rewritten: bool,
@@ -108,7 +106,6 @@ impl KeyTarget {
             to_revision: Revision(0),
             ttl: None,
             lease: None,
-            is_permanent: false,
             is_temporary: now.is_some_and(|now| now.lease.is_some() || now.deadline.is_some())
                 || then.is_some_and(|then| then.lease.is_some() || then.deadline.is_some()),
             is_rewritten: earlier.is_rewritten,
@@ -140,12 +137,12 @@ impl KeyTarget {
         let ttl = seconds.and_then(Ttl::new);
         let tree = present.tree;
         let exists = |id: LeaseId| tree.leases().get(id).is_some();
+        let with_leases = query.includes(Hazard::Lease);
         // The source of a mirror grants an ended lease again.
-        let lease =
-            then.lease.filter(|id| query.leases && (exists(*id) || tree.mirror().is_some()));
+        let lease = then.lease.filter(|id| with_leases && (exists(*id) || tree.mirror().is_some()));
         let has_ended = earlier.lease_deadline.is_some() || lease.is_some_and(|id| !exists(id));
         let is_unchanged = now.filter(|now| *now.value == then.value).is_some_and(|now| {
-            let is_renewed = query.undo.is_some() && deadline.is_some() && now.deadline >= deadline;
+            let is_renewed = deadline.is_some() && now.deadline >= deadline;
             if is_renewed || (has_ended && now.lease.is_some()) {
                 // Its owner has written it again, and keeps it alive.
                 return true;
@@ -153,14 +150,13 @@ impl KeyTarget {
             // The time to live can lead to the deadline that the key has anyway.
             let has_deadline = now.deadline == ttl.and(deadline)
                 || now.deadline == seconds.map(|seconds| base.time.plus_seconds(seconds));
-            has_deadline && (!query.leases || now.lease == lease)
+            has_deadline && (!with_leases || now.lease == lease)
         });
         Ok((!is_unchanged).then(|| Self {
             net: NetChange { to: Some(then.value), ..self.net },
             to_revision: then.revisions.modified,
             ttl,
             lease,
-            is_permanent: then.lease.is_some() && lease.is_none() && ttl.is_none(),
             ..self
         }))
     }

@@ -21,30 +21,28 @@ pub struct RevertQuery {
     pub undone: Undone,
     /// Whether only keys that are deleted now come back.
     pub only_deleted: bool,
-    /// Fails if a key has changed after this command: any of a whole subtree, or else one that the
-    /// revert changes.
+    /// Fails if a key that it changes has changed after this command.
     pub if_index: Option<Index>,
     /// The time to live of the reverted keys.
     pub ttl: TtlPolicy,
-    /// Whether keys get their lease back, or its deadline if it has ended.
-    pub leases: bool,
-    /// What makes it an undo.
-    pub undo: Option<Undo>,
+    /// What the user accepts, and has seen.
+    pub undo: Undo,
 }
 
-/// An undo is a revert that leaves keys with hazards alone, and does only what a plan has shown.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// The choices that limit an undo.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Undo {
-    /// The hazards that the user accepts.
+    /// The hazards that the user accepts. With [`Hazard::Lease`], keys get their lease back, or its deadline if it has ended.
     pub included: BTreeSet<Hazard>,
     /// The plan that the user has seen.
     pub basis: Basis,
 }
 
 /// How a plan relates to an earlier one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Basis {
     /// There is none.
+    #[default]
     Fresh,
     /// It omits the keys that have changed since this one.
     Within(PlanId),
@@ -99,14 +97,12 @@ impl RevertQuery {
     pub fn of(key: KeyPath, at: PointInTime) -> Self {
         let keys = KeySelection { subtrees: vec![key], patterns: Vec::new(), skipped: Vec::new() };
         let (undone, ttl) = (Undone::After(at), TtlPolicy::default());
-        Self { keys, undone, only_deleted: false, if_index: None, ttl, leases: false, undo: None }
+        Self { keys, undone, only_deleted: false, if_index: None, ttl, undo: Undo::default() }
     }
 
-    /// Makes this an undo. With an earlier plan, relative points in time mean what they have meant there.
-    pub fn into_undo(mut self, mut undo: Undo) -> Self {
-        undo.included.extend(self.leases.then_some(Hazard::Lease));
-        self.leases = undo.included.contains(&Hazard::Lease);
-        self.undo = Some(undo);
+    /// Sets the plan that the user has seen. Relative points in time then mean what they have meant there.
+    pub fn based_on(mut self, basis: Basis) -> Self {
+        self.undo.basis = basis;
         let Some(earlier) = self.earlier_plan() else { return self };
         let fixed = |point: PointInTime| point.time(earlier.time).map_or(point, PointInTime::Time);
         self.undone = match self.undone {
@@ -119,12 +115,8 @@ impl RevertQuery {
         self
     }
 
-    pub fn basis(&self) -> Basis {
-        self.undo.as_ref().map_or(Basis::Fresh, |undo| undo.basis)
-    }
-
     pub(in crate::past) fn earlier_plan(&self) -> Option<PlanId> {
-        match self.basis() {
+        match self.undo.basis {
             Basis::Fresh => None,
             Basis::Within(id) | Basis::Exactly(id) => Some(id),
         }
@@ -133,22 +125,12 @@ impl RevertQuery {
     /// Returns whether an object of Kubernetes comes back as it was before its deletion began. Among lost writes,
     /// that beginning is one to return.
     pub(in crate::past) fn undoes_deletions(&self) -> bool {
-        self.undo.is_some() && !self.undone.is_lost()
+        !self.undone.is_lost()
     }
 
     /// Returns whether keys with a hazard are changed.
     pub(in crate::past) fn includes(&self, hazard: Hazard) -> bool {
-        self.undo.as_ref().is_none_or(|undo| undo.included.contains(&hazard))
-    }
-
-    /// Returns the key, if this reverts one whole subtree without leases. All other reverts are
-    /// *selective*, and need log format 9.
-    pub fn whole_subtree(&self) -> Option<&KeyPath> {
-        let is_plain = !self.only_deleted && !self.leases && self.undo.is_none();
-        match (&*self.keys.subtrees, &*self.keys.patterns, &self.undone) {
-            ([key], [], Undone::After(_)) if is_plain => Some(key),
-            _ => None,
-        }
+        self.undo.included.contains(&hazard)
     }
 
     /// Hashes the parameters of the request, not their result. The hash is part of the log's
@@ -157,7 +139,7 @@ impl RevertQuery {
         if let Some(plan) = self.earlier_plan() {
             return RequestHash::of(["undo", &plan.to_string()]);
         }
-        let Self { keys, undone, only_deleted, if_index, ttl, leases, undo: _ } = self;
+        let Self { keys, undone, only_deleted, if_index, ttl, undo } = self;
         let [first, last] = undone.points().map(|point| match point {
             Some(PointInTime::Index(index)) => format!("index {}", index.0),
             Some(PointInTime::Time(time)) => format!("time {}", time.0),
@@ -171,19 +153,16 @@ impl RevertQuery {
             TtlPolicy::Keep => "keep",
             TtlPolicy::Drop => "drop",
         };
-        if let Some(key) = self.whole_subtree() {
-            return RequestHash::of(["restore", key.as_str(), &first, &if_index, ttl]);
-        }
         let (kind, by) = match undone {
-            Undone::After(_) | Undone::Lost(_) => ("revert after", ""),
+            Undone::After(_) | Undone::Lost(_) => ("undo after", ""),
             Undone::Commands { by, .. } => {
-                ("revert commands", by.as_ref().map_or("", UserName::as_str))
+                ("undo commands", by.as_ref().map_or("", UserName::as_str))
             }
         };
-        let flags = format!("{only_deleted} {leases}");
-        let subtrees = keys.subtrees.iter().map(|key| format!("key {key}"));
-        let names: Vec<_> =
-            subtrees.chain(keys.patterns.iter().map(|it| format!("match {it}"))).collect();
+        let flags = format!("{only_deleted} {}", itertools::join(&undo.included, ","));
+        let mut names: Vec<_> = keys.subtrees.iter().map(|key| format!("key {key}")).collect();
+        names.extend(keys.patterns.iter().map(|pattern| format!("match {pattern}")));
+        names.extend(keys.skipped.iter().map(|pattern| format!("skip {pattern}")));
         let fields = [kind, &first, &last, by, &if_index, ttl, &flags];
         RequestHash::of(fields.into_iter().chain(names.iter().map(String::as_str)))
     }
@@ -270,6 +249,10 @@ mod tests {
                 .hash()
         };
         let index = PointInTime::Index(Index(4));
+        let mut with_leases = RevertQuery::of(key.clone(), index);
+        with_leases.undo.included.insert(Hazard::Lease);
+        let mut skipping = RevertQuery::of(key.clone(), index);
+        skipping.keys.skipped.push("/p/a".parse().unwrap());
         let hashes = [
             query(index, None, TtlPolicy::Rest),
             query(PointInTime::Index(Index(5)), None, TtlPolicy::Rest),
@@ -278,10 +261,13 @@ mod tests {
             query(index, Some(4), TtlPolicy::Rest),
             query(index, None, TtlPolicy::Keep),
             query(index, None, TtlPolicy::Drop),
+            with_leases.hash(),
+            skipping.hash(),
         ];
         for (at, hash) in hashes.iter().enumerate() {
             assert_eq!(hashes.iter().filter(|other| *other == hash).count(), 1, "{at}");
         }
-        assert_eq!(hashes[0].to_string(), "0488102083e34f42");
+        let fields = ["undo after", "index 4", "", "", "", "rest", "false ", "key /p"];
+        assert_eq!(hashes[0], RequestHash::of(fields));
     }
 }

@@ -44,10 +44,9 @@ impl Problem {
                 ErrorCode::HistoryExpired,
                 format!("{subject}: The Value Was Erased By Command {}", erased.index.0),
             ),
-            PastError::BeforeFirst { moment } => {
-                let text = format!("{subject}: {moment} Is Before The First Command");
-                Self::invalid(format!("{text}; To Restore The Empty State, Use at=0"))
-            }
+            PastError::BeforeFirst { moment } => Self::invalid(format!(
+                "{moment} Is Before The First Command; Name A Later Time, Or An Index"
+            )),
             PastError::NotStored { .. } => Self::unavailable(
                 ErrorCode::HistoryUnavailable,
                 "History Is Still Being Read From The Log",
