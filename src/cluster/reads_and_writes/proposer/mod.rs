@@ -37,7 +37,6 @@ mod load;
 mod overlap;
 mod pack;
 mod queue;
-mod rebase;
 mod recipient;
 mod ticket;
 
@@ -71,7 +70,6 @@ use ticket::QueueTicket;
 pub use check::TIMEOUT as CHECK_TIMEOUT;
 pub use check::is_confirmed;
 pub use growth::Room;
-pub use rebase::concerns;
 
 /// The maximum number of commands in a batch: enough that the cost of an fsync per command is
 /// negligible, and few enough that applying them delays no other request.
