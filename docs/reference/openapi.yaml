@@ -2811,7 +2811,7 @@ components:
         status: {$ref: '#/components/schemas/MachineStatus'}
     MachineStatus:
       type: object
-      required: [version, bytes, authentication, backup, certificates, authorities, faults, warnings]
+      required: [version, bytes, authentication, backup, certificates, authorities, conditions]
       properties:
         version: {type: string}
         compatibleWith: {type: string, description: The earlier release that can still take its place.}
@@ -2858,8 +2858,6 @@ components:
               machine: {type: string, description: Empty if it concerns the whole cluster.}
               facts: {type: string}
               remedy: {type: string}
-        faults: {type: array, items: {type: string}}
-        warnings: {type: array, items: {type: string}}
         erasure:
           type: object
           description: The commands of the newest erasure, and of the newest that is done in its files and its backup.

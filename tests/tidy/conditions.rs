@@ -13,9 +13,8 @@ fn each_condition_that_makes_a_cluster_unhealthy_has_an_alert() {
     for name in &alerted {
         assert!(Code::ALL.iter().any(|code| code.name() == *name), "there is no condition {name}");
     }
-    // Only `etcd status` makes these: for a release without the metric, and for its own arguments.
-    let of_the_command = [Code::OtherProblem, Code::DifferentClusters];
-    for code in Code::ALL.iter().filter(|code| !of_the_command.contains(code)) {
+    // Only `etcd status` makes that one, about its own arguments.
+    for code in Code::ALL.iter().filter(|code| **code != Code::DifferentClusters) {
         assert!(code.severity() == Severity::Warning || alerted.contains(&code.name()), "{code:?}");
     }
 }

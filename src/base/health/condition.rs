@@ -191,10 +191,6 @@ codes! {
     MirrorInterrupted = "mirror-interrupted", Problem,
         noticed "5 s",
         see "runbooks.md#the-mirror-does-not-follow";
-    /// A machine of an earlier release reports a fault, but no code for it.
-    OtherProblem = "other-problem", Problem,
-        noticed "at once",
-        see "operate/upgrades.md";
 
     /// 90 % of the quota of all keys, or of a prefix, is used.
     QuotaNear = "quota-near", Warning,
@@ -269,10 +265,6 @@ codes! {
     NoWayBack = "no-way-back", Warning,
         noticed "at once",
         see "operate/upgrades.md#going-back";
-    /// A machine of an earlier release reports a warning, but no code for it.
-    OtherWarning = "other-warning", Warning,
-        noticed "at once",
-        see "operate/upgrades.md";
 }
 
 impl Code {

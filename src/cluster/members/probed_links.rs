@@ -88,10 +88,9 @@ impl Members {
         }
         let response = self.peers.ask(leader, &Request::Details, &[], TIMEOUT).await;
         let Ok(Response::Details(details)) = response else { return LeaderView::Unknown };
-        let (Some(conditions), Some(name)) = (details.conditions, self.known_name(node)) else {
-            return LeaderView::Unknown;
-        };
-        let mut of_voter = conditions.iter().filter(|condition| *condition.machine == *name);
+        let Some(name) = self.known_name(node) else { return LeaderView::Unknown };
+        let mut of_voter =
+            details.conditions.iter().filter(|condition| *condition.machine == *name);
         if of_voter.any(|condition| condition.is_any(&ABSENT)) {
             LeaderView::Reported
         } else {

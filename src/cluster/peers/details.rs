@@ -35,20 +35,15 @@ pub struct Details {
     /// The free space of its disk; absent if that is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disk_free_bytes: Option<u64>,
-    /// The limit for its data that is nearest; absent in earlier versions.
+    /// The limit for its data that is nearest.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limit: Option<Limit>,
-    /// Its conditions; absent in earlier versions.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub conditions: Option<Vec<Condition>>,
-    /// The texts of those that are no warnings, for earlier versions.
-    pub faults: Vec<String>,
-    /// The texts of the warnings, for earlier versions.
-    pub warnings: Vec<String>,
+    /// Its conditions, the most severe first.
+    pub conditions: Vec<Condition>,
     /// How far it is with the erasures; absent if it knows of none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub erasure: Option<ErasureStatus>,
-    /// How far back it can read; absent in earlier versions.
+    /// How far back it can read.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub history: Option<Box<HistoryStatus>>,
     /// How it records; absent unless the cluster is a mirror.

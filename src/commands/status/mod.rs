@@ -272,7 +272,7 @@ fn is_outage(conditions: &[Condition]) -> bool {
     conditions.iter().any(|condition| condition.is_any(&OUTAGES))
 }
 
-/// Returns what `/readyz` of the machine in use shows: an outage, and the faults of its storage.
+/// Returns the outage that `/readyz` of the machine in use shows.
 async fn readiness(client: &mut Client) -> Vec<Condition> {
     // The timeout is long enough for an election.
     let request = Request::new(Method::GET, "/readyz?timeout=3").timeout(LONG_TIMEOUT);
@@ -283,20 +283,18 @@ async fn readiness(client: &mut Client) -> Vec<Condition> {
     };
 
     let mut facts = Facts::default();
-    let mut faults = Vec::new();
     for line in String::from_utf8_lossy(&response.body).lines() {
         match line.strip_prefix("[-]").and_then(|failed| failed.split_once(" failed: ")) {
             Some(("linearizable_read", _)) => facts.leaderless_for = Some(Duration::MAX),
             Some(("non_learner", why)) => facts.is_founding = why.starts_with("new cluster"),
-            Some((_, fault)) => faults.push(Code::OtherProblem.of(url, fault, "")),
-            None => {}
+            Some(_) | None => {}
         }
     }
     let mut outages = health::conditions(&facts);
     for outage in outages.iter_mut().filter(|outage| outage.is_any(&[Code::NoLeader])) {
         outage.facts = format!("{url} {}", outage.facts);
     }
-    [outages, faults].concat()
+    outages
 }
 
 /// Returns whether the leader calls a machine unreachable that has responded to the one in use.
@@ -331,11 +329,7 @@ fn conditions_of_cluster(mut probed: Vec<Condition>, machines: &[MachineRow]) ->
     if is_unavailable {
         reported.iter_mut().for_each(health::advise_without_majority);
     }
-    // Only a release without details needs the probe for its faults.
-    if machines.iter().all(|it| it.status.is_some() || it.index.is_none()) {
-        probed.retain(|it| it.is_any(&OUTAGES));
-    }
-    probed.retain(|fault| !reported.iter().any(|it| it.facts == fault.facts));
+    probed.retain(|outage| !reported.iter().any(|it| it.facts == outage.facts));
 
     for condition in reported {
         if !probed.contains(&condition) {
@@ -345,8 +339,11 @@ fn conditions_of_cluster(mut probed: Vec<Condition>, machines: &[MachineRow]) ->
     probed
 }
 
-/// Returns the conditions of a listed machine. For an earlier release, the same rules judge what it reports.
+/// Returns the conditions of a listed machine.
 fn conditions_of(machine: &MachineRow) -> Vec<Condition> {
+    if let Some(details) = &machine.status {
+        return details.conditions.clone();
+    }
     let name = &machine.name;
     let mut facts = Facts { name: name.clone(), now: Utc::now(), ..Facts::default() };
     if machine.role == "unreachable" {
@@ -354,28 +351,17 @@ fn conditions_of(machine: &MachineRow) -> Vec<Condition> {
         let member = Member { name: name.clone(), peer_url, fault: MemberFault::Unreachable };
         facts.faulty_members.push(member);
     }
-    let Some(details) = &machine.status else { return health::conditions(&facts) };
-    if let Some(conditions) = &details.conditions {
-        return conditions.clone();
-    }
-
-    facts.backup.clone_from(&details.backup);
-    facts.certificates.clone_from(&details.certificates);
-    facts.retain_shortfall = details.history.as_ref().and_then(|history| history.shortfall.clone());
-    let faults = details.faults.iter().map(|text| Code::OtherProblem.of(name, text, ""));
-    let warnings = details.warnings.iter().map(|text| Code::OtherWarning.of(name, text, ""));
-    faults.chain(health::conditions(&facts)).chain(warnings).collect()
+    health::conditions(&facts)
 }
 
 /// Returns the line of a condition. One that all machines share, or that names its machine, has no prefix.
 fn text_of(condition: &Condition) -> String {
-    const WITHOUT_PREFIX: [Code; 6] = [
+    const WITHOUT_PREFIX: [Code; 5] = [
         Code::QuotaNear,
         Code::RootPasswordLost,
         Code::PasswordsNotPortable,
         Code::JoinsOpen,
         Code::NoWayBack,
-        Code::OtherWarning,
     ];
     if condition.machine.is_empty() || condition.is_any(&WITHOUT_PREFIX) {
         condition.to_string()

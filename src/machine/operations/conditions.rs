@@ -5,8 +5,7 @@ use std::time::SystemTime;
 
 use chrono::{DateTime, Utc};
 use etcd_base::health::{
-    self, AbsentLimit, Code, Condition, Facts, FullDisk, Limit, LimitKind, Member, MemberFault,
-    Severity,
+    self, AbsentLimit, Condition, Facts, FullDisk, Limit, LimitKind, Member, MemberFault,
 };
 use etcd_cluster::consensus::Role;
 use etcd_log::{KeyPath, SecretHash, UserName};
@@ -158,37 +157,6 @@ impl Node {
         let users: Vec<_> = users.filter(|user| self.inner.logins.hashes_for_etcd(user)).collect();
         (users.len(), users.contains(&UserName::ROOT))
     }
-}
-
-/// Returns the texts of the conditions that earlier versions expect in `faults`, and those in `warnings`.
-pub(super) fn texts_for_earlier_versions(conditions: &[Condition]) -> (Vec<String>, Vec<String>) {
-    /// Their `etcd status` derives these from other fields.
-    const DERIVED: [Code; 6] = [
-        Code::NoLeader,
-        Code::NewCluster,
-        Code::MachineUnreachable,
-        Code::BackupBehind,
-        Code::CertificateExpires,
-        Code::RetainDoesNotFit,
-    ];
-    /// Their facts do not name the machine.
-    const OF_MEMBERS: [Code; 3] =
-        [Code::MachineStuck, Code::MachineSetBack, Code::MachineContradicts];
-    let mut faults = Vec::new();
-    let mut warnings = Vec::new();
-    for condition in conditions.iter().filter(|condition| !condition.is_any(&DERIVED)) {
-        let text = if condition.is_any(&OF_MEMBERS) {
-            format!("machine {} {condition}", condition.machine)
-        } else {
-            condition.to_string()
-        };
-        if condition.severity == Severity::Warning {
-            warnings.push(text);
-        } else {
-            faults.push(text);
-        }
-    }
-    (faults, warnings)
 }
 
 /// Returns whether the state is as after a restore from a snapshot that lacked the password of `root`.

@@ -14,7 +14,6 @@ use futures_util::future::join_all;
 use tokio::sync::oneshot;
 
 use super::Node;
-use super::conditions::texts_for_earlier_versions;
 
 /// How long another machine may take to respond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -68,7 +67,6 @@ impl Node {
     pub(super) fn details(&self) -> Details {
         let facts = self.facts();
         let conditions = health::conditions(&facts);
-        let (faults, warnings) = texts_for_earlier_versions(&conditions);
         let bytes = self.current().state.quotas().total();
         Details {
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -80,9 +78,7 @@ impl Node {
             authorities: facts.authorities,
             disk_free_bytes: self.inner.disk.free_bytes(),
             limit: facts.root_quota.into_iter().chain(facts.data_limit).reduce(Limit::fuller),
-            conditions: Some(conditions),
-            faults,
-            warnings,
+            conditions,
             erasure: self.erasure_status(),
             history: Some(Box::new(self.history_status())),
             mirror: self.recording().map(Box::new),
