@@ -119,9 +119,9 @@ fn repeated_x_request_id_drops_no_write() {
     assert_eq!(server.ask("DELETE", "/v1/keys/lamp", &[trace]).status, 200);
 }
 
-/// For clients that rely on the earlier meaning of the header.
+/// A machine that ignored the setting would apply the retries of its clients twice.
 #[test]
-fn flag_makes_x_request_id_an_idempotency_key() {
+fn setting_for_x_request_id_is_refused_with_its_successor() {
     let (dir, file) = (TempDir::new().unwrap(), TempDir::new().unwrap());
     let path = file.path().join("etcd.toml");
     std::fs::write(&path, "idempotent-request-id = true\n").unwrap();
@@ -137,36 +137,14 @@ fn flag_makes_x_request_id_an_idempotency_key() {
             command.arg("--config").arg(&path);
         },
     ];
-    let set = |server: &Server, value: &str, headers: &[(&str, &str)]| {
-        server.ask("PUT", &format!("/v1/keys/a?value={value}"), headers)
-    };
-    let (id, key) = (("x-request-id", "1"), ("idempotency-key", "2"));
-    for (at, way) in ways.into_iter().enumerate() {
+    for way in ways {
         let mut command = etcd(&args);
         way(&mut command);
-        let server = Server::start_command(&mut command);
-        let warned = |line: &String| line.contains("WARN --idempotent-request-id is deprecated");
-        assert!(server.startup_log.iter().any(warned), "{:?}", server.startup_log);
-        assert_eq!(is_replayed(&set(&server, "x", &[id])), at > 0, "the key survives a restart");
-        assert!(is_replayed(&set(&server, "x", &[id])));
-        assert_eq!(set(&server, "y", &[id]).status, 409);
-        let refused = set(&server, "x", &[("x-request-id", "a b")]);
-        let why = "X-Request-Id Must Have 1 To 64 Visible ASCII Characters\n";
-        assert_eq!((refused.status, &*refused.body), (400, why));
-        // The same on the admin socket.
-        let mut socket = UnixStream::connect(dir.path().join("admin.sock")).unwrap();
-        let put = "PUT /v1/keys/a?value=x HTTP/1.1\r\nHost: x\r\nX-Request-Id: 1\r\nConnection: close\r\n\r\n";
-        socket.write_all(put.as_bytes()).unwrap();
-        let mut reply = String::new();
-        socket.read_to_string(&mut reply).unwrap();
-        assert!(reply.contains("x-etcd-replayed: true"), "{reply}");
-        // With an idempotency key, it only identifies the request.
-        assert_eq!(set(&server, "y", &[id, key]).status, 200);
-        server.stop("-TERM");
+        let output = command.output().unwrap();
+        let error = String::from_utf8(output.stderr).unwrap();
+        assert_eq!(output.status.code(), Some(2), "{error}");
+        assert!(error.contains("send Idempotency-Key instead of X-Request-Id"), "{error}");
     }
-    let server = Server::start(dir.path());
-    assert!(is_replayed(&set(&server, "y", &[key])), "both headers name the same key");
-    assert!(!is_replayed(&set(&server, "x", &[id])));
 }
 
 #[test]

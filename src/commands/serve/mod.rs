@@ -309,12 +309,6 @@ pub struct ServeArgs {
     #[arg(help_heading = "Network")]
     watch_progress: Duration,
 
-    /// Use the X-Request-Id of a write as its
-    /// Idempotency-Key; deprecated
-    #[arg(long, verbatim_doc_comment)]
-    #[arg(help_heading = "Network")]
-    idempotent_request_id: bool,
-
     /// Format of log lines
     #[arg(
         long,

@@ -13,7 +13,7 @@ use etcd_cluster::consensus::Timing;
 use etcd_log::{LogFormat, MemberRole, Retain};
 use etcd_machine::operations::{JoinPolicy, MetricsPolicy};
 use etcd_projections::machine_key;
-use etcd_server::api::{CLIENT_PORT, ETCD_PORT, Limits, ListenAddress, PortRole, RequestIdUse};
+use etcd_server::api::{CLIENT_PORT, ETCD_PORT, Limits, ListenAddress, PortRole};
 use etcd_server::process::{EtcdFeatures, ListenAddresses, Options, ServeError};
 use etcd_storage::backup::Continuous;
 use etcd_storage::checkpoint::CheckpointDistance;
@@ -60,7 +60,6 @@ impl ServeArgs {
         if let Some(warning) = self.retain.as_ref().and_then(RetainArg::warning) {
             tracing::warn!("{warning}");
         }
-        let request_id_use = self.request_id_use();
         let mut options = Options {
             name,
             is_named: self.name.is_some(),
@@ -76,7 +75,6 @@ impl ServeArgs {
             slow: self.slow,
             watch_progress_interval: self.watch_progress,
             has_page: !self.no_ui,
-            request_id_use,
             tls: self.tls.into_options(),
             join: self.join,
             join_policy: JoinPolicy { flag: self.restrict_joins, ..JoinPolicy::default() },
@@ -138,17 +136,6 @@ impl ServeArgs {
             ),
         };
         (name, data_dir)
-    }
-
-    fn request_id_use(&self) -> RequestIdUse {
-        if self.idempotent_request_id {
-            tracing::warn!(
-                "--idempotent-request-id is deprecated: send Idempotency-Key instead of X-Request-Id"
-            );
-            RequestIdUse::Idempotency
-        } else {
-            RequestIdUse::Logs
-        }
     }
 
     fn timing(&self) -> Timing {

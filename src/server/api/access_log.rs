@@ -24,7 +24,6 @@ use hyper::{Method, Request, StatusCode};
 use prometheus::Histogram;
 
 use super::v1::below;
-use super::v1::idempotency::X_REQUEST_ID;
 
 /// The routes that are counted separately; the last one stands for all others.
 pub(super) const ROUTES: [&str; 43] = [
@@ -87,6 +86,9 @@ static METHODS: [(Method, &str); METHOD_COUNT] = [
 
 /// The minimum time between two log lines.
 const INTERVAL: Duration = Duration::from_secs(1);
+
+/// The header that identifies a request in logs.
+const X_REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 
 /// The header that identifies a request across services (W3C Trace Context).
 const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");

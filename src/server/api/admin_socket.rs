@@ -19,16 +19,11 @@ use tokio::task::JoinSet;
 
 use super::clients::{Clients, Service};
 use super::dispatch::respond;
-use super::v1::idempotency::RequestIdUse;
 
 /// Serves the admin socket until the machine closes.
-pub(crate) async fn serve_admin_socket(
-    listener: UnixListener,
-    node: Node,
-    request_id_use: RequestIdUse,
-) {
+pub(crate) async fn serve_admin_socket(listener: UnixListener, node: Node) {
     let mut shutdown = node.shutdown();
-    let clients = Clients::for_owner(node, request_id_use);
+    let clients = Clients::for_owner(node);
     let (mut connections, failed) = (JoinSet::new(), RateLimit::default());
     let description = "connections on the admin socket";
     loop {

@@ -9,7 +9,6 @@ use etcd_cluster::authentication::{Principal, Proof};
 use super::client_listener::Accepted;
 use super::same_origin::SameOrigin;
 use super::transport::limits::Limits;
-use super::v1::idempotency::RequestIdUse;
 use super::v3::RequestLimits;
 
 /// The configuration of a client port.
@@ -33,8 +32,6 @@ pub struct ClientPort {
     pub has_page: bool,
     /// Whether the JSON gateway of etcd v3 is served.
     pub(crate) has_gateway: bool,
-    /// The use of `X-Request-Id` in writes.
-    pub request_id_use: RequestIdUse,
     /// Whether clients on other hosts are refused while authentication is disabled.
     pub awaits_authentication: bool,
 }
@@ -51,7 +48,6 @@ impl Default for ClientPort {
             watch_progress_interval: Duration::from_mins(10),
             has_page: false,
             has_gateway: true,
-            request_id_use: RequestIdUse::default(),
             awaits_authentication: false,
         }
     }

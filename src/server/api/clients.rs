@@ -44,7 +44,6 @@ use super::transport::http1::Http1;
 use super::transport::limits::{AddressLimits, CountedConnection, RequestRates};
 use super::transport::protocol_detection::{HANDSHAKE, close_with, first_byte, raw_error};
 use super::transport::socket::{Socket, Wire};
-use super::v1::idempotency::RequestIdUse;
 use super::v1::problem::Problem;
 use super::v3::CallCounters;
 
@@ -200,10 +199,9 @@ impl Clients {
     }
 
     /// Serves the owner of the data directory. Web pages cannot reach the admin socket.
-    pub(super) fn for_owner(node: Node, request_id_use: RequestIdUse) -> Self {
+    pub(super) fn for_owner(node: Node) -> Self {
         let visitor = Arc::new(Visitor::new(Ipv4Addr::LOCALHOST.into(), Principal::Owner));
-        let port = ClientPort { request_id_use, ..ClientPort::default() };
-        Self { visitor, ..Self::new(node, port) }
+        Self { visitor, ..Self::new(node, ClientPort::default()) }
     }
 
     /// Sets the address and user of the client.

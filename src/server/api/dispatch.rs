@@ -35,7 +35,7 @@ pub(super) async fn respond(
     http: Request<Incoming>,
 ) -> HandlerResult {
     let (port, connection) = (&clients.port, Arc::clone(connection));
-    let mut request = ApiRequest { http, connection, request_id_use: port.config.request_id_use };
+    let mut request = ApiRequest { http, connection };
     let (is_last, entry) = (service == Service::HealthOnly, AccessLogEntry::of(&request));
     let error_form = ErrorForm::of(request.uri().path());
     let mut framing = Framing { is_last, allowed_origin: None, error_form, entry };

@@ -47,7 +47,6 @@ pub use same_origin::Origin;
 pub(crate) use same_origin::SameOrigin;
 pub(crate) use starting::{Stage, Startup};
 pub use transport::limits::Limits;
-pub use v1::idempotency::RequestIdUse;
 pub use v3::RequestLimits;
 
 /// Returns the routes of the client port, as metrics name them.

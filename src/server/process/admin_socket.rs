@@ -10,7 +10,7 @@ use etcd_machine::operations::Node;
 use etcd_storage::directory::data_dir::admin_socket_path;
 use tokio::net::UnixListener;
 
-use crate::api::{RequestIdUse, serve_admin_socket};
+use crate::api::serve_admin_socket;
 
 /// The admin socket. Dropping it removes the file.
 pub(super) struct AdminSocket(PathBuf);
@@ -18,12 +18,12 @@ pub(super) struct AdminSocket(PathBuf);
 impl AdminSocket {
     /// Serves the admin socket. The process must hold the lock of the directory. If the socket
     /// cannot be created, the machine runs without it.
-    pub(super) fn open(dir: &Path, node: Node, request_id_use: RequestIdUse) -> Option<Self> {
+    pub(super) fn open(dir: &Path, node: Node) -> Option<Self> {
         let path = admin_socket_path(dir);
         match listen(&path) {
             Ok(listener) => {
                 tracing::info!("admin socket: {}", path.display());
-                task::spawn(serve_admin_socket(listener, node, request_id_use));
+                task::spawn(serve_admin_socket(listener, node));
                 Some(Self(path))
             }
             Err(error) => {

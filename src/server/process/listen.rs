@@ -117,7 +117,6 @@ pub(super) fn client_port(tls: Option<ReloadableTls>, options: &Options) -> Clie
     let (cors, hosts) = (options.cors.clone(), options.allowed_hosts.clone());
     let same_origin = SameOrigin::new(cors, hosts, is_loopback);
     let (limits, slow) = (options.limits, options.slow);
-    let (has_page, request_id_use) = (options.has_page, options.request_id_use);
     let watch_progress_interval = options.watch_progress_interval;
     ClientPort {
         same_origin,
@@ -127,9 +126,8 @@ pub(super) fn client_port(tls: Option<ReloadableTls>, options: &Options) -> Clie
         request_limits: options.of_etcd.request_limits.followed(Memory::default().plan()),
         slow,
         watch_progress_interval,
-        has_page,
+        has_page: options.has_page,
         has_gateway: !options.of_etcd.disables_gateway,
-        request_id_use,
         awaits_authentication: options.of_etcd.awaits_authentication,
     }
 }

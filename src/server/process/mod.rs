@@ -310,8 +310,7 @@ impl Server {
         let admin_socket = OnceLock::new();
         let serve = async {
             node.check_not_outdated(has_fixed_peer_port).await?;
-            let id_use = client_port.request_id_use;
-            admin_socket.get_or_init(|| AdminSocket::open(data_dir.path(), node.clone(), id_use));
+            admin_socket.get_or_init(|| AdminSocket::open(data_dir.path(), node.clone()));
             if let Some(listener) = page {
                 let page = api::serve_page(listener, node.clone(), client_port.clone());
                 task::spawn_in(&mut serving, page);

@@ -19,7 +19,7 @@ use etcd_storage::directory::release::Release;
 use etcd_storage::directory::restored_file::RestoreOrigin;
 
 use super::error::ServeError;
-use crate::api::{Limits, ListenAddress, Origin, PortRole, RequestIdUse, RequestLimits};
+use crate::api::{Limits, ListenAddress, Origin, PortRole, RequestLimits};
 
 /// The addresses at which a machine listens. Port 0 stands for any free one.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -182,8 +182,6 @@ pub struct Options {
     pub watch_progress_interval: Duration,
     /// Whether the client port serves the web page.
     pub has_page: bool,
-    /// The use of `X-Request-Id` in writes.
-    pub request_id_use: RequestIdUse,
     /// The TLS options of the ports.
     pub tls: TlsOptions,
     /// The machines through which a new machine joins.

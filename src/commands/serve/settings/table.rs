@@ -81,6 +81,8 @@ const TABLE: &[(Fate, Kind, &str)] = &[
     (Refused("use one --peer-cert-file for servers and clients"), Text, "peer-client-cert-file peer-client-key-file"),
     (Refused("use a CA for these clients alone, or users"), Text, "client-cert-allowed-cn client-cert-allowed-hostname"),
     (Refused("put --data-dir on that disk"), Text, "wal-dir"),
+    // This store had it. If its variable were ignored, retries would silently take effect twice.
+    (Refused("let clients send Idempotency-Key instead of X-Request-Id"), Switch, "idempotent-request-id"),
 ];
 
 /// The row of a setting.

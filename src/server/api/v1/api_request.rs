@@ -8,7 +8,6 @@ use etcd_machine::operations::Unavailable;
 use hyper::Request;
 use hyper::body::Incoming;
 
-use super::idempotency::RequestIdUse;
 use crate::api::transport::body::{self, BodyError, ReadBody};
 use crate::api::transport::connection_state::ConnectionState;
 use crate::api::transport::slow_readers::PIECE_BYTES;
@@ -18,8 +17,6 @@ use crate::api::transport::slow_readers::PIECE_BYTES;
 pub(in crate::api) struct ApiRequest {
     pub(in crate::api) http: Request<Incoming>,
     pub(in crate::api) connection: Arc<ConnectionState>,
-    /// The use of `X-Request-Id` in writes.
-    pub(in crate::api) request_id_use: RequestIdUse,
 }
 
 impl ApiRequest {

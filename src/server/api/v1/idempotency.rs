@@ -7,13 +7,12 @@
 //! ```
 //!
 //! Service meshes and web frameworks send the same `X-Request-Id` with all requests of a trace, so
-//! it cannot distinguish a retry from another write. It is used as a key only with the deprecated
-//! flag `--idempotent-request-id`, and only if a request has no `Idempotency-Key`.
+//! it cannot distinguish a retry from another write.
 //!
 //! A repeated write makes no event, but takes an index unless it is a revert.
 
 use etcd_log::RequestId;
-use hyper::header::{HeaderMap, HeaderName};
+use hyper::header::HeaderName;
 
 use super::api_request::ApiRequest;
 use super::problem::Problem;
@@ -22,19 +21,6 @@ const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
 const MALFORMED_QUOTES: &str =
     r#"Idempotency-Key: Malformed Quoted String; Its Escapes Are \" And \\"#;
-
-/// The header that identifies a request in logs.
-pub(in crate::api) const X_REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
-
-/// The use of `X-Request-Id` in writes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum RequestIdUse {
-    /// It identifies the request in logs.
-    #[default]
-    Logs,
-    /// It is an idempotency key, too.
-    Idempotency,
-}
 
 /// Returns the idempotency key of a write, if it has one.
 ///
@@ -46,8 +32,7 @@ pub(in crate::api) fn idempotency_key(request: &ApiRequest) -> Result<Option<Req
     match (keys.next(), keys.next()) {
         (Some(key), None) => parse(key.as_bytes().trim_ascii()).map(Some),
         (Some(_), Some(_)) => Err(Problem::invalid("Idempotency-Key Must Be Sent Once")),
-        (None, _) if request.request_id_use == RequestIdUse::Logs => Ok(None),
-        (None, _) => request_id(request.headers()),
+        (None, _) => Ok(None),
     }
 }
 
@@ -58,7 +43,7 @@ fn parse(key: &[u8]) -> Result<RequestId, Problem> {
         None => key.to_vec(),
     };
     let text = String::from_utf8(text).ok();
-    text.and_then(|text| text.parse().ok()).ok_or_else(|| malformed("Idempotency-Key"))
+    text.and_then(|text| text.parse().ok()).ok_or_else(malformed)
 }
 
 /// Decodes a string (RFC 8941, section 4.2.5) after its opening quote. Returns `None` if it is
@@ -74,18 +59,9 @@ fn unquote(quoted: &[u8]) -> Option<Vec<u8>> {
     }
 }
 
-/// Returns the `X-Request-Id` as a key.
-fn request_id(headers: &HeaderMap) -> Result<Option<RequestId>, Problem> {
-    let mut given = headers.get_all(X_REQUEST_ID).iter();
-    let Some(id) = given.next() else { return Ok(None) };
-    let id = id.to_str().ok().and_then(|text| text.parse().ok());
-    let is_one = given.next().is_none();
-    id.filter(|_| is_one).map(Some).ok_or_else(|| malformed("X-Request-Id"))
-}
-
-fn malformed(header: &str) -> Problem {
+fn malformed() -> Problem {
     let max = RequestId::MAX_CHARS;
-    Problem::invalid(format!("{header} Must Have 1 To {max} Visible ASCII Characters"))
+    Problem::invalid(format!("Idempotency-Key Must Have 1 To {max} Visible ASCII Characters"))
 }
 
 #[cfg(test)]
@@ -117,7 +93,7 @@ mod tests {
     fn malformed_key_is_refused() {
         let long = "x".repeat(RequestId::MAX_CHARS + 1);
         for text in ["", r#""""#, "a b", r#""a b""#, "\u{e4}", "\"\u{e4}\"", &long] {
-            assert_eq!(key(text), Err(malformed("Idempotency-Key")), "{text}");
+            assert_eq!(key(text), Err(malformed()), "{text}");
         }
         for text in [r#"""#, r#""x"#, r#""x\""#, r#""\x""#, r#""x"y"#, r#""x";a=1"#, r#""x", "y""#]
         {
