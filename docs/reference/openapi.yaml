@@ -22,8 +22,7 @@ info:
     Booleans may have any letter case, or be `1` and `0`.
 
     **JSON lines.** A response of the type `application/x-ndjson` has one JSON object on each line. `x-itemSchema`
-    describes one line. It has this type only if the header `Accept` begins with `application/x-ndjson`.
-    **Otherwise the same bytes are labelled `application/json`**, although they are not one JSON document.
+    describes one line.
 
     **Responses.** Later versions may add fields. Flags that are false are mostly left out. An error is one line of
     text, with a code for programs in `X-Etcd-Error`, and sometimes the next step in `X-Etcd-Hint`.

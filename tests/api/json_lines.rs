@@ -1,4 +1,4 @@
-//! `Accept: application/x-ndjson` changes the content type of JSON lines, and nothing else.
+//! Lines of JSON are labelled `application/x-ndjson`, and one document `application/json`, whatever `Accept` says.
 
 use crate::api::past::{fresh, set};
 use crate::support::{Server, WAIT_TIMEOUT};
@@ -7,7 +7,7 @@ const JSON: &str = "application/json";
 const NDJSON: &str = "application/x-ndjson";
 
 #[test]
-fn json_lines_are_labelled_on_request() {
+fn json_lines_are_labelled() {
     let (_dir, server) = fresh();
     set(&server, "/d/a", "1");
     // A listing of this size is streamed.
@@ -34,7 +34,7 @@ fn json_lines_are_labelled_on_request() {
 
 /// Their bodies do not end, or contain the time of the request.
 #[test]
-fn streams_and_plans_are_labelled_on_request() {
+fn streams_and_plans_are_labelled() {
     let (_dir, server) = fresh();
     set(&server, "/d/a", "1");
     let agent = server.agent(WAIT_TIMEOUT);
@@ -49,10 +49,10 @@ fn streams_and_plans_are_labelled_on_request() {
             "/v1/state",
         ] {
             let request = agent.get(format!("{}{path}", server.url)).header("accept", accept);
-            assert_eq!(request.call().unwrap().headers()["content-type"], accept, "{path}");
+            assert_eq!(request.call().unwrap().headers()["content-type"], NDJSON, "{path}");
         }
         let plan = server.ask("POST", "/v1/undo/d?at=2&dry_run=true", &[("accept", accept)]);
-        assert_eq!(plan.header("content-type"), accept);
+        assert_eq!(plan.header("content-type"), NDJSON);
     }
 }
 
@@ -81,13 +81,10 @@ fn other_responses_keep_their_type() {
 }
 
 fn assert_labelled(server: &Server, method: &str, path: &str) {
-    let default = server.ask(method, path, &[]);
-    assert_eq!(default.status, 200, "{path}: {}", default.body);
-    assert_eq!(default.header("content-type"), JSON, "{path}");
-    assert_eq!(default.header("vary"), "", "{path}");
-
-    let labelled = server.ask(method, path, &[("accept", NDJSON)]);
-    assert_eq!(labelled.header("content-type"), NDJSON, "{path}");
-    assert_eq!(labelled.header("vary"), "accept", "{path}");
-    assert_eq!(labelled.body, default.body, "{path}");
+    for headers in [&[][..], &[("accept", JSON)], &[("accept", NDJSON)]] {
+        let reply = server.ask(method, path, headers);
+        assert_eq!(reply.status, 200, "{path}: {}", reply.body);
+        assert_eq!(reply.header("content-type"), NDJSON, "{path}");
+        assert_eq!(reply.header("vary"), "", "{path}");
+    }
 }

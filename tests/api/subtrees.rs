@@ -104,7 +104,7 @@ fn subtree_has_a_line_for_each_file_sorted_by_key() {
     let keys = ["/d/a-b", "/d/a/w", "/d/a/x-y", "/d/a/x/1", "/d/b"];
     assert!(keys.is_sorted());
     assert_eq!(subtree.body, keys.map(line).concat());
-    assert_eq!(subtree.header("content-type"), "application/json");
+    assert_eq!(subtree.header("content-type"), "application/x-ndjson");
     assert_eq!((subtree.number("x-etcd-index"), subtree.number("x-etcd-event")), (10, 10));
     let children = server.get("/v1/keys/d/?recursive=true&children=true").body;
     assert_eq!(children, ["/d/a-b", "/d/b"].map(line).concat());

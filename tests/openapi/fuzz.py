@@ -10,7 +10,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from description import NDJSON, load
+from description import load
 from machine import running
 from responses import Client
 
@@ -49,7 +49,7 @@ def main() -> None:
         file.write_text(json.dumps(description))
 
         command = [sys.executable, "-B", "-m", "schemathesis.cli", "run", str(file), "--url", machine.url]
-        command += ["--checks", ",".join(CHECKS), "--header", f"Accept: {NDJSON}"]
+        command += ["--checks", ",".join(CHECKS)]
         command += ["--phases", "examples,coverage,fuzzing", "--max-examples", str(MAX_EXAMPLES)]
         command += ["--max-redirects", "0", "--request-timeout", "60", "--suppress-health-check", "all"]
         # They say that random keys are rarely found, and that only `described` reads JSON lines.

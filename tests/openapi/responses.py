@@ -13,7 +13,7 @@ import tempfile
 from pathlib import Path
 from urllib.parse import quote, unquote, urlencode
 
-from description import NDJSON, Node, Response, operations
+from description import Node, Response, operations
 from machine import TIMEOUT_SECONDS, Machine, running, served, wait_for
 
 OPERATIONS = operations()
@@ -34,7 +34,7 @@ class Client:
     def __init__(self, machine: Machine, *, is_admin: bool = False, headers: dict[str, str] | None = None) -> None:
         self.machine = machine
         self.is_admin = is_admin
-        self.headers = {"Accept": NDJSON} | (headers or {})
+        self.headers = headers or {}
 
     def with_headers(self, headers: dict[str, str]) -> "Client":
         return Client(self.machine, is_admin=self.is_admin, headers=self.headers | headers)

@@ -90,7 +90,7 @@ fn watch_does_not_pass_a_gap_of_a_mirror() {
 }
 
 #[test]
-fn json_lines_are_labelled_on_request() {
+fn json_lines_are_labelled() {
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
     assert_eq!(server.put("/v1/keys/d/a", &[("value", "1")]).status, 200);
@@ -98,10 +98,6 @@ fn json_lines_are_labelled_on_request() {
 
     let replay = Replay::serve(dir.path(), &[]);
     for path in ["/v1/keys/d?recursive=true", "/v1/watch/d?stream=true&index=1"] {
-        for accept in ["application/json", "application/x-ndjson"] {
-            let request = agent(WAIT_TIMEOUT).get(format!("{}{path}", replay.url));
-            let response = Reply::read(request.header("accept", accept).call()).unwrap();
-            assert_eq!(response.header("content-type"), accept, "{path}");
-        }
+        assert_eq!(replay.get(path).header("content-type"), "application/x-ndjson", "{path}");
     }
 }

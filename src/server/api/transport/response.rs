@@ -79,8 +79,6 @@ pub(crate) struct Response {
     headers: Vec<(HeaderName, HeaderValue)>,
     /// Whether the body is a stream that may wait long between its pieces.
     lasts: bool,
-    /// Whether the body is any number of lines of JSON, and not one document.
-    is_json_lines: bool,
 }
 
 impl Response {
@@ -95,7 +93,6 @@ impl Response {
             index: None,
             headers: Vec::new(),
             lasts: false,
-            is_json_lines: false,
         }
     }
 
@@ -186,27 +183,20 @@ impl Response {
     /// Creates a response that lasts until one side closes it: lines of JSON, or server-sent events.
     /// It forbids buffering, since a proxy like nginx would hold its lines back.
     pub(crate) fn stream(pieces: Pieces, server_sent_events: bool) -> Self {
-        let content_type = if server_sent_events { EVENT_STREAM } else { JSON };
+        let content_type = if server_sent_events { EVENT_STREAM } else { NDJSON };
         let body = Either::Right(StreamBody::new(pieces));
         let response = Self::new(StatusCode::OK, Some(content_type), body);
-        Self { lasts: true, is_json_lines: !server_sent_events, ..response }
-            .with(X_ACCEL_BUFFERING, HeaderValue::from_static("no"))
+        Self { lasts: true, ..response }.with(X_ACCEL_BUFFERING, HeaderValue::from_static("no"))
     }
 
-    /// Marks the body as any number of lines of JSON.
+    /// Labels the body as any number of lines of JSON.
     pub(in crate::api) fn of_json_lines(self) -> Self {
-        Self { is_json_lines: true, ..self }
+        Self { content_type: Some(NDJSON), ..self }
     }
 
-    /// Labels lines of JSON as such, if the request asks for that. By default they are `application/json`,
-    /// which clients of earlier versions expect.
-    #[inline]
-    pub(in crate::api) fn label_json_lines(&mut self, request: &HeaderMap) {
-        if self.is_json_lines && prefers(request, NDJSON) {
-            self.content_type = Some(NDJSON);
-            // The default label needs no `Vary`: it is right for any client.
-            self.headers.push((header::VARY, HeaderValue::from_static("accept")));
-        }
+    /// Creates a stream of the v3 gateway. Its lines are labelled `application/json`, as those of etcd 3.7 are.
+    pub(in crate::api) fn gateway_stream(lines: Pieces) -> Self {
+        Self { content_type: Some(JSON), ..Self::stream(lines, false) }
     }
 
     /// Replaces the body by one line of JSON, and appends the newline.

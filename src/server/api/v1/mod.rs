@@ -76,8 +76,7 @@ pub(super) type Deferred = Pin<Box<dyn Future<Output = Result<Response, Problem>
 /// Routes a request by its path.
 pub(super) async fn route(client: &Client, request: &mut ApiRequest) -> Result<Reply, Problem> {
     let Some(path) = below(request.uri().path(), "/v1/watch") else {
-        let mut response = respond(client, request).await?;
-        response.label_json_lines(request.headers());
+        let response = respond(client, request).await?;
         if !matches!(*request.method(), Method::GET | Method::HEAD) {
             return Ok(Reply::Response(response));
         }

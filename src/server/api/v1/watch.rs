@@ -58,8 +58,7 @@ pub(super) async fn watch(
     let connection = Arc::clone(&request.connection);
     if streams {
         let stream = EventStream::new(watch, deadline, format);
-        let mut response = stream.respond(fields.flag("caught_up")?, connection).await?;
-        response.label_json_lines(request.headers());
+        let response = stream.respond(fields.flag("caught_up")?, connection).await?;
         return Ok(Reply::Response(response.with_ignored(ignored).with_prefix(is_prefix)));
     }
     let response = async move {

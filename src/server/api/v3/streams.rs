@@ -184,7 +184,7 @@ impl StreamBody for Vec<u8> {
             };
             Poll::Ready(bytes.map(|bytes| Ok(Frame::data(bytes))))
         });
-        Ok(Response::stream(Box::pin(lines), false))
+        Ok(Response::gateway_stream(Box::pin(lines)))
     }
 }
 
