@@ -239,7 +239,7 @@ fn machine_of_a_data_directory_is_asked_through_its_socket() {
     assert!(history.ends_with("  set /a = \"1\", by root, new\n"), "{history}");
     assert_eq!(output(&["log", "diff", "2", "-d", path]), "+ /a = \"1\"\n");
     assert_eq!(
-        output(&["log", "show", "--key", "/a", "--json", "-d", path]),
+        output(&["log", "show", "--key", "/a", "--json", "-u", &server.url]),
         output(&["log", "history", "/a", "--json", "-d", path])
     );
     assert!(server.stop("-TERM").0.success());
@@ -298,7 +298,7 @@ fn earlier_values_are_read_compared_and_restored() {
     assert_eq!(output(&["get", "/app/port", "--at", "3", "-u", url]), "80\n");
     let history = output(&["history", "/app", "--reverse", "--limit", "1", "-u", url]);
     assert!(history.ends_with("  set /app/port = \"443\", was \"80\"\n"), "{history}");
-    assert_eq!(output(&["history", "/app", "-r", "--reverse", "--limit", "1", "-u", url]), history);
+    assert_eq!(output(&["history", "/app", "--reverse", "--limit", "1", "-u", url]), history);
     assert_eq!(output(&["history", "/app", "--to", "2", "-u", url]), "");
     let diff = output(&["diff", "/app", "--from", "3", "-u", url]);
     assert_eq!(diff, "~ /app/port = \"443\", was \"80\"\n");

@@ -91,10 +91,23 @@ fn running_machine_shows_refused_commands_as_after_a_stop() {
         String::from_utf8(command.arg(dir.path()).output().unwrap().stdout).unwrap()
     };
 
-    let (text, commands) = (show(&[]), show(&["--json", "--commands"]));
+    let (text, commands) = (show(&[]), show(&["--json"]));
     assert!(text.contains("refused: test 1==0 fails"), "{text}");
-    let events = show(&["--json"]);
-    assert!(events.starts_with(r#"{"action":"SET""#) && events.lines().count() == 1, "{events}");
+    assert!(commands.contains(r#""refused":"#), "{commands}");
     server.kill();
     assert_eq!((show(&[]), show(&["--json"])), (text, commands));
+}
+
+#[test]
+fn removed_flags_name_their_successor() {
+    for (line, expected) in [
+        ("log show --json --commands", "--commands was removed; leave it out"),
+        ("log show --leader a1", "--leader was removed; use etcd log show --machine"),
+        ("history /a -r", "-r was removed; leave it out"),
+    ] {
+        let output = etcd(&line.split(' ').collect::<Vec<_>>()).output().unwrap();
+        let error = String::from_utf8(output.stderr).unwrap();
+        assert_eq!(output.status.code(), Some(2), "{line}: {error}");
+        assert!(error.contains(expected), "{line}: {error}");
+    }
 }

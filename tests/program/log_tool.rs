@@ -111,9 +111,9 @@ fn show_selects_by_action_time_and_leader() {
     assert!(!shown(&["--until", time]).contains(by_index.last().unwrap()));
     let node = fs::read_to_string(dir.path().join("node.json")).unwrap();
     let node: Identity = serde_json::from_str(&node).unwrap();
-    assert_eq!(shown(&["--leader", &node.node.to_string(), "--from", "5"]), by_index);
-    assert!(shown(&["--leader", "00000000000000ff"]).is_empty());
-    for wrong in [["--action", "paint"], ["--since", "noon"], ["--leader", "node1"]] {
+    assert_eq!(shown(&["--machine", &node.node.to_string(), "--from", "5"]), by_index);
+    assert!(shown(&["--machine", "00000000000000ff"]).is_empty());
+    for wrong in [["--action", "paint"], ["--since", "noon"]] {
         let output = etcd(&[&["log", "show"], &wrong[..]].concat()).output().unwrap();
         assert_eq!(output.status.code(), Some(2), "{wrong:?}");
     }

@@ -1,4 +1,4 @@
-//! The flags of all commands of etcdctl that this program lacks, and what to do instead of each.
+//! The flags that this program lacks, and what to do instead of each: those of all commands of etcdctl, and removed ones.
 //!
 //! ```text
 //! $ etcd member list -w table
@@ -55,6 +55,14 @@ const FOREIGN_FLAGS: &[ForeignFlag] = &[
     with_value("-w", "leave it out, or try --json"),
 ];
 
+/// The removed flags: the command, the flag, and what to do instead.
+const REMOVED_FLAGS: &[(&str, &str, &str)] = &[
+    ("history", "--recursive", "leave it out: a history includes the keys below"),
+    ("history", "-r", "leave it out: a history includes the keys below"),
+    ("log", "--commands", "leave it out: etcd log show prints the commands of every directory"),
+    ("log", "--leader", "use etcd log show --machine"),
+];
+
 /// Returns the arguments of a line, without the flags that etcdctl takes with any command.
 pub(crate) fn without_global_flags(line: &[OsString]) -> Vec<&OsStr> {
     let foreign = FOREIGN_FLAGS.iter().map(|flag| definition(flag.name, flag.has_value));
@@ -88,10 +96,23 @@ pub(crate) fn explain(
     }
     let subcommand = *without_global_flags(line).first()?;
     program.find_subcommand(subcommand)?;
+    if let Some(explained) = explain_removed(error, subcommand) {
+        return Some(explained);
+    }
 
     // With such a flag before the subcommand, the line was taken for that of a machine.
     let mut leading = line.iter().take_while(|word| *word != subcommand);
     let flag = leading.find_map(|word| foreign_flag(word)).or_else(|| unknown_flag(error))?;
     let text = format!("{} is a flag of etcdctl; {}\n", flag.name, flag.instead);
+    Some(clap::Error::raw(ErrorKind::UnknownArgument, text))
+}
+
+/// Returns an error that names the successor, if a removed flag has caused this one.
+fn explain_removed(error: &clap::Error, subcommand: &OsStr) -> Option<clap::Error> {
+    let ContextValue::String(unknown) = error.get(ContextKind::InvalidArg)? else { return None };
+    let (_, name, instead) = REMOVED_FLAGS
+        .iter()
+        .find(|(command, name, _)| subcommand == *command && unknown == name)?;
+    let text = format!("{name} was removed; {instead}\n");
     Some(clap::Error::raw(ErrorKind::UnknownArgument, text))
 }

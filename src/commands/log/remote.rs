@@ -11,7 +11,7 @@
 //! cluster.
 //!
 //! The directory of a running machine is read in this way too. But `show` reads its files, since only they have
-//! the commands, unless it prints events as JSON.
+//! the commands.
 
 use std::io::Write;
 use std::sync::Once;

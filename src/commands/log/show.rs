@@ -38,8 +38,6 @@ pub(crate) struct Selection {
     pub by: Option<UserName>,
     /// Show only the entries that this machine proposed, by name or ID.
     pub machine: Option<String>,
-    /// Show only the entries that the machine with this ID proposed.
-    pub leader: Option<NodeId>,
     /// Whether to print JSON lines instead of text.
     pub json: bool,
     /// The style of text.
@@ -73,12 +71,8 @@ impl Selection {
             [self.from.is_some(), self.to.is_some(), self.scope.is_some(), self.by.is_some()];
         !is_narrowed.contains(&true)
             && self.actions.is_empty()
-            && !self.selects_proposer()
+            && self.machine.is_none()
             && !self.json
-    }
-
-    fn selects_proposer(&self) -> bool {
-        self.machine.is_some() || self.leader.is_some()
     }
 }
 
@@ -97,7 +91,7 @@ pub(crate) fn show(
     let is_live = source.is_live();
     let selection = &if is_live { selection.relative_to_now() } else { selection.clone() };
     let span = span(&source, selection)?;
-    if selection.selects_proposer() && source.directory().is_none() {
+    if selection.machine.is_some() && source.directory().is_none() {
         return Err(ToolError::NoProposers(from.path.clone()));
     }
     let mut walk =
@@ -108,9 +102,7 @@ pub(crate) fn show(
         walk.check_user(selection.by.as_ref())?;
         let node = step.id.map(|id| id.node);
         let is_called = |proposers: &Proposers| proposers.is(node, called.unwrap_or_default());
-        if proposers.as_ref().is_none_or(is_called)
-            && selection.leader.is_none_or(|leader| Some(leader) == node)
-        {
+        if proposers.as_ref().is_none_or(is_called) {
             show_step(&step, (selection, &span), out)?;
         }
     }

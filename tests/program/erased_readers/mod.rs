@@ -40,7 +40,7 @@ const OFTEN: [&str; 4] = ["--segment-bytes", "4KiB", "--checkpoint-bytes", "4KiB
 /// path that does not exist.
 const TOOLS: &[&str] = &[
     "log show {log}",
-    "log show {log} --json --commands",
+    "log show {log} --json",
     "log show {log} --from {at}",
     "log history {log} /db -r",
     "log diff {log} {at}",
@@ -423,7 +423,7 @@ fn commands_are_shown_as_after_the_cleaning() {
     let data = store.home.path().join("data");
     let last = set(&server, "/db/last", LAST).0.to_string();
     let commands = || -> Vec<_> {
-        let show = output_of(&["log", "show", text(&data), "--json", "--commands", "--to", &last]);
+        let show = output_of(&["log", "show", text(&data), "--json", "--to", &last]);
         show.lines().filter(|line| line.contains(r#""command""#)).map(str::to_owned).collect()
     };
 

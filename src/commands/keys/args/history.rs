@@ -32,9 +32,6 @@ pub(crate) struct HistoryArgs {
     /// one part, ** any parts. Can be repeated
     #[arg(long = "match", value_name = "PATTERN", conflicts_with = "prefix", verbatim_doc_comment)]
     patterns: Vec<KeyPattern>,
-    /// Include changes below the key, which is the default
-    #[arg(short = 'r', long, hide = true)]
-    recursive: bool,
     /// Start at this point in time: an index,
     /// yesterday, "2026-12-26 02:00", or -1h30m
     #[arg(long, alias = "since", value_name = "WHEN", allow_hyphen_values = true, value_parser = WhenParser)]
@@ -103,7 +100,6 @@ impl HistoryArgs {
             key,
             how,
             mut patterns,
-            recursive: _,
             detail,
             from,
             rev,

@@ -12,7 +12,7 @@ use etcd_base::util::printable::Printable;
 use etcd_base::util::scope::Scope;
 use etcd_base::util::task;
 use etcd_follow::{Client, ClientError};
-use etcd_log::{KeyPath, NodeId, UserName};
+use etcd_log::{KeyPath, UserName};
 use etcd_machine::command_text::Action;
 use etcd_storage::directory::lock::is_in_use;
 
@@ -120,19 +120,12 @@ pub(crate) struct ShowArgs {
     /// leader; takes its name or its id
     #[arg(long, value_name = "NAME|ID", conflicts_with = "url", verbatim_doc_comment)]
     machine: Option<String>,
-    /// Like --machine, but only by id
-    #[arg(long, value_name = "ID", hide = true, conflicts_with_all = ["machine", "url"])]
-    leader: Option<NodeId>,
     /// Continue with new events; requires --url
     #[arg(short = 'f', long, conflicts_with = "to", verbatim_doc_comment)]
     pub(crate) follow: bool,
     /// Print lines of JSON instead of text
     #[arg(long)]
     json: bool,
-    /// With --json on the directory of a running machine:
-    /// print commands, as after a stop, instead of events
-    #[arg(long, conflicts_with = "url", verbatim_doc_comment)]
-    commands: bool,
 }
 
 impl FilterArgs {
@@ -149,33 +142,25 @@ impl ShowArgs {
         style: OutputStyle,
         out: &mut dyn io::Write,
     ) -> Result<(), Box<dyn Error>> {
-        let Self { log, place, span, filter, machine, leader, follow, json, commands } = self;
+        let Self { log, place, span, filter, machine, follow, json } = self;
         let SpanArgs { from, to } = span;
         let (name, selection) = filter.selection()?;
-        let selection = Selection { from, to, machine, leader, json, style, ..selection };
+        let selection = Selection { from, to, machine, json, style, ..selection };
         let with = |key: KeyPath| Selection {
             scope: (!key.is_top()).then_some(Scope::Subtree(key)),
             ..selection.clone()
         };
         let following = if follow { Following::AfterPast } else { Following::No };
-        let ask = async |mut client: Client, out: &mut dyn io::Write| {
-            let key = key_to_read(&mut client, &name, [from, to]).await?;
-            remote::show(&mut client, &with(key), following, out).await
-        };
         // A cluster shows only events, so it is asked only if it is named.
         let log = match place.source(log, Access::Files)? {
             Source::Log(log) => log,
-            Source::Cluster(client) => return Ok(wait(ask(*client, out))?),
+            Source::Cluster(mut client) => {
+                return Ok(wait(async {
+                    let key = key_to_read(&mut client, &name, [from, to]).await?;
+                    remote::show(&mut client, &with(key), following, out).await
+                })?);
+            }
         };
-        // Programs of earlier releases read the events that a machine reports. Only its files have the commands.
-        let is_of_events = json
-            && !commands
-            && selection.machine.is_none()
-            && selection.leader.is_none()
-            && selection.actions.iter().all(|action| action.is_of_events());
-        if let Some(machine) = running_machine(&log).filter(|_| is_of_events) {
-            return Ok(wait(ask(machine, out))?);
-        }
         Ok(log::show(&log, &with(log::key_to_read(&log, &name)?), out)?)
     }
 }
