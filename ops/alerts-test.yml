@@ -200,22 +200,6 @@ tests:
     promql_expr_test:
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 13m, exp_samples: []}
 
-  - name: frequent leader changes on a machine of release 0.8.0
-    interval: 1m
-    input_series:
-      - {series: 'up{job="etcd", instance="a"}', values: '1x60'}
-      - {series: 'etcd_server_has_leader{job="etcd", instance="a"}', values: '1x60'}
-      - {series: 'etcd_server_leader_changes_seen_total{instance="a"}', values: '1+1x60'}
-      - {series: 'etcd_disk_wal_fsync_duration_seconds_bucket{instance="a", le="0.008"}', values: '0+600x60'}
-      - {series: 'etcd_disk_wal_fsync_duration_seconds_bucket{instance="a", le="1"}', values: '0+600x60'}
-      - {series: 'etcd_disk_wal_fsync_duration_seconds_bucket{instance="a", le="+Inf"}', values: '0+600x60'}
-      - {series: 'etcd_auth_failures_total{instance="a"}', values: '0x60'}
-    promql_expr_test:
-      - expr: 'ALERTS{alertstate="firing"}'
-        eval_time: 1h
-        exp_samples:
-          - {labels: 'ALERTS{alertname="EtcdLeaderChanges", alertstate="firing", instance="a", severity="ticket"}', value: 1}
-
   - name: planned handovers are no leader changes, also while a machine restarts
     interval: 1m
     input_series:

@@ -316,11 +316,7 @@ groups:
       # Rates.
 
       - alert: EtcdLeaderChanges
-        # The second part is for machines up to 0.8.0, which cannot leave out planned handovers.
-        expr: >-
-          increase(etcd_unplanned_leader_changes_total[15m]) >= 4
-          or (increase(etcd_server_leader_changes_seen_total[15m]) >= 4
-              unless count_over_time(etcd_unplanned_leader_changes_total[15m]))
+        expr: increase(etcd_unplanned_leader_changes_total[15m]) >= 4
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.instance }} has seen {{ $value | humanize }} unplanned leader changes in 15 minutes"

@@ -61,7 +61,6 @@ fn prefix_selects_keys_by_their_bytes_and_needs_no_other_permission() {
     assert!(keys(&alice.get("/v1/keys/?prefix=session:9/")).is_empty());
 }
 
-/// Version 0.6 ignores `prefix=` in all of these.
 #[test]
 fn prefix_is_ignored_if_it_is_empty_or_the_keys_are_selected_otherwise() {
     let (_dir, server) = fresh();

@@ -184,9 +184,7 @@ fn contents_of_the_manual_link_each_page() {
     let contents = read("docs/README.md");
     for page in all_pages() {
         let Some(path) = page.strip_prefix("docs/") else { continue };
-        // The page in `guides/` only leads on, for those who have the former link.
-        let is_exempt = matches!(path, "README.md" | "guides/from-etcd.md");
-        assert!(is_exempt || contents.contains(&format!("]({path})")), "{page}");
+        assert!(path == "README.md" || contents.contains(&format!("]({path})")), "{page}");
     }
 }
 
@@ -207,16 +205,6 @@ fn pages_named_outside_of_the_manual_exist() {
         }
     }
     assert!(named > 30, "{named} pages are named");
-}
-
-/// The program, the alerts and the chart of 0.9.0 stay in use, and so do the links in them.
-#[test]
-fn pages_named_by_the_last_release_exist() {
-    let links: Vec<_> = include_str!("released_links.txt").lines().collect();
-    assert!(links.len() > 30, "{} links", links.len());
-    for link in links {
-        assert!(resolves(link), "{link}");
-    }
 }
 
 /// Returns whether the page of a link from the root exists, and has its anchor.

@@ -271,7 +271,7 @@ impl Response {
         self.with(X_ETCD_IGNORED, ignored)
     }
 
-    /// Confirms that a read is limited to its `prefix=`, which earlier versions ignore.
+    /// Confirms that a read is limited to its `prefix=`. Clients of 0.9.0 require it.
     pub(in crate::api) fn with_prefix(self, is_prefix: bool) -> Self {
         self.with(X_ETCD_PREFIX, is_prefix.then(|| HeaderValue::from_static("true")))
     }

@@ -74,7 +74,7 @@ impl Format {
         push(piece, &feed_lines::commit(commit));
     }
 
-    /// Clients of `/v1/commits` find that out from the headers. Those of release 0.8.0 would refuse the line.
+    /// Clients of `/v1/commits` find that out from the headers.
     pub(super) fn caught_up(self, piece: &mut Vec<u8>, bookmark: Bookmark) {
         if self == Self::Feed {
             push(piece, &feed_lines::caught_up(bookmark));

@@ -32,8 +32,8 @@ impl Fields {
         }
     }
 
-    /// Returns whether `prefix` selects the keys of a read. Version 0.6 ignores the field, so a request that
-    /// selects its keys in another way keeps its meaning.
+    /// Returns whether `prefix` selects the keys of a read. Beside another selection it has no effect, which
+    /// `X-Etcd-Ignored` reports.
     #[inline]
     pub(in crate::api) fn reads_prefix(&self, path: &KeyPath) -> bool {
         let has_prefix = self.get("prefix").is_some_and(|bytes| !bytes.is_empty());
