@@ -49,6 +49,7 @@
 //! |---|---|
 //! | `types` | the content of the log: [`Index`], [`KeyPath`], [`Command`], [`Batch`], [`Entry`] |
 //! | `files`, `error` | errors, with the file that they concern |
+//! | `decoded_text` | text files with a byte-order mark, in UTF-8 or UTF-16 |
 //! | `storage` | [`LogStorage`]: the interface that a Raft engine needs |
 //! | `notice` | events of the log that an operator may want to see |
 //! | [`recording`] | a log as text, with the specification of the format |
@@ -76,6 +77,8 @@ mod types;
 mod files;
 
 mod error;
+
+mod decoded_text;
 
 mod storage;
 
@@ -120,6 +123,8 @@ pub use archive::sealed::{
 };
 pub use copied_file::{CopiedFile, CopyWriter};
 pub use copier::Copier;
+#[doc(hidden)]
+pub use decoded_text::decoded_text;
 pub use error::{Damage, Gap, LogError};
 pub use files::{DurableFile, IoError, create_dir_durably, sync_dir, write_durably};
 #[doc(hidden)]

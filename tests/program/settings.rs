@@ -95,8 +95,9 @@ fn password_files_may_have_a_byte_order_mark_and_any_line_end() {
         let output = command.arg(&file).arg("-d").arg(&data).output().unwrap();
         (output.status.code(), String::from_utf8(output.stderr).unwrap())
     };
+    let utf16 = b"\xff\xfes\0e\0c\0r\0e\0t\0\r\0\n\0";
     let texts =
-        [&b"\xef\xbb\xbfsecret"[..], b"secret\r\nmore", b"secret\r", b"secret\n", b"secret"];
+        [&b"\xef\xbb\xbfsecret"[..], utf16, b"secret\r\nmore", b"secret\r", b"secret\n", b"secret"];
     for (number, text) in texts.into_iter().enumerate() {
         let name = format!("u{number}");
         assert_eq!(add(&name, text), (Some(0), String::new()));
@@ -108,7 +109,7 @@ fn password_files_may_have_a_byte_order_mark_and_any_line_end() {
         let output = command.output().unwrap();
         assert!(output.status.success(), "{text:?}: {output:?}");
     }
-    let (status, printed) = add("utf16", b"\xff\xfes\0e\0c\0");
+    let (status, printed) = add("unmarked", b"s\0e\0c\0");
     assert_eq!(status, Some(2), "{printed}");
     assert!(printed.ends_with("the file is UTF-16; save it as UTF-8\n"), "{printed}");
 }

@@ -12,7 +12,7 @@
 //!
 //! Each line is a JSON object in UTF-8 that ends with `\n`, up to 32 MiB long. If its commands need format 9
 //! or later, they may have [`Command::MAX_BYTES`] instead. Empty lines are ignored, and so is a byte-order mark
-//! before the first line. The whole file may be compressed with gzip.
+//! before the first line, with which the text may also be UTF-16. The whole file may be compressed with gzip.
 //!
 //! | field | meaning |
 //! |---|---|
@@ -339,7 +339,7 @@ mod tests {
 
     /// Editors and shells on Windows write byte-order marks and UTF-16.
     #[test]
-    fn byte_order_mark_is_ignored_and_utf_16_refused() {
+    fn byte_order_mark_is_ignored_and_required_for_utf_16() {
         let whole = [FIRST, TICK, END].join("\r\n");
         let marked = format!("\u{feff}{whole}");
         assert_eq!(read(&[&marked]).unwrap(), read(&[FIRST, TICK, END]).unwrap());
@@ -347,7 +347,8 @@ mod tests {
         let little: Vec<_> = units().flat_map(u16::to_le_bytes).collect();
         let big: Vec<_> = units().flat_map(u16::to_be_bytes).collect();
         let with_mark = [&b"\xff\xfe"[..], &little].concat();
-        for bytes in [little, big, with_mark] {
+        assert_eq!(Recording::read(&with_mark[..]).unwrap(), read(&[FIRST, TICK, END]).unwrap());
+        for bytes in [little, big] {
             let Err(RecordingError::Io(error)) = Recording::read(&bytes[..]) else {
                 panic!("it is no recording")
             };

@@ -19,9 +19,6 @@ use super::{
 };
 use crate::types::{Batch, Command, Index, IndexedBatch, LaterWord, LogFormat, SkipLengths};
 
-/// The byte-order mark, in UTF-8.
-const MARK: &[u8] = "\u{feff}".as_bytes();
-
 /// The numbers that all skips of a recording may take. It is far above what any cluster has.
 const MAX_SKIPPED: u64 = 1 << 62;
 
@@ -194,9 +191,6 @@ impl<R: BufRead> RecordingReader<R> {
             if self.lines.read_line(&mut self.text, max)? == 0 {
                 return Ok(false);
             }
-            if self.line == 1 {
-                self.check_encoding()?;
-            }
             if self.text.last() != Some(&b'\n') {
                 let rest = (max_length(&self.text) + 2).saturating_sub(self.text.len());
                 self.lines.read_line(&mut self.text, rest)?;
@@ -204,21 +198,6 @@ impl<R: BufRead> RecordingReader<R> {
             if !self.text.trim_ascii().is_empty() {
                 return Ok(true);
             }
-        }
-    }
-
-    /// Removes a byte-order mark and rejects UTF-16, which editors and shells on Windows write.
-    fn check_encoding(&mut self) -> io::Result<()> {
-        if self.text.starts_with(MARK) {
-            self.text.drain(..MARK.len());
-        }
-        match self.text[..] {
-            // The byte-order mark of UTF-16, or an ASCII character next to a zero byte.
-            [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [1..=0x7f, 0, ..] | [0, 1..=0x7f, ..] => {
-                let why = "the file is UTF-16; save it as UTF-8";
-                Err(io::Error::new(io::ErrorKind::InvalidData, why))
-            }
-            _ => Ok(()),
         }
     }
 

@@ -1,8 +1,10 @@
 //! The text of a recording, whose bytes may be compressed with gzip.
 
-use std::io::{self, BufRead, BufReader};
+use std::io::{self, BufRead};
 
 use flate2::bufread::MultiGzDecoder;
+
+use crate::decoded_text::{DecodedText, decoded_text};
 
 /// The first byte of gzip (RFC 1952). No JSON begins with it.
 const GZIP: u8 = 0x1f;
@@ -16,8 +18,8 @@ const UNSUPPORTED: [(&[u8], &str); 4] =
 pub(super) enum Text<R> {
     /// `None` if the first read has failed.
     Unread(Option<R>),
-    Plain(R),
-    Gzip(Box<BufReader<MultiGzDecoder<R>>>),
+    Plain(Box<DecodedText<R>>),
+    Gzip(Box<DecodedText<Unpacked<R>>>),
 }
 
 impl<R: BufRead> Text<R> {
@@ -29,8 +31,7 @@ impl<R: BufRead> Text<R> {
     pub(super) fn read_line(&mut self, line: &mut Vec<u8>, max: usize) -> io::Result<usize> {
         match self {
             Self::Plain(text) => read_line(text, line, max),
-            Self::Gzip(text) => read_line(text, line, max)
-                .map_err(|error| io::Error::new(error.kind(), format!("damaged gzip: {error}"))),
+            Self::Gzip(text) => read_line(text, line, max),
             Self::Unread(unread) => {
                 let Some(bytes) = unread.take() else { return Ok(0) };
                 *self = Self::detect(bytes)?;
@@ -51,9 +52,21 @@ impl<R: BufRead> Text<R> {
             return Err(io::Error::new(io::ErrorKind::InvalidData, why));
         }
         if start.first() == Some(&GZIP) {
-            return Ok(Self::Gzip(Box::new(BufReader::new(MultiGzDecoder::new(bytes)))));
+            let unpacked = Unpacked(MultiGzDecoder::new(bytes));
+            return Ok(Self::Gzip(Box::new(decoded_text(unpacked)?)));
         }
-        Ok(Self::Plain(bytes))
+        Ok(Self::Plain(Box::new(decoded_text(bytes)?)))
+    }
+}
+
+/// The content of gzip, whose errors name it.
+#[derive(Debug)]
+pub(super) struct Unpacked<R>(MultiGzDecoder<R>);
+
+impl<R: BufRead> io::Read for Unpacked<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let read = self.0.read(buffer);
+        read.map_err(|error| io::Error::new(error.kind(), format!("damaged gzip: {error}")))
     }
 }
 

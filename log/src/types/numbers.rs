@@ -10,7 +10,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use chrono::{DateTime, Datelike as _, Timelike as _, Utc};
+use chrono::{DateTime, SecondsFormat, Utc};
 use serde::{Deserialize, Serialize};
 
 macro_rules! counter {
@@ -227,33 +227,11 @@ impl LogTime {
         let nanos = i64::try_from(self.0).unwrap_or(i64::MAX);
         DateTime::from_timestamp_nanos(nanos)
     }
-
-    /// Returns the text that it displays as, without an allocation.
-    pub fn to_ascii(self) -> [u8; 30] {
-        // Each batch and its responses contain a time, and chrono formats it more slowly.
-        let time = self.to_utc();
-        let mut text = *b"0000-00-00T00:00:00.000000000Z";
-        for (digits, mut number) in [
-            (0..4, time.year().unsigned_abs()),
-            (5..7, time.month()),
-            (8..10, time.day()),
-            (11..13, time.hour()),
-            (14..16, time.minute()),
-            (17..19, time.second()),
-            (20..29, time.nanosecond()),
-        ] {
-            for digit in text[digits].iter_mut().rev() {
-                *digit += (number % 10) as u8;
-                number /= 10;
-            }
-        }
-        text
-    }
 }
 
 impl fmt::Display for LogTime {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(str::from_utf8(&self.to_ascii()).map_err(|_| fmt::Error)?)
+        f.write_str(&self.to_utc().to_rfc3339_opts(SecondsFormat::Nanos, true))
     }
 }
 
@@ -285,11 +263,12 @@ mod tests {
 
     #[test]
     fn time_is_formatted_as_rfc_3339() {
-        let spread = (0..10_000_u64).map(|number| number.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 1);
-        for time in spread.chain([1, LogTime::MAX.0, u64::MAX]).map(LogTime) {
-            let expected = time.to_utc().to_rfc3339_opts(chrono::SecondsFormat::Nanos, true);
-            assert_eq!(time.to_string(), expected);
-        }
+        assert_eq!(LogTime(0).to_string(), "1970-01-01T00:00:00.000000000Z");
+        assert_eq!(
+            LogTime(1_373_599_872_156_146_000).to_string(),
+            "2013-07-12T03:31:12.156146000Z"
+        );
+        assert_eq!(LogTime(u64::MAX).to_string(), "2262-04-11T23:47:16.854775807Z");
     }
 
     #[test]

@@ -30,6 +30,7 @@
 //! Not here: the format of the values (`machines`, `accounts`).
 
 use std::borrow::Cow;
+use std::io::Write as _;
 
 use etcd_log::{KeyPath, LeaseId, NodeId, RoleName, TokenId, UserName};
 use percent_encoding::{AsciiSet, percent_decode_str, percent_encode, utf8_percent_encode};
@@ -246,9 +247,8 @@ pub fn lease_key(id: LeaseId) -> KeyPath {
 pub(crate) fn lease_key_bytes(id: LeaseId) -> [u8; LEASES_KEY.len() + 17] {
     let mut key = [b'/'; _];
     key[..LEASES_KEY.len()].copy_from_slice(LEASES_KEY.as_bytes());
-    for (digit, shift) in key.iter_mut().rev().zip((0..u64::BITS).step_by(4)) {
-        *digit = b"0123456789abcdef"[(id.0 >> shift & 0xf) as usize];
-    }
+    let mut digits = &mut key[LEASES_KEY.len() + 1..];
+    write!(digits, "{:016x}", id.0).expect("an id has 16 digits");
     key
 }
 

@@ -15,7 +15,7 @@ use super::etcd_rules::EtcdRules;
 use super::identity::{self, CertificateIdentity, Issuer, written};
 use super::trusted::TrustedCertificates;
 use super::{ALGORITHMS, provider};
-use crate::util::text_file::without_mark;
+use crate::util::text_file;
 
 /// The files of a port's TLS configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -251,7 +251,7 @@ impl TlsFiles {
 
 /// Reads a file.
 pub(super) fn read(path: &Path) -> Result<Vec<u8>, TlsFault> {
-    Ok(std::fs::read(path).and_then(without_mark)?)
+    Ok(std::fs::read(path).and_then(text_file::decode)?)
 }
 
 /// Adds the path of the file to an error.

@@ -9,11 +9,11 @@
 //!       revoked.crl   the revocation list
 //! ```
 
-use std::fmt::Write as _;
 use std::fs;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
+use data_encoding::HEXLOWER_PERMISSIVE;
 use etcd_log::{DurableFile, IoError, create_dir_durably};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer};
@@ -200,7 +200,11 @@ impl CertFolder {
         let serial = identity.ok_or_else(|| unreadable(&self.paths(name).0))?.serial;
         let issued = self.0.join(ISSUED);
         let text = read(&issued)?.unwrap_or_default();
-        replace(&issued, &format!("{text}{} {name}\n", written_number(&serial)), 0o644)?;
+        replace(
+            &issued,
+            &format!("{text}{} {name}\n", HEXLOWER_PERMISSIVE.encode(&serial)),
+            0o644,
+        )?;
         self.write(name, pair)
     }
 
@@ -209,7 +213,9 @@ impl CertFolder {
         let text = read(&self.0.join(ISSUED))?.unwrap_or_default();
         let lines = text.lines().filter_map(|line| line.split_once(' '));
         let own = lines.filter(|(_, issued)| *issued == name);
-        Ok(own.filter_map(|(serial, _)| number(serial)).collect())
+        Ok(own
+            .filter_map(|(serial, _)| HEXLOWER_PERMISSIVE.decode(serial.as_bytes()).ok())
+            .collect())
     }
 
     /// Writes a key, readable only by its owner, and then the certificate. Each file is replaced
@@ -223,24 +229,6 @@ impl CertFolder {
         replace(&key, &pair.key, 0o600)?;
         replace(&certificate, &pair.certificate, 0o644)
     }
-}
-
-/// Formats a serial number as hexadecimal digits.
-fn written_number(serial: &[u8]) -> String {
-    serial.iter().fold(String::new(), |mut text, byte| {
-        // Writing to a string cannot fail.
-        let _written = write!(text, "{byte:02x}");
-        text
-    })
-}
-
-/// Parses a serial number.
-fn number(text: &str) -> Option<Vec<u8>> {
-    let digits = text.as_bytes().chunks(2).map(|pair| {
-        let pair = std::str::from_utf8(pair).ok()?;
-        u8::from_str_radix(pair, 16).ok()
-    });
-    digits.collect()
 }
 
 pub(super) fn unreadable(path: &Path) -> CertError {

@@ -9,8 +9,11 @@
 //! A failure prints its seed and its input, which can become a test of its own. The fuzzer is not
 //! guided by coverage: the parsers are small, and the inputs are made of their own tokens.
 
-use std::fmt::Write as _;
 use std::time::{Duration, Instant};
+
+use data_encoding::HEXLOWER;
+use rand_xoshiro::SplitMix64;
+use rand_xoshiro::rand_core::{RngCore as _, SeedableRng as _};
 
 /// The default duration for each target.
 const SECONDS: f64 = 1.0;
@@ -50,7 +53,12 @@ pub fn fuzz<G: AsRef<[u8]>>(valid: &[G], words: &[&str], target: impl Fn(&[u8]))
     let seed = std::env::var("FUZZ_SEED").ok().and_then(|text| text.parse().ok());
     let seed = seed.unwrap_or(1);
     let valid: Vec<_> = valid.iter().map(|valid| valid.as_ref().to_vec()).collect();
-    let mut mutator = Mutator { rng: Rng(seed), words, inputs: valid.clone(), valid: valid.len() };
+    let mut mutator = Mutator {
+        rng: Rng(SplitMix64::seed_from_u64(seed)),
+        words,
+        inputs: valid.clone(),
+        valid: valid.len(),
+    };
     let begun = Instant::now();
     for valid in &valid {
         let _guard = PrintOnPanic { seed, input: valid };
@@ -82,10 +90,7 @@ impl Drop for PrintOnPanic<'_> {
     #[expect(clippy::print_stderr, reason = "a test prints why it fails")]
     fn drop(&mut self) {
         if std::thread::panicking() {
-            let mut hex = String::new();
-            self.input
-                .iter()
-                .for_each(|byte| write!(hex, "{byte:02x}").expect("writing to a string succeeds"));
+            let hex = HEXLOWER.encode(self.input);
             let text = self.input.escape_ascii();
             eprintln!("FUZZ_SEED={}: it fails with b\"{text}\", in hex {hex}", self.seed);
         }
@@ -128,7 +133,7 @@ impl Mutator<'_> {
         let upto = (at + rng.below(16)).min(input.len());
         match rng.below(9) {
             0 if at < input.len() => input[at] ^= 1 << rng.below(8),
-            1 if at < input.len() => input[at] = rng.next().to_le_bytes()[0],
+            1 if at < input.len() => input[at] = rng.0.next_u64().to_le_bytes()[0],
             2 => drop(input.drain(at..upto)),
             3 => input.truncate(at),
             4 => {
@@ -162,20 +167,12 @@ impl Mutator<'_> {
     }
 }
 
-/// A random number generator: `SplitMix64` (Steele, Lea, Flood 2014).
-struct Rng(u64);
+/// Makes the random choices.
+struct Rng(SplitMix64);
 
 impl Rng {
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
-    }
-
     fn below(&mut self, count: usize) -> usize {
-        usize::try_from(self.next() % count as u64).expect("the result is below a usize")
+        usize::try_from(self.0.next_u64() % count as u64).expect("the result is below a usize")
     }
 
     fn pick<'a, T>(&mut self, of: &'a [T]) -> &'a T {

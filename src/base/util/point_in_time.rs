@@ -74,23 +74,17 @@ impl FromStr for PointInTime {
 
 /// Parses a duration such as `10m` or `1h30m` (s, m, h, d, w) into nanoseconds.
 pub fn span_of(text: &str) -> Option<u64> {
-    let mut parts = text.split_inclusive(|it: char| !it.is_ascii_digit()).map(part_of_span);
-    let first = parts.next()??;
-    parts.try_fold(first, |sum, part| Some(sum.saturating_add(part?)))
-}
-
-/// Parses digits and a unit into nanoseconds.
-fn part_of_span(text: &str) -> Option<u64> {
-    let seconds = match text.chars().next_back()? {
-        's' => 1,
-        'm' => 60,
-        'h' => 3600,
-        'd' => 24 * 3600,
-        'w' => 7 * 24 * 3600,
-        _ => return None,
-    };
-    let number: u64 = text[..text.len() - 1].parse().ok()?;
-    Some(number.saturating_mul(seconds).saturating_mul(1_000_000_000))
+    // The library has more units, such as `M` for months, which is easily typed for minutes.
+    const UNITS: [char; 5] = ['s', 'm', 'h', 'd', 'w'];
+    let is_known = |character: char| character.is_ascii_digit() || UNITS.contains(&character);
+    if !text.chars().all(is_known) || !text.ends_with(UNITS) || text.contains("ms") {
+        return None;
+    }
+    match humantime::parse_duration(text) {
+        Ok(span) => Some(u64::try_from(span.as_nanos()).unwrap_or(u64::MAX)),
+        Err(humantime::DurationError::NumberOverflow) => Some(u64::MAX),
+        Err(_) => None,
+    }
 }
 
 impl fmt::Display for PointInTime {
@@ -206,6 +200,9 @@ mod tests {
             "-m",
             "-1",
             "-1y",
+            "-1M",
+            "-1ms",
+            "-0",
             "-1h30",
             "-1h-30m",
             "-1hm",

@@ -13,6 +13,7 @@ use std::str::FromStr;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use data_encoding::HEXLOWER;
 use etcd_base::tls::Fingerprint;
 use etcd_log::{ClusterId, TokenId};
 
@@ -42,10 +43,7 @@ pub struct InvalidJoinToken;
 
 impl fmt::Display for JoinToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let secret = self.secret.as_bytes().chunks(2).map(|pair| {
-            let digits = std::str::from_utf8(pair).unwrap_or_default();
-            u8::from_str_radix(digits, 16).unwrap_or_default()
-        });
+        let secret = HEXLOWER.decode(self.secret.as_bytes()).unwrap_or_default();
         let mut bytes = Vec::with_capacity(BYTES);
         bytes.extend(self.cluster.0.to_be_bytes());
         bytes.extend(self.authority);
@@ -67,7 +65,7 @@ impl FromStr for JoinToken {
         };
         let mut authority = Fingerprint::default();
         authority.copy_from_slice(&bytes[8..40]);
-        let secret = super::password::hexadecimal(&bytes[48..]);
+        let secret = HEXLOWER.encode(&bytes[48..]);
         Ok(Self { cluster: ClusterId(number(0)), authority, id: TokenId(number(40)), secret })
     }
 }

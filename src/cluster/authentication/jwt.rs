@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
+use data_encoding::HEXLOWER;
 use etcd_base::util::go_syntax;
 use etcd_base::util::point_in_time::span_of;
 use etcd_log::{LogTime, SecretHash, UserName};
@@ -21,7 +22,6 @@ use serde::{Deserialize, Serialize};
 
 use super::jwt_crypto;
 use super::jwt_keys::{key_pair, public_key};
-use super::password::hexadecimal;
 use super::principal::{Principal, Proof};
 
 /// The default lifetime of a token.
@@ -191,7 +191,7 @@ fn lifetime(text: &str) -> Option<Duration> {
 
 /// Identifies a hash. Without its salt, this tells nothing about the password.
 fn fingerprint(hash: &SecretHash) -> String {
-    hexadecimal(&digest(&SHA256, hash.as_str().as_bytes()).as_ref()[..8])
+    HEXLOWER.encode(&digest(&SHA256, hash.as_str().as_bytes()).as_ref()[..8])
 }
 
 impl fmt::Debug for JwtKeys {

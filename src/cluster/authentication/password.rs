@@ -13,6 +13,7 @@ use std::thread;
 
 use argon2::password_hash::phc::{Output, ParamsString, PasswordHash, Salt};
 use argon2::{Algorithm, Argon2, Block, Params, Version};
+use data_encoding::HEXLOWER;
 use etcd_base::memory::Memory;
 use etcd_base::util::os::lower_thread_priority;
 use etcd_log::SecretHash;
@@ -173,7 +174,7 @@ pub(super) async fn verify_password(
 pub fn generate_token() -> (String, SecretHash) {
     let mut bits = [0; 32];
     getrandom::fill(&mut bits).expect("the operating system provides randomness");
-    let secret = hexadecimal(&bits);
+    let secret = HEXLOWER.encode(&bits);
     let hash = SecretHash::from(hash_of_token(&secret));
     (secret, hash)
 }
@@ -184,13 +185,7 @@ pub(super) fn verify_token(secret: &str, hash: &SecretHash) -> bool {
 }
 
 fn hash_of_token(secret: &str) -> String {
-    hexadecimal(digest::digest(&digest::SHA256, secret.as_bytes()).as_ref())
-}
-
-pub(super) fn hexadecimal(bytes: &[u8]) -> String {
-    const DIGITS: &[u8; 16] = b"0123456789abcdef";
-    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-    digits.map(|digit| char::from(DIGITS[usize::from(digit)])).collect()
+    HEXLOWER.encode(digest::digest(&digest::SHA256, secret.as_bytes()).as_ref())
 }
 
 #[cfg(test)]
@@ -239,6 +234,5 @@ mod tests {
         assert!(
             !verify_token(&generate_token().0, &hash) && !verify_token("*", &SecretHash::locked())
         );
-        assert_eq!(hexadecimal(&[0, 0x9f, 0xff]), "009fff");
     }
 }

@@ -13,12 +13,12 @@
 
 use std::time::Duration;
 
+use data_encoding::HEXLOWER;
 use etcd_log::{LogTime, SecretHash, UserName};
 use etcd_projections::Access;
 use ring::hmac;
 use subtle::ConstantTimeEq as _;
 
-use super::password::hexadecimal;
 use super::principal::{Principal, Proof};
 
 /// The default lifetime, as in etcd. A machine extends it with each use (`verified_passwords`).
@@ -97,7 +97,7 @@ pub(super) fn verify(
 fn signed(name: &UserName, end: LogTime, hash: &SecretHash) -> String {
     let claim = format!("{}{SEPARATOR}{}", name.escaped(), end.0);
     let key = hmac::Key::new(hmac::HMAC_SHA256, hash.as_str().as_bytes());
-    format!("{claim}{SEPARATOR}{}", hexadecimal(hmac::sign(&key, claim.as_bytes()).as_ref()))
+    format!("{claim}{SEPARATOR}{}", HEXLOWER.encode(hmac::sign(&key, claim.as_bytes()).as_ref()))
 }
 
 #[cfg(test)]

@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+use rand_xoshiro::SplitMix64;
+use rand_xoshiro::rand_core::{RngCore as _, SeedableRng as _};
+
 /// The intervals of Raft.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
@@ -31,28 +34,21 @@ impl Timing {
     }
 }
 
-/// A generator of random durations, not fit for secrets (splitmix64; Steele, Lea and Flood, "Fast
-/// splittable pseudorandom number generators", 2014).
+/// A generator of random durations, not fit for secrets.
 #[derive(Clone, Debug)]
-pub(crate) struct Jitter(u64);
+pub(crate) struct Jitter(SplitMix64);
 
 impl Jitter {
     /// Makes a generator. The same seed gives the same sequence.
     pub(crate) fn new(seed: Option<u64>) -> Self {
-        Self(seed.unwrap_or_else(|| {
-            getrandom::u64().expect("the operating system gives random numbers")
-        }))
+        let random = || getrandom::u64().expect("the operating system gives random numbers");
+        Self(SplitMix64::seed_from_u64(seed.unwrap_or_else(random)))
     }
 
     /// Returns a random duration in a range.
     pub(crate) fn between(&mut self, (min, max): (Duration, Duration)) -> Duration {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^= mixed >> 31;
         let range = max.saturating_sub(min).as_micros().max(1);
-        let micros = u64::try_from(u128::from(mixed) % range).unwrap_or(0);
+        let micros = u64::try_from(u128::from(self.0.next_u64()) % range).unwrap_or(0);
         min + Duration::from_micros(micros)
     }
 }

@@ -16,6 +16,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use etcd_base::util::path_encoding::ENCODED;
 use etcd_follow::{Method, Request, Response};
+use fastrand::Rng;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use memchr::memmem;
 use percent_encoding::utf8_percent_encode;
@@ -23,7 +24,6 @@ use serde_json::{Value, json};
 
 use super::mark::{MARK_BYTES, Mark};
 use super::plan::{Api, Plan};
-use super::random::Random;
 
 /// The timeout for a response. It is longer than that of a machine, whose own error arrives then.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -71,7 +71,7 @@ pub(super) struct Requests {
     directory: String,
     /// The value of the lock while this worker holds it.
     owner: String,
-    random: Random,
+    random: Rng,
     /// What follows the beginning in all values, already encoded; empty before the first write.
     value_end: String,
 }
@@ -82,7 +82,8 @@ impl Requests {
             Api::V1 | Api::V2 => utf8_percent_encode(plan.directory(), ENCODED).to_string(),
             Api::V3 => plan.directory().to_owned(),
         };
-        let (owner, random) = (format!("bench-{:x}-{worker}", plan.id), Random::new(worker));
+        let (owner, random) =
+            (format!("bench-{:x}-{worker}", plan.id), Rng::with_seed(worker as u64));
         Self { plan: Arc::clone(plan), directory, owner, random, value_end: String::new() }
     }
 
@@ -177,13 +178,14 @@ impl Requests {
             Api::V3 => STANDARD.encode(text),
         };
         if self.value_end.is_empty() && self.plan.value_bytes > MARK_BYTES {
-            let mut random = Random::new(0);
-            let end = (MARK_BYTES..self.plan.value_bytes).map(|_| random.character());
+            let mut random = Rng::with_seed(0);
+            let end = (MARK_BYTES..self.plan.value_bytes).map(|_| random.alphanumeric() as u8);
             self.value_end = encode(&end.collect::<Vec<_>>());
         }
         // Only a mark has to be complete.
         let length = mark.map_or(self.plan.value_bytes.min(MARK_BYTES), |mark| mark.len());
-        let start = mark.unwrap_or_else(|| std::array::from_fn(|_| self.random.character()));
+        let start =
+            mark.unwrap_or_else(|| std::array::from_fn(|_| self.random.alphanumeric() as u8));
         [before, &encode(&start[..length]), &self.value_end, after].concat()
     }
 }

@@ -25,7 +25,6 @@ mod lock;
 mod mark;
 mod plan;
 mod progress;
-mod random;
 mod random_keys;
 mod report;
 mod run;

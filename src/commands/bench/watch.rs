@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_follow::Lines;
+use fastrand::Rng;
 use tokio::sync::watch::Sender;
 use tokio::sync::{AcquireError, Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep, timeout};
@@ -14,7 +15,6 @@ use tokio::time::{Instant, sleep, timeout};
 use super::api::Operation;
 use super::counters::{Fault, FaultKind, Measure};
 use super::mark::{Marks, Write};
-use super::random::Random;
 use super::worker::Worker;
 
 /// How long a writer waits for the last event.
@@ -106,12 +106,12 @@ impl Events {
 
 /// Writes random keys until the run ends.
 pub(super) async fn write(mut worker: Worker, events: Arc<Events>) {
-    let mut random = Random::new(worker.number);
+    let mut random = Rng::with_seed(worker.number as u64);
     let Some(mut schedule) = worker.start(worker.plan().rate).await else { return };
     let (mut responded, mut expected) = (Instant::now(), events.expect_none());
     while let Some(due) = schedule.next(responded, &mut worker.stop).await {
         let mark = events.marks.of(Write { writer: worker.number, due });
-        let put = Operation::Put(random.below(worker.plan().keys), Some(mark));
+        let put = Operation::Put(random.u64(..worker.plan().keys), Some(mark));
         let watches = events.open_watches();
         if worker.send(put).await {
             worker.record(Measure::Write, due);

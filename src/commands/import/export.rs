@@ -10,15 +10,18 @@
 //!
 //! Only one entry is in memory at a time.
 
-use std::io::{self, BufRead, Seek};
+use std::io::{self, BufRead, Read as _, Seek};
 
 use chrono::{DateTime, Utc};
-use etcd_base::util::text_file::without_mark;
+use etcd_log::decoded_text;
 use etcd_storage::etcd_files::snapshot::is_snapshot;
 use memchr::memmem;
 
 use super::entry::{Entry, Format};
 use super::{json, lines, listing, snapshot, table};
+
+/// The bytes by which a format is recognized.
+const START_BYTES: u64 = 64 << 10;
 
 /// Receives the entries of an export, in their order.
 pub(super) type Each<'a> = &'a mut dyn FnMut(Entry) -> Result<(), Closed>;
@@ -67,18 +70,18 @@ pub(super) fn read_file(
 ///
 /// A TTL without a time of expiry begins at `now`.
 pub(super) fn read(
-    mut input: impl BufRead,
+    input: impl BufRead,
     format: Option<Format>,
     now: DateTime<Utc>,
     each: Each<'_>,
 ) -> Result<(), ReadError> {
-    let start = input.fill_buf()?;
-    let first = &start[..start.len().min(4)];
-    let mark = first.len() - without_mark(first.to_vec())?.len();
-    let text = &start[mark..];
-    let (is_json, is_listing) = (is_json(text), is_listing(text));
-    let is_array = text.trim_ascii_start().starts_with(b"[");
-    input.consume(mark);
+    let mut rest = decoded_text(input)?;
+    let mut start = Vec::new();
+    rest.by_ref().take(START_BYTES).read_to_end(&mut start)?;
+    let input = start.as_slice().chain(rest);
+
+    let (is_json, is_listing) = (is_json(&start), is_listing(&start));
+    let is_array = start.trim_ascii_start().starts_with(b"[");
     match format {
         Some(Format::Lines) => lines::read(input, each),
         Some(Format::Tsv) => table::read(input, true, each),

@@ -7,6 +7,7 @@ use std::fs::File;
 use std::io::{self, BufReader, Read, Seek as _};
 use std::path::Path;
 
+use etcd_log::decoded_text;
 use indicatif::{ProgressBar, ProgressBarIter};
 
 /// The name of standard input.
@@ -53,9 +54,8 @@ impl Input {
     pub(super) fn is_blank(&mut self) -> io::Result<bool> {
         self.file.rewind()?;
         let mut start = Vec::new();
-        self.file.by_ref().take(BUFFER_BYTES as u64).read_to_end(&mut start)?;
-        let text = start.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&start);
-        Ok(start.len() < BUFFER_BYTES && text.trim_ascii().is_empty())
+        decoded_text(&mut self.file)?.take(BUFFER_BYTES as u64).read_to_end(&mut start)?;
+        Ok(start.len() < BUFFER_BYTES && start.trim_ascii().is_empty())
     }
 
     /// Returns a reader of the whole input, which moves a progress bar.

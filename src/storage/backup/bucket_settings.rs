@@ -8,6 +8,7 @@
 use std::ffi::OsString;
 use std::sync::Once;
 
+use etcd_base::util::text_file;
 use hyper::Uri;
 use object_store::ClientConfigKey;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key};
@@ -31,8 +32,10 @@ pub(super) fn configured(
     let mut is_forbidden = false;
     let mut plain = None;
     for (name, value) in variables {
-        let (Some(name), Some(value)) = (name.to_str(), value.to_str()) else { continue };
-        let value = value.trim_start_matches('\u{feff}').trim();
+        // A value is often the content of a file.
+        let value = text_file::text(value.into_encoded_bytes());
+        let (Some(name), Ok(value)) = (name.to_str(), value) else { continue };
+        let value = value.trim();
         let key = name.starts_with("AWS_").then(|| name.to_ascii_lowercase().parse());
         let Some(Ok(key)) = key.filter(|_| !value.is_empty()) else { continue };
         check(key, value).map_err(|fault| format!("{name} {fault}"))?;

@@ -111,7 +111,7 @@ impl Line<'_> {
     }
 
     fn time(&mut self, time: LogTime) -> &mut Self {
-        self.raw("\"").0.extend_from_slice(&time.to_ascii());
+        self.raw("\"").0.extend_from_slice(time.to_string().as_bytes());
         self.raw("\"")
     }
 

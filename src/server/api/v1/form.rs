@@ -15,6 +15,7 @@
 use std::borrow::Cow;
 
 use hyper::header::{self, HeaderMap, HeaderValue};
+use percent_encoding::percent_decode;
 
 use super::problem::Problem;
 use crate::api::transport::error_code::ErrorCode;
@@ -73,22 +74,15 @@ pub(super) fn decode(text: &[u8]) -> Cow<'_, [u8]> {
 
 /// Decodes urlencoded text in place. Returns the length of the result, which is never longer.
 pub(super) fn decode_in_place(text: &mut [u8]) -> usize {
-    let Some(mut length) = memchr::memchr2(b'+', b'%', text) else { return text.len() };
-    let mut next = length;
-    while let Some(byte) = text.get(next).copied() {
-        let escaped = if byte == b'%' { text.get(next + 1..next + 3).and_then(hex) } else { None };
-        text[length] = escaped.unwrap_or(if byte == b'+' { b' ' } else { byte });
-        length += 1;
-        next += if escaped.is_some() { 3 } else { 1 };
+    let Some(first) = memchr::memchr2(b'+', b'%', text) else { return text.len() };
+    for byte in &mut text[first..] {
+        if *byte == b'+' {
+            *byte = b' ';
+        }
     }
-    length
-}
-
-/// Parses two hexadecimal digits.
-fn hex(digits: &[u8]) -> Option<u8> {
-    let value = |digit: u8| char::from(digit).to_digit(16);
-    let (high, low) = (value(*digits.first()?)?, value(*digits.get(1)?)?);
-    u8::try_from(high << 4 | low).ok()
+    let Cow::Owned(decoded) = Cow::from(percent_decode(text)) else { return text.len() };
+    text[..decoded.len()].copy_from_slice(&decoded);
+    decoded.len()
 }
 
 #[cfg(test)]
@@ -102,7 +96,7 @@ mod tests {
         fuzz(&["value=%41+b", "a%2Fb%zz%", "+%2B%e2%82%AC"], &["%", "+", "%0", "%fF"], |text| {
             let spaced: Vec<_> =
                 text.iter().map(|byte| if *byte == b'+' { b' ' } else { *byte }).collect();
-            let expected: Vec<_> = percent_encoding::percent_decode(&spaced).collect();
+            let expected: Vec<_> = percent_decode(&spaced).collect();
             assert_eq!(*decode(text), expected);
         });
     }

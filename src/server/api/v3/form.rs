@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 
 use etcd_base::util::blocking::{LONG_BYTES, busy};
-use etcd_base::util::text_file::without_mark;
+use etcd_base::util::text_file;
 use prost::Message;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -131,7 +131,8 @@ pub(super) fn check(body: Vec<u8>, limits: RequestLimits) -> io::Result<Vec<u8>>
     if memchr::memchr3_iter(b'{', b'[', b',', &body).count() > max {
         return Err(io::Error::other(TOO_MANY_FIELDS.1));
     }
-    without_mark(body)
+    // Nearly all requests begin so, and need no copy.
+    if body.starts_with(b"{") { Ok(body) } else { text_file::decode(body) }
 }
 
 /// Why a call of the gateway has failed.
