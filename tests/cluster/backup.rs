@@ -23,7 +23,7 @@ fn run(args: &[&str]) -> String {
 /// Replays a log up to an index and returns the output, with the digest; `None` if the log ends
 /// before.
 fn replayed(dir: &Path, to: u64) -> Option<String> {
-    let replay = ["log", "replay", "--to", &to.to_string(), "-d", dir.to_str().unwrap()];
+    let replay = ["log", "replay", "--at", &to.to_string(), "-d", dir.to_str().unwrap()];
     let output = etcd(&replay).output().unwrap();
     // If the log ends earlier, the replay succeeds with a lower index.
     let index = format!("index: {to}");

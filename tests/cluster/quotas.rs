@@ -45,7 +45,7 @@ fn machines_agree_on_writes_that_exceed_a_quota() {
     let states = (0..3).map(|at| {
         assert!(cluster.servers[at].take().unwrap().stop("-TERM").0.success());
         let (dir, to) = (cluster.dir(at), last.to_string());
-        let replay = ["log", "replay", "--to", &to, "-d", dir.to_str().unwrap()];
+        let replay = ["log", "replay", "--at", &to, "-d", dir.to_str().unwrap()];
         let output = etcd(&replay).output().unwrap();
         assert!(output.status.success(), "{output:?}");
         String::from_utf8(output.stdout).unwrap()

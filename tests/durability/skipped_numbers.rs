@@ -128,7 +128,7 @@ fn tools_read_across_skipped_numbers() {
     fs::write(dir.path().join("log.jsonl"), run("log export -d restored")).unwrap();
     assert!(run("log import log.jsonl -d imported").contains(&commands));
     run("restore again -d twice");
-    let replayed = |name| run(&format!("log replay -d {name} --to {last}"));
+    let replayed = |name| run(&format!("log replay -d {name} --at {last}"));
     assert_eq!([replayed("imported"), replayed("twice")], [(); 2].map(|()| replayed("restored")));
     assert!(run("log bisect restored twice").contains(&format!("up to command #{last}")));
 }

@@ -102,7 +102,8 @@ fn running_machine_shows_refused_commands_as_after_a_stop() {
 fn removed_flags_name_their_successor() {
     for (line, expected) in [
         ("log show --json --commands", "--commands was removed; leave it out"),
-        ("log show --leader a1", "--leader was removed; use etcd log show --machine"),
+        ("log show --leader a1", "--leader was removed; use --machine"),
+        ("log replay --to 3", "--to was removed; use --at"),
         ("history /a -r", "-r was removed; leave it out"),
     ] {
         let output = etcd(&line.split(' ').collect::<Vec<_>>()).output().unwrap();

@@ -206,7 +206,7 @@ fn replay_serves_a_past_state_read_only() {
     let at = |path: &str| format!("{path}{}at=4", if path.contains('?') { '&' } else { '?' });
     let then: Vec<_> = paths.iter().map(|path| server.get(&at(path))).collect();
     assert!(server.stop("-TERM").0.success());
-    let args = ["replay", "--to", "4", "--serve", "0", "-d", text(dir.path())];
+    let args = ["replay", "--at", "4", "--serve", "0", "-d", text(dir.path())];
     let mut serving = RunningTool::start(&args);
     assert!(serving.line().starts_with("serving the state after index #4, at 20"));
     let line = serving.line();

@@ -142,7 +142,7 @@ fn replay_rebuilds_the_state_at_any_index() {
     let now = tool(&["replay"], dir.path());
     assert!(now.contains("  /d = \"three\"\n") && !now.contains("/a ="), "{now}");
     assert!(now.contains("deadlines: 1\n") && now.contains("\nindex: 8\nevent: 8\n"), "{now}");
-    let then = tool(&["replay", "--to", "3"], dir.path());
+    let then = tool(&["replay", "--at", "3"], dir.path());
     assert!(then.contains("  /a = \"one\"\n") && then.contains("\nindex: 3\n"), "{then}");
 }
 
@@ -155,7 +155,7 @@ fn export_and_import_give_the_same_digest() {
     let copy = TempDir::new().unwrap();
     let imported = tool(&["import", file.to_str().unwrap()], copy.path());
     assert!(imported.starts_with("imported 8 commands; the last is #8 at 20"), "{imported}");
-    let replay = |dir: &Path| tool(&["replay", "--to", "8"], dir);
+    let replay = |dir: &Path| tool(&["replay", "--at", "8"], dir);
     assert_eq!(replay(dir.path()), replay(copy.path()));
     let (history, end) = exported.trim_end().rsplit_once('\n').unwrap();
     assert!(end.starts_with(r#"{"end":{"index":8,"time":"20"#), "{end}");

@@ -78,8 +78,8 @@ fn every_command_takes_dates_and_durations() {
         "log history /a --since WHEN --until WHEN -d DIR",
         "log diff WHEN WHEN -d DIR",
         "log export --from WHEN --to WHEN -d DIR",
-        "log replay --to WHEN -d DIR",
-        "log import DIR --to WHEN -d DIR",
+        "log replay --at WHEN -d DIR",
+        "log import DIR --at WHEN -d DIR",
         "log fork DIR --at WHEN -d DIR",
     ] {
         for (when, is_printed) in [("2026-07-01 02:00", true), ("-1w", false), ("-1h30m", false)] {

@@ -93,12 +93,12 @@ fn revision_is_the_same_point_for_a_machine_and_for_its_files() {
     check(&["-d", &path("data")]);
     fs::write(path("log"), run_with("log export -d", &[&path("data")]).1).unwrap();
     for (line, from, into) in
-        [("log import --to rev:5", "log", "a"), ("log fork --at rev:5", "data", "b")]
+        [("log import --at rev:5", "log", "a"), ("log fork --at rev:5", "data", "b")]
     {
         noted(run_with(line, &[&path(from), "-d", &path(into)]), 0, "");
         assert!(run_with("log replay -d", &[&path(into)]).1.contains("five"), "{line}");
     }
-    let mut piped = etcd(&["log", "import", "-", "--to", "rev:5", "-d", &path("c")]);
+    let mut piped = etcd(&["log", "import", "-", "--at", "rev:5", "-d", &path("c")]);
     assert!(piped.stdin(fs::File::open(path("log")).unwrap()).output().unwrap().status.success());
     assert!(run_with("log replay", &[&path("c")]).1.contains("five"));
 }

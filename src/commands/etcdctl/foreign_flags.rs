@@ -59,8 +59,11 @@ const FOREIGN_FLAGS: &[ForeignFlag] = &[
 const REMOVED_FLAGS: &[(&str, &str, &str)] = &[
     ("history", "--recursive", "leave it out: a history includes the keys below"),
     ("history", "-r", "leave it out: a history includes the keys below"),
-    ("log", "--commands", "leave it out: etcd log show prints the commands of every directory"),
-    ("log", "--leader", "use etcd log show --machine"),
+    ("log show", "--commands", "leave it out: the commands of every directory are shown"),
+    ("log show", "--leader", "use --machine"),
+    ("log fork", "--to", "use --at"),
+    ("log import", "--to", "use --at"),
+    ("log replay", "--to", "use --at"),
 ];
 
 /// Returns the arguments of a line, without the flags that etcdctl takes with any command.
@@ -96,7 +99,7 @@ pub(crate) fn explain(
     }
     let subcommand = *without_global_flags(line).first()?;
     program.find_subcommand(subcommand)?;
-    if let Some(explained) = explain_removed(error, subcommand) {
+    if let Some(explained) = explain_removed(error, line) {
         return Some(explained);
     }
 
@@ -108,11 +111,13 @@ pub(crate) fn explain(
 }
 
 /// Returns an error that names the successor, if a removed flag has caused this one.
-fn explain_removed(error: &clap::Error, subcommand: &OsStr) -> Option<clap::Error> {
+fn explain_removed(error: &clap::Error, line: &[OsString]) -> Option<clap::Error> {
     let ContextValue::String(unknown) = error.get(ContextKind::InvalidArg)? else { return None };
-    let (_, name, instead) = REMOVED_FLAGS
-        .iter()
-        .find(|(command, name, _)| subcommand == *command && unknown == name)?;
+    let words = without_global_flags(line);
+    let runs =
+        |command: &str| words.starts_with(&command.split(' ').map(OsStr::new).collect::<Vec<_>>());
+    let (_, name, instead) =
+        REMOVED_FLAGS.iter().find(|(command, name, _)| unknown == name && runs(command))?;
     let text = format!("{name} was removed; {instead}\n");
     Some(clap::Error::raw(ErrorKind::UnknownArgument, text))
 }

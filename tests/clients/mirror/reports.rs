@@ -288,7 +288,7 @@ fn leases_have_no_expiry_and_retention_needs_no_compaction() {
         "list -r --json",
         "list /_etcd/leases -r --json",
         "history --json",
-        "log show --json -d mirror",
+        "log history / -r --json -d mirror",
     ] {
         let text = run(&pair, command, 0);
         assert!(!text.is_empty() && !text.contains("2262-"), "{command}: {text}");

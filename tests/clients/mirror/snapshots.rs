@@ -313,7 +313,7 @@ fn no_tool_returns_a_state_from_a_gap() {
         "snapshot --backup backups no.db --at",
         "log diff -d mirror",
         &format!("log diff -d mirror rev:{before}"),
-        "log replay -d mirror --to",
+        "log replay -d mirror --at",
         "log fork mirror -d no --at",
         "restore backups -d no --at",
     ] {

@@ -97,7 +97,7 @@ fn every_point_gives_the_state_of_the_log_with_any_amount_of_history() {
     let last = with_bases(&home);
     let base = index_of(&home.stored("checkpoints")[0]).unwrap();
     let digest = |dir: &str, at: &str| {
-        let printed = home.run(&format!("log replay -d {dir} --to {at}"));
+        let printed = home.run(&format!("log replay -d {dir} --at {at}"));
         printed.lines().find(|line| line.starts_with("digest")).unwrap().to_owned()
     };
     let indexes = [1, base - 1, base, base + 1, last].map(|index| index.to_string());

@@ -20,7 +20,7 @@ pub(crate) struct ReplayArgs {
     log: LogArg,
     /// Stop at this point in time: an index, a date and
     /// time, or a duration before the end (-10m)
-    #[arg(long, alias = "to", value_name = "WHEN", allow_hyphen_values = true, value_parser = WhenParser)]
+    #[arg(long, value_name = "WHEN", allow_hyphen_values = true, value_parser = WhenParser)]
     #[arg(verbatim_doc_comment)]
     at: Option<PointInTime>,
     /// Print one projection in full: tree, ring or expiry
@@ -74,7 +74,7 @@ pub(crate) struct ImportArgs {
     #[arg(long, verbatim_doc_comment)]
     without_end: bool,
     /// Import the log only up to this point in time
-    #[arg(long, alias = "to", value_name = "WHEN", allow_hyphen_values = true, value_parser = WhenParser)]
+    #[arg(long, value_name = "WHEN", allow_hyphen_values = true, value_parser = WhenParser)]
     at: Option<PointInTime>,
 }
 
@@ -93,7 +93,7 @@ pub(crate) struct ForkArgs {
     log: Option<PathBuf>,
     /// Fork at this point in time: an index, a date and
     /// time, or a duration before the end (-10m)
-    #[arg(long, alias = "to", value_name = "WHEN", allow_hyphen_values = true, value_parser = WhenParser)]
+    #[arg(long, value_name = "WHEN", allow_hyphen_values = true, value_parser = WhenParser)]
     #[arg(verbatim_doc_comment)]
     at: PointInTime,
     /// Data directory of the new machine (new or empty)
