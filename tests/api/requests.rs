@@ -1,8 +1,6 @@
 //! Idempotent writes: a write that is sent again under the same `Idempotency-Key` gets the first
 //! response, to the byte, and changes nothing.
 
-use std::io::{Read as _, Write as _};
-use std::os::unix::net::UnixStream;
 use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;

@@ -82,8 +82,8 @@ impl Requests {
             Api::V1 | Api::V2 => utf8_percent_encode(plan.directory(), ENCODED).to_string(),
             Api::V3 => plan.directory().to_owned(),
         };
-        let (owner, random) =
-            (format!("bench-{:x}-{worker}", plan.id), Rng::with_seed(worker as u64));
+        let owner = format!("bench-{:x}-{worker}", plan.id);
+        let random = Rng::with_seed(worker as u64);
         Self { plan: Arc::clone(plan), directory, owner, random, value_end: String::new() }
     }
 

@@ -51,10 +51,10 @@ impl<'o> JsonObject<'o> {
     /// Adds a time as RFC 3339 with nanoseconds and the offset `+00:00`, unless it is `None`.
     #[inline]
     pub(in crate::api) fn time<const N: usize>(&mut self, name: &[u8; N], time: Option<LogTime>) {
-        if let Some([without_zone @ .., _]) = time.map(LogTime::to_ascii) {
+        if let Some(time) = time {
             self.name(name);
             self.text.push(b'"');
-            self.text.extend_from_slice(&without_zone);
+            self.text.extend_from_slice(time.to_string().trim_end_matches('Z').as_bytes());
             self.text.extend_from_slice(br#"+00:00""#);
         }
     }
