@@ -22,8 +22,7 @@ info:
     Booleans may have any letter case, or be `1` and `0`.
 
     **JSON lines.** A response of the type `application/x-ndjson` has one JSON object on each line. `x-itemSchema`
-    describes one line. It has this type only if the header `Accept` begins with `application/x-ndjson`.
-    **Otherwise the same bytes are labelled `application/json`**, although they are not one JSON document.
+    describes one line.
 
     **Responses.** Later versions may add fields. Flags that are false are mostly left out. An error is one line of
     text, with a code for programs in `X-Etcd-Error`, and sometimes the next step in `X-Etcd-Hint`.
@@ -2778,7 +2777,7 @@ components:
         status: {$ref: '#/components/schemas/MachineStatus'}
     MachineStatus:
       type: object
-      required: [version, bytes, authentication, backup, certificates, authorities, faults, warnings]
+      required: [version, bytes, authentication, backup, certificates, authorities, conditions]
       properties:
         version: {type: string}
         compatibleWith: {type: string, description: The earlier release that can still take its place.}
@@ -2825,8 +2824,6 @@ components:
               machine: {type: string, description: Empty if it concerns the whole cluster.}
               facts: {type: string}
               remedy: {type: string}
-        faults: {type: array, items: {type: string}}
-        warnings: {type: array, items: {type: string}}
         erasure:
           type: object
           description: The commands of the newest erasure, and of the newest that is done in its files and its backup.
