@@ -199,7 +199,13 @@ pub(super) fn last_line(Failure(code, text): Failure) -> Vec<u8> {
 
 /// Describes a failure, with the fields in etcd's order.
 fn described(code: Code, text: &str) -> Vec<u8> {
-    format!(r#"{{"error":{0},"message":{0},"code":{1}}}"#, json!(text), code as i32).into_bytes()
+    #[derive(Serialize)]
+    struct Described<'t> {
+        error: &'t str,
+        message: &'t str,
+        code: i32,
+    }
+    line(&Described { error: text, message: text, code: code as i32 })
 }
 
 /// Converts the names of fields to snake case. Clients may use either. `null` stands for a missing field.
