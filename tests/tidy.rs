@@ -17,8 +17,6 @@ mod imports;
 mod pages;
 #[path = "tidy/quotes.rs"]
 mod quotes;
-#[path = "tidy/sentences.rs"]
-mod sentences;
 #[path = "tidy/tiers.rs"]
 mod tiers;
 #[path = "tidy/timeouts.rs"]

@@ -32,7 +32,7 @@ use crate::connection::{Connection, Connector};
 use crate::error::{ClientError, Fault};
 use crate::lines::Unread;
 use crate::request::Request;
-use crate::response::{Response, Reword};
+use crate::response::Response;
 use crate::silence::Silence;
 
 /// The timeout for connecting to a port.
@@ -64,7 +64,6 @@ pub struct Client {
     is_stale: bool,
     /// Whether the last response said that there is no leader, or no majority.
     lacks_majority: bool,
-    reword: Option<Reword>,
 }
 
 impl Client {
@@ -82,7 +81,6 @@ impl Client {
             list_due: None,
             is_stale: false,
             lacks_majority: false,
-            reword: None,
         }
     }
 
@@ -125,12 +123,6 @@ impl Client {
     pub fn wait_for_socket(mut self, check: fn(&Path, Duration) -> io::Result<()>) -> Self {
         self.connector.socket_wait = Some(check);
         self
-    }
-
-    /// Passes the error texts of machines through a function. Its result becomes the
-    /// [message](Response::message) of a response, and a part of errors. The body stays as it is.
-    pub fn reword_errors(self, reword: fn(&str) -> String) -> Self {
-        Self { reword: Some(reword), ..self }
     }
 
     /// Lets each read return what the machine has, even without a majority. That may be outdated.
@@ -410,22 +402,21 @@ impl Client {
         let head = silence.wait(connection.send(http)).await?;
         let (parts, body) = head.into_parts();
         let (status, headers, url) = (parts.status, parts.headers, self.url().to_owned());
-        let reword = self.reword;
         if has_prefix && status.is_success() && !headers.contains_key("x-etcd-prefix") {
             let why = "runs an earlier version, which cannot read a prefix: upgrade it";
             let (status, body) = (StatusCode::NOT_IMPLEMENTED, format!("{url} {why}").into());
-            return Ok(Response { status, headers, body, url, unread: None, reword });
+            return Ok(Response { status, headers, body, url, unread: None });
         }
         if is_streamed && status == StatusCode::OK {
             let unread = Some(Unread { body, timeout, _connection: connection });
-            return Ok(Response { status, headers, body: Bytes::new(), url, unread, reword });
+            return Ok(Response { status, headers, body: Bytes::new(), url, unread });
         }
 
         let body = silence.read_body(body, max_bytes).await?;
         if headers.get(CONNECTION).is_none_or(|value| value != "close") {
             self.connection = Some(connection);
         }
-        Ok(Response { status, headers, body, url, unread: None, reword })
+        Ok(Response { status, headers, body, url, unread: None })
     }
 }
 
@@ -439,7 +430,6 @@ impl Clone for Client {
             list_due: None,
             is_stale: self.is_stale,
             lacks_majority: false,
-            reword: self.reword,
         }
     }
 }

@@ -13,9 +13,6 @@ use crate::lines::{Lines, Unread};
 /// The maximum length of an error message, in bytes.
 const MAX_MESSAGE_BYTES: usize = 4 << 10;
 
-/// A function that rewrites the text of an error.
-pub(crate) type Reword = fn(&str) -> String;
-
 /// A response with any status.
 #[derive(Debug)]
 pub struct Response {
@@ -28,7 +25,6 @@ pub struct Response {
     /// The URL of the machine.
     pub url: String,
     pub(crate) unread: Option<Unread>,
-    pub(crate) reword: Option<Reword>,
 }
 
 impl Response {
@@ -55,19 +51,13 @@ impl Response {
     }
 
     /// Returns the code of an error, such as `key-exists`. For machines that send no code, it is
-    /// derived from the status and the text. Empty for other errors.
+    /// derived from the status. Empty for other errors.
     pub fn code(&self) -> &str {
         let code = self.header("x-etcd-error");
         if !code.is_empty() || self.is_ok() {
             return code;
         }
-        let text = &self.body[..];
         match self.status.as_u16() {
-            400 if text.starts_with(b"Key Already Exists") => "key-exists",
-            400 if text.starts_with(b"Test ") && text.trim_ascii_end().ends_with(b" fails") => {
-                "test-failed"
-            }
-            400 if text.starts_with(b"Not A File") => "not-a-file",
             401 => "unauthenticated",
             403 => "not-permitted",
             404 => "key-not-found",
@@ -78,9 +68,7 @@ impl Response {
 
     /// Returns the body of an error as one line of at most 4 KiB, with control characters escaped.
     pub fn message(&self) -> String {
-        let body = self.body.trim_ascii_end();
-        let reworded = self.reword.map(|reword| reword(&String::from_utf8_lossy(body)));
-        let text = reworded.as_ref().map_or(body, String::as_bytes);
+        let text = self.body.trim_ascii_end();
         let text = String::from_utf8_lossy(&text[..text.len().min(MAX_MESSAGE_BYTES)]);
         let mut message = String::new();
         for character in text.chars() {
@@ -130,7 +118,7 @@ impl Response {
         if self.cluster().is_some() || self.is_temporary() {
             return Ok(self);
         }
-        if self.body.starts_with(b"This Port Speaks TLS") {
+        if self.code() == "tls-required" {
             return Err(ClientError::RequiresTls(self.url));
         }
         Err(ClientError::NoMachine { url: self.url, status: self.status })

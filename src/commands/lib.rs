@@ -44,7 +44,7 @@ mod quotas;
 mod recover;
 pub mod restore;
 mod serve;
-pub mod shared;
+mod shared;
 mod snapshot;
 pub mod status;
 mod top;

@@ -61,7 +61,7 @@ fn restore_during_writes_to_its_keys_is_complete_or_refused() {
     let then = files_below(&server, "/p", "&at=12");
     for reply in restore_during_writes(&server, "/p/below", 20) {
         if reply.status == 409 {
-            assert!(reply.body.starts_with("Overtaken: Another Command Was Applied After Index "));
+            assert!(reply.body.starts_with("overtaken: another command was applied after index "));
             continue;
         }
         assert_eq!(reply.status, 200, "{}", reply.body);

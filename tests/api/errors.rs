@@ -37,7 +37,7 @@ fn ask(server: &Server, method: &str, path: &str, body: &str) -> String {
 fn invalid_request_gets_a_one_line_error() {
     let (_dir, server) = fresh();
     let post = |path: &str, form: &[(&str, &str)]| server.post(path, form);
-    let ttl = "Set: TTL Must Be A Whole Number Of Seconds, 1 Or More\n";
+    let ttl = "set: ttl must be a whole number of seconds, 1 or more\n";
     let cases = [
         (server.get("/v1/keys/nothing"), 404, "404 page not found\n"),
         (server.delete("/v1/keys/nothing"), 404, "404 page not found\n"),
@@ -75,14 +75,14 @@ fn invalid_request_gets_a_one_line_error() {
             "Watch From Index: Valid Index Required\n",
         ),
         (server.get("/v1/watch/file?index=-1"), 400, "Watch From Index: Valid Index Required\n"),
-        (post("/v1/keys/dir", &[("value", "x")]), 400, "Not A File: /dir\n"),
-        (server.delete("/v1/keys/dir"), 400, "Not A File: /dir\n"),
-        (post("/v1/keys/", &[("value", "x")]), 400, "Not A File: /\n"),
-        (post("/v1/keys/file/below", &[("value", "x")]), 400, "Not A Directory: /file\n"),
-        (server.get("/v1/list/file"), 400, "Not A Directory: /file\n"),
-        (server.get("/v1/keys/%FF"), 400, "Key Must Be UTF-8\n"),
-        (post("/v1/keys/_etcd/x", &[("value", "x")]), 403, "Reserved For The System: /_etcd/x\n"),
-        (server.delete("/v1/keys/_etcd/cluster"), 403, "Reserved For The System: /_etcd/cluster\n"),
+        (post("/v1/keys/dir", &[("value", "x")]), 400, "not a file: /dir\n"),
+        (server.delete("/v1/keys/dir"), 400, "not a file: /dir\n"),
+        (post("/v1/keys/", &[("value", "x")]), 400, "not a file: /\n"),
+        (post("/v1/keys/file/below", &[("value", "x")]), 400, "not a directory: /file\n"),
+        (server.get("/v1/list/file"), 400, "not a directory: /file\n"),
+        (server.get("/v1/keys/%FF"), 400, "key must be UTF-8\n"),
+        (post("/v1/keys/_etcd/x", &[("value", "x")]), 403, "reserved for the system: /_etcd/x\n"),
+        (server.delete("/v1/keys/_etcd/cluster"), 403, "reserved for the system: /_etcd/cluster\n"),
         (server.get("/page/none.js"), 404, "404 page not found\n"),
         (server.get("/v1/keysfoo"), 404, "404 page not found\n"),
         (server.get("/v2/keys/foo"), 404, "404 page not found\n"),
@@ -148,30 +148,30 @@ fn failed_condition_gets_a_one_line_error() {
         (
             post("/v1/keys/file", &[("value", "y"), ("prevExist", "false")]),
             400,
-            "Key Already Exists: /file\n",
+            "key already exists: /file\n",
         ),
         (
             post("/v1/keys/dir", &[("value", "y"), ("prevExist", "false")]),
             400,
-            "Not A File: /dir\n",
+            "not a file: /dir\n",
         ),
         (
             post("/v1/keys/new", &[("value", "y"), ("prevExist", "true")]),
             400,
-            "Set: PrevExist Must Be false\n",
+            "set: prevExist must be false\n",
         ),
         (
             post("/v1/keys/new", &[("value", "y"), ("prevExist", "false"), ("prevValue", "x")]),
             400,
-            "Set: PrevValue And PrevExist Cannot Be Combined\n",
+            "set: prevValue and prevExist cannot be combined\n",
         ),
         (server.delete("/v1/keys/file?prevValue=y"), 400, "Test x==y fails\n"),
         (server.delete("/v1/keys/new?prevValue=y"), 404, "404 page not found\n"),
-        (server.delete("/v1/keys/file?prevValue="), 400, "Delete: PrevValue Required\n"),
+        (server.delete("/v1/keys/file?prevValue="), 400, "delete: prevValue required\n"),
         (
             server.delete("/v1/keys/dir?prevValue=y&dir=true"),
             400,
-            "Delete: PrevValue And Dir Cannot Be Combined\n",
+            "delete: prevValue and dir cannot be combined\n",
         ),
     ];
     for (reply, status, body) in cases {
@@ -185,28 +185,28 @@ fn failed_condition_gets_a_one_line_error() {
 fn write_with_an_unknown_field_is_refused() {
     let (_dir, server) = fresh();
     let long = "n".repeat(100);
-    let cut = format!("Unknown Field: {}...\n", "n".repeat(64));
+    let cut = format!("unknown field: {}...\n", "n".repeat(64));
     let cases = [
-        ("POST", "/v1/keys/file", "value=y&prevexist=false", "Unknown Field: prevexist\n"),
-        ("PUT", "/v1/keys/file", "value=y&TTL=5", "Unknown Field: TTL\n"),
-        ("POST", "/v1/keys/file", "value=a&b", "Unknown Field: b\n"),
-        ("POST", "/v1/keys/file", "value=a&=b", "Unknown Field: (No Name)\n"),
-        ("POST", "/v1/keys/file?recursive=true", "value=y", "Unknown Field: recursive\n"),
-        ("POST", "/v1/keys/file", "value=y&a%0A%1B[2Jb=1", "Unknown Field: a\\n\\u{1b}[2Jb\n"),
-        ("POST", "/v1/keys/file", "value=y&%FFa=1", "Unknown Field: \u{fffd}a\n"),
+        ("POST", "/v1/keys/file", "value=y&prevexist=false", "unknown field: prevexist\n"),
+        ("PUT", "/v1/keys/file", "value=y&TTL=5", "unknown field: TTL\n"),
+        ("POST", "/v1/keys/file", "value=a&b", "unknown field: b\n"),
+        ("POST", "/v1/keys/file", "value=a&=b", "unknown field: (no name)\n"),
+        ("POST", "/v1/keys/file?recursive=true", "value=y", "unknown field: recursive\n"),
+        ("POST", "/v1/keys/file", "value=y&a%0A%1B[2Jb=1", "unknown field: a\\n\\u{1b}[2Jb\n"),
+        ("POST", "/v1/keys/file", "value=y&%FFa=1", "unknown field: \u{fffd}a\n"),
         ("POST", "/v1/keys/file", &*format!("value=y&{long}"), &*cut),
         // Fields of reads are unknown to writes.
-        ("POST", "/v1/keys/file", "value=y&index=3", "Unknown Field: index\n"),
-        ("POST", "/v1/testAndSet/file", "prevValue=x&value=y&ttl=5&x=", "Unknown Field: x\n"),
-        ("DELETE", "/v1/keys/file?prevExist=false", "", "Unknown Field: prevExist\n"),
+        ("POST", "/v1/keys/file", "value=y&index=3", "unknown field: index\n"),
+        ("POST", "/v1/testAndSet/file", "prevValue=x&value=y&ttl=5&x=", "unknown field: x\n"),
+        ("DELETE", "/v1/keys/file?prevExist=false", "", "unknown field: prevExist\n"),
         (
             "POST",
             "/v1/testAndSet/file",
             "prevValue=x&value=y&prevExist=false",
-            "Unknown Field: prevExist\n",
+            "unknown field: prevExist\n",
         ),
-        ("POST", "/v1/keys/file?dir=true", "value=y", "Unknown Field: dir\n"),
-        ("DELETE", "/v1/machines/unknown?force=true", "", "Unknown Field: force\n"),
+        ("POST", "/v1/keys/file?dir=true", "value=y", "unknown field: dir\n"),
+        ("DELETE", "/v1/machines/unknown?force=true", "", "unknown field: force\n"),
     ];
     for (method, path, body, line) in cases {
         let reply = ask(&server, method, path, body);
@@ -255,7 +255,7 @@ fn write_with_a_repeated_field_is_refused() {
     ] {
         let reply = ask(&server, method, path, body);
         let line = format!(
-            "\r\n\r\nRepeated Field: {name}; Write & In A Value As %26 (curl --data-urlencode)\n"
+            "\r\n\r\nrepeated field: {name}; write & in a value as %26 (curl --data-urlencode)\n"
         );
         assert!(
             reply.starts_with("HTTP/1.1 400") && reply.ends_with(&line),
@@ -311,11 +311,11 @@ fn control_characters_in_errors_are_escaped() {
             server.post("/v1/testAndSet/held", &[("prevValue", "x"), ("value", "y")]),
             format!("Test a{shown}==x fails\n"),
         ),
-        (server.delete(&format!("/v1/keys/dir/{path}")), format!("Not A File: /dir/{shown}\n")),
-        (server.get(&format!("/v1/list/{path}")), format!("Not A Directory: /{shown}\n")),
+        (server.delete(&format!("/v1/keys/dir/{path}")), format!("not a file: /dir/{shown}\n")),
+        (server.get(&format!("/v1/list/{path}")), format!("not a directory: /{shown}\n")),
         (
             server.post(&format!("/v1/keys/_etcd/{path}"), &[("value", "x")]),
-            format!("Reserved For The System: /_etcd/{shown}\n"),
+            format!("reserved for the system: /_etcd/{shown}\n"),
         ),
     ] {
         assert_eq!(reply.body, line);
@@ -368,7 +368,7 @@ fn keys_and_values_may_contain_any_utf8_text() {
         serde_json::from_str(&server.get("/v1/keys/w%C3%B6rter/a%20b%3F").body).unwrap();
     assert_eq!(line["value"], value);
     let bad = "POST /v1/keys/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: 9\r\nConnection: close\r\n\r\nvalue=%FF";
-    assert!(raw(&server, bad.as_bytes()).ends_with("Value Must Be UTF-8\n"));
+    assert!(raw(&server, bad.as_bytes()).ends_with("value must be UTF-8\n"));
 }
 
 #[test]
@@ -398,7 +398,7 @@ fn too_large_body_gets_413() {
     assert_eq!(server.post("/v1/keys/big", &[("value", &fits)]).status, 200);
     let over = "v".repeat(1 << 20);
     let reply = server.post("/v1/keys/big", &[("value", &over)]);
-    assert_eq!((reply.status, &*reply.body), (413, "Body Too Large: The Limit Is 1 MiB\n"));
+    assert_eq!((reply.status, &*reply.body), (413, "body too large: the limit is 1 MiB\n"));
     assert_eq!(reply.header("connection"), "close");
     // The length of a chunked body is known only at its end.
     let mut chunked =
@@ -435,7 +435,7 @@ fn too_long_key_is_refused() {
     let reply = server.post(&format!("/v1/keys{deep}"), &[("value", "x")]);
     assert_eq!(
         (reply.status, &*reply.body),
-        (400, "Key Must Have At Most 4096 Bytes And 128 Parts\n")
+        (400, "key must have at most 4096 bytes and 128 parts\n")
     );
 }
 
@@ -447,9 +447,9 @@ fn read_may_be_stale_or_require_a_minimum_index() {
     assert_eq!(server.get(&format!("/v1/keys/a?min_index={index}")).status, 200);
     let early = server.get(&format!("/v1/keys/a?min_index={}&timeout=0.05", index + 1));
     assert_eq!((early.status, early.header("retry-after")), (503, "1"));
-    assert_eq!(early.body, "Index Not Reached\n");
-    assert_eq!(server.get("/v1/keys/a?stale=maybe").body, "stale Must Be true Or false\n");
-    assert_eq!(server.get("/v1/keys/a?timeout=soon").body, "Timeout Must Be A Number Of Seconds\n");
+    assert_eq!(early.body, "index not reached\n");
+    assert_eq!(server.get("/v1/keys/a?stale=maybe").body, "stale must be true or false\n");
+    assert_eq!(server.get("/v1/keys/a?timeout=soon").body, "timeout must be a number of seconds\n");
 }
 
 #[test]
@@ -467,7 +467,7 @@ fn server_survives_more_connections_than_it_can_open_files() {
     // The server notices one by one that they are closed.
     eventually("connections are accepted again", || {
         let reply = server.post("/v1/keys/a", &[("value", "x")]);
-        let is_full = (reply.status, &*reply.body) == (503, "Too Many Connections\n");
+        let is_full = (reply.status, &*reply.body) == (503, "too many connections\n");
         assert!(is_full || reply.status == 200, "{reply:?}");
         reply.status == 200
     });

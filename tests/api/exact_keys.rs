@@ -137,7 +137,7 @@ fn all_keys_are_restored_only_on_request() {
     assert_eq!(server.post("/v1/auth/roles/dev", &[]).status, 200);
     let restore =
         |more: &[(&str, &str)]| server.post("/v1/restore/", &[&[("at", &*at)], more].concat());
-    let refusal = "Restore: Exact Must Not Be Empty; For All Keys, Add all=true\n";
+    let refusal = "undo: exact must not be empty; for all keys, add all=true\n";
     assert_eq!(restore(&[("exact", "")]).body, refusal);
     assert_eq!(restore(&[("exact", "foo"), ("all", "true")]).status, 400);
     assert_eq!(restore(&[("all", "true"), ("if_index", &at)]).status, 409);
@@ -197,7 +197,7 @@ fn role_is_granted_and_revoked_on_any_key() {
     assert_eq!(set("service/web/1"), 403);
     assert_eq!(grant("exact", "").status, 400);
     let everything = "/v1/keys/?exact=&recursive=true";
-    assert_eq!(alice.get(everything).body, "Not Permitted: alice May Not Read All Keys\n");
+    assert_eq!(alice.get(everything).body, "not permitted: alice may not read all keys\n");
     assert_eq!(grant("all", "true").status, 200);
     assert_eq!(keys(&alice.get(everything)), KEYS);
     assert_eq!(root.delete(&format!("{grants}?all=true")).status, 200);
@@ -216,5 +216,5 @@ fn history_is_filtered_by_user_before_its_limit() {
     assert_eq!(keys(&history("by=alice")), ["/app/2", "/app/4"]);
     assert_eq!(keys(&history("by=alice&reverse=true&limit=1")), ["/app/4"]);
     assert_eq!(keys(&history("by=bob")), [""; 0]);
-    assert_eq!(history("by=").body, "By: Not The Name Of A User: (No Name)\n");
+    assert_eq!(history("by=").body, "by: not the name of a user: (no name)\n");
 }

@@ -111,7 +111,7 @@ fn machine_without_a_vote_is_not_healthy() {
     };
     // Linearizable reads work, so it leads.
     assert_eq!(ask("/v1/keys/a?timeout=60").0, 404);
-    let without = (503, unhealthy("This Machine Has No Vote Yet"));
+    let without = (503, unhealthy("this machine has no vote yet"));
     assert_eq!(ask("/health?timeout=60"), without);
     runtime.block_on(async {
         node.introduce().await;

@@ -88,12 +88,12 @@ fn has_response(stream: &TcpStream) -> bool {
 
 /// hyper refuses malformed requests itself, without a text.
 const BY_HYPER: &str = "";
-const FULL: &str = "Too Many Connections";
-const HOST: &str = "One Host Header Required";
-const NEWLINE: &str = "Header Lines Must End With CR LF";
-const LENGTH: &str = "Content-Length Must Be One Number";
-const CODING: &str = "Transfer-Encoding Must Be chunked";
-const BOTH: &str = "Content-Length And Transfer-Encoding Cannot Be Combined";
+const FULL: &str = "too many connections";
+const HOST: &str = "one Host header required";
+const NEWLINE: &str = "header lines must end with CR LF";
+const LENGTH: &str = "Content-Length must be one number";
+const CODING: &str = "Transfer-Encoding must be chunked";
+const BOTH: &str = "Content-Length and Transfer-Encoding cannot be combined";
 
 /// Each request has a body that would set a key, whichever header counts.
 #[test]
@@ -189,9 +189,9 @@ fn incomplete_request_times_out() {
     let mut reused = send(&server, b"GET /version HTTP/1.1\r\nHost: localhost\r\n\r\n");
     assert!(read_response(&mut reused).0.starts_with("HTTP/1.1 200"));
     reused.write_all(b"GET /version HTTP/1.1\r\nHost:").unwrap();
-    assert_refused(&rest(without_body), "408", "Body Timed Out");
-    assert_refused(&rest(begun), "408", "Headers Timed Out");
-    assert_refused(&rest(reused), "408", "Headers Timed Out");
+    assert_refused(&rest(without_body), "408", "body timed out");
+    assert_refused(&rest(begun), "408", "headers timed out");
+    assert_refused(&rest(reused), "408", "headers timed out");
     for stream in [&mut silent, &mut used] {
         stream.write_all(b"GET /version HTTP/1.1\r\nHost: localhost\r\n\r\n").unwrap();
         assert!(read_response(stream).0.starts_with("HTTP/1.1 200"));
@@ -390,7 +390,7 @@ fn client_that_closes_its_sending_side_gets_its_response() {
     let short = half_closed(
         "POST /v1/keys/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: 9\r\n\r\nvalue",
     );
-    assert!(rest(short).ends_with("Body Incomplete\n"));
+    assert!(rest(short).ends_with("body incomplete\n"));
     assert_eq!(rest(half_closed("GET /v1/keys/a HTTP/1.1\r\n")), "");
 }
 

@@ -175,7 +175,7 @@ fn thousand_clients_that_do_not_read_delay_no_other_request() {
     let is_refused = |mut idle_client: TcpStream| {
         let mut response = Vec::new();
         let _ended = idle_client.read_to_end(&mut response);
-        response.ends_with(b"Too Many Large Responses In Progress\n")
+        response.ends_with(b"too many large responses in progress\n")
     };
     let refused = idle_clients.into_iter().map(is_refused).filter(|is_refused| *is_refused).count();
     // Every ten seconds, clients that do not read are disconnected, and as many others are served.
@@ -200,7 +200,7 @@ fn connection_that_does_not_read_history_is_reset() {
     idle_clients.extend((0..16).map(|_| ask(&server, "/v1/diff/d?from=2", "1.1")));
     eventually("all permits are in use", || {
         let reply = server.get("/v1/keys/d/000?at=3&timeout=0.1");
-        reply.status == 503 && reply.body == "Too Many Large Responses In Progress\n"
+        reply.status == 503 && reply.body == "too many large responses in progress\n"
     });
     let now = server.get("/v1/keys/d");
     assert_eq!(now.status, 200, "reads of the current state have separate permits");

@@ -18,7 +18,7 @@ fn connections_per_address_are_limited() {
     let held = [TcpStream::connect(address).unwrap(), TcpStream::connect(address).unwrap()];
     eventually("both connections are counted", || server.get("/v1/keys/a").status == 503);
     let refused = server.get("/v1/keys/a");
-    assert_eq!(refused.body, "Too Many Connections\n");
+    assert_eq!(refused.body, "too many connections\n");
     for path in ["/health", "/metrics"] {
         assert_eq!(server.get(path).status, 200, "{path}: monitoring is always served");
     }
@@ -52,7 +52,7 @@ fn client_beyond_the_rate_limit_gets_429_with_a_retry_time() {
     let server = start(&dir, &["--rate-limit", "1"]);
     let refused = (0..100).map(|_| server.get("/v1/keys/a")).find(|reply| reply.status != 404);
     let refused = refused.unwrap();
-    assert_eq!((refused.status, &*refused.body), (429, "Too Many Requests: Wait 1 Seconds\n"));
+    assert_eq!((refused.status, &*refused.body), (429, "too many requests: wait 1 seconds\n"));
     assert_eq!(refused.header("retry-after"), "1");
     for path in ["/health", "/metrics", "/readyz"] {
         assert_eq!(server.get(path).status, 200, "{path}");

@@ -80,11 +80,11 @@ fn root_sees_commands_refusals_and_expiries_with_their_authors() {
 fn wrong_field_is_named() {
     let (_dir, server) = fresh();
     for (query, text) in [
-        ("?before=soon", "Point: Expected INDEX Or INDEX.EVENT"),
-        ("?after=1.x", "Point: Expected INDEX Or INDEX.EVENT"),
-        ("?before=2&after=1", "Before And After Cannot Be Combined"),
-        ("?result=failed", "Result: Expected done, refused Or expired"),
-        ("/2", "Only A Served Replay Has The Projections"),
+        ("?before=soon", "point: expected INDEX or INDEX.EVENT"),
+        ("?after=1.x", "point: expected INDEX or INDEX.EVENT"),
+        ("?before=2&after=1", "before and after cannot be combined"),
+        ("?result=failed", "result: expected done, refused or expired"),
+        ("/2", "only a served replay has the projections"),
     ] {
         let body = server.get(&format!("/v1/log{query}")).body;
         assert!(body.starts_with(text), "{query}: {body}");

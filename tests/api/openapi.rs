@@ -139,7 +139,7 @@ fn accepts(server: &Server, method: &str, path: &str, name: &str) -> bool {
         "POST" => server.post(path, &form),
         _ => server.delete(&format!("{path}?{}", query.join("&"))),
     };
-    reply.body != format!("Unknown Field: {name}\n")
+    reply.body != format!("unknown field: {name}\n")
 }
 
 /// Fills in the parameters of a path. No user or machine has that name.

@@ -94,7 +94,7 @@ fn read_of_the_past_has_the_exact_response() {
             "{\"Key\":\"a\",\"Value\":\"3\",\"Type\":\"f\"} {\"Key\":\"d\",\"Value\":\".\",\"Type\":\"d\"}\n",
         ),
         ("/v1/list/p/?at=4&limit=1", 200, "{\"Key\":\"a\",\"Value\":\"1\",\"Type\":\"f\"}\n"),
-        ("/v1/list/p/a?at=4", 400, "Not A Directory: /p/a\n"),
+        ("/v1/list/p/a?at=4", 400, "not a directory: /p/a\n"),
         ("/v1/list/p?at=2", 404, "404 page not found\n"),
     ] {
         let reply = server.get(path);
@@ -156,8 +156,8 @@ fn restore_has_the_exact_response() {
     assert!(dry.number("x-raft-term") > 0 && dry.number("x-raft-index") > 0);
     assert_eq!(files_below(&server, "/", ""), now, "a dry run writes nothing");
     for (key, form, status, body) in [
-        ("/p", [("at", "4"), ("if_index", "5")], 409, "Restore: /p/d/x Was Changed By 7\n"),
-        ("/p/a", [("at", "4"), ("if_index", "4")], 409, "Restore: /p/a Was Changed By 5\n"),
+        ("/p", [("at", "4"), ("if_index", "5")], 409, "undo: /p/d/x was changed by 7\n"),
+        ("/p/a", [("at", "4"), ("if_index", "4")], 409, "undo: /p/a was changed by 5\n"),
         (
             "/p",
             [("at", "4"), ("if_index", "7")],
@@ -204,41 +204,41 @@ fn restore_has_the_exact_response() {
 fn invalid_request_about_the_past_has_the_exact_error() {
     let (_dir, server) = with_history();
     for (path, status, body) in [
-        ("/v1/keys/p?at=yesterday", 400, "At: Neither An Index Nor A Time: yesterday\n"),
-        ("/v1/keys/p?at=", 400, "At: Neither An Index Nor A Time: (No Name)\n"),
-        ("/v1/keys/p?at=-10y", 400, "At: Neither An Index Nor A Time: -10y\n"),
-        ("/v1/history/p?from=x", 400, "From: Neither An Index Nor A Time: x\n"),
-        ("/v1/diff/p?from=3&to=y", 400, "To: Neither An Index Nor A Time: y\n"),
-        ("/v1/keys/p?at=99", 400, "At: 99 Is Not Reached; The Newest Is 8\n"),
-        ("/v1/list/p?at=9", 400, "At: 9 Is Not Reached; The Newest Is 8\n"),
-        ("/v1/history/p?from=99", 400, "From: 99 Is Not Reached; The Newest Is 8\n"),
-        ("/v1/history/p?from=3&to=99", 400, "To: 99 Is Not Reached; The Newest Is 8\n"),
-        ("/v1/diff/p?from=3&to=99", 400, "To: 99 Is Not Reached; The Newest Is 8\n"),
-        ("/v1/diff/p?from=7&to=5", 400, "From 7 Is After To 5\n"),
-        ("/v1/history/p?from=7&to=5", 400, "From 7 Is After To 5\n"),
-        ("/v1/history/p?from=5&to=4", 400, "From 5 Is After To 4\n"),
-        ("/v1/diff/p", 400, "Diff: From Required\n"),
-        ("/v1/history/p?limit=0", 400, "Limit Must Be A Whole Number, 1 Or More\n"),
-        ("/v1/history/p?reverse=maybe", 400, "reverse Must Be true Or false\n"),
-        ("/v1/keys/p?at=3&recursive=true&stream=true", 400, "At And Stream Cannot Be Combined\n"),
-        ("/v1/restore/p?at=3", 405, "Method Not Allowed\n"),
+        ("/v1/keys/p?at=yesterday", 400, "at: neither an index nor a time: yesterday\n"),
+        ("/v1/keys/p?at=", 400, "at: neither an index nor a time: (no name)\n"),
+        ("/v1/keys/p?at=-10y", 400, "at: neither an index nor a time: -10y\n"),
+        ("/v1/history/p?from=x", 400, "from: neither an index nor a time: x\n"),
+        ("/v1/diff/p?from=3&to=y", 400, "to: neither an index nor a time: y\n"),
+        ("/v1/keys/p?at=99", 400, "at: 99 is not reached; the newest is 8\n"),
+        ("/v1/list/p?at=9", 400, "at: 9 is not reached; the newest is 8\n"),
+        ("/v1/history/p?from=99", 400, "from: 99 is not reached; the newest is 8\n"),
+        ("/v1/history/p?from=3&to=99", 400, "to: 99 is not reached; the newest is 8\n"),
+        ("/v1/diff/p?from=3&to=99", 400, "to: 99 is not reached; the newest is 8\n"),
+        ("/v1/diff/p?from=7&to=5", 400, "from 7 is after to 5\n"),
+        ("/v1/history/p?from=7&to=5", 400, "from 7 is after to 5\n"),
+        ("/v1/history/p?from=5&to=4", 400, "from 5 is after to 4\n"),
+        ("/v1/diff/p", 400, "diff: from required\n"),
+        ("/v1/history/p?limit=0", 400, "limit must be a whole number, 1 or more\n"),
+        ("/v1/history/p?reverse=maybe", 400, "reverse must be true or false\n"),
+        ("/v1/keys/p?at=3&recursive=true&stream=true", 400, "at and stream cannot be combined\n"),
+        ("/v1/restore/p?at=3", 405, "method not allowed\n"),
     ] {
         let reply = server.get(path);
         assert_eq!((reply.status, &*reply.body), (status, body), "{path}");
     }
     let later = server.get("/v1/keys/p?at=2199-01-01T00:00:00Z");
-    let begins = "At: 2199-01-01T00:00:00.000000000Z Is Not Reached; The Time Is ";
+    let begins = "at: 2199-01-01T00:00:00.000000000Z is not reached; the time is ";
     let now = later.body.strip_prefix(begins).unwrap_or_else(|| panic!("{}", later.body));
     assert!(later.status == 400 && time(now.trim()) > time(later.header("x-etcd-time")), "{now}");
     for (key, form, status, body) in [
-        ("/p", vec![], 400, "Restore: At Required\n"),
-        ("/p", vec![("at", "99")], 400, "At: 99 Is Not Reached; The Newest Is 8\n"),
-        ("/p", vec![("at", "x")], 400, "At: Neither An Index Nor A Time: x\n"),
-        ("/p", vec![("at", "3"), ("if_index", "x")], 400, "if_index: Valid Index Required\n"),
-        ("/p", vec![("at", "3"), ("ttl", "5")], 400, "Restore: TTL Must Be rest, keep Or drop\n"),
-        ("/p", vec![("at", "3"), ("dry_run", "x")], 400, "dry_run Must Be true Or false\n"),
-        ("/p", vec![("at", "3"), ("dryrun", "1")], 400, "Unknown Field: dryrun\n"),
-        ("/_etcd/machines", vec![("at", "1")], 403, "Reserved For The System: /_etcd/machines\n"),
+        ("/p", vec![], 400, "undo: at required\n"),
+        ("/p", vec![("at", "99")], 400, "at: 99 is not reached; the newest is 8\n"),
+        ("/p", vec![("at", "x")], 400, "at: neither an index nor a time: x\n"),
+        ("/p", vec![("at", "3"), ("if_index", "x")], 400, "if_index: valid index required\n"),
+        ("/p", vec![("at", "3"), ("ttl", "5")], 400, "undo: ttl must be rest, keep or drop\n"),
+        ("/p", vec![("at", "3"), ("dry_run", "x")], 400, "dry_run must be true or false\n"),
+        ("/p", vec![("at", "3"), ("dryrun", "1")], 400, "unknown field: dryrun\n"),
+        ("/_etcd/machines", vec![("at", "1")], 403, "reserved for the system: /_etcd/machines\n"),
     ] {
         let reply = restore(&server, key, &form);
         assert_eq!((reply.status, &*reply.body), (status, body), "{key} {form:?}");
@@ -252,13 +252,13 @@ fn invalid_request_about_the_past_has_the_exact_error() {
 #[test]
 fn restore_to_a_time_before_the_first_command_is_refused() {
     let (_dir, server) = with_history();
-    let end = "Is Before The First Command; To Restore The Empty State, Use at=0\n";
+    let end = "is before the first command; to return to the empty state, name index 0\n";
     for (at, shown) in
         [("-1w1h30m", "-610200s"), ("2001-01-01T00:00:00Z", "2001-01-01T00:00:00.000000000Z")]
     {
         for dry in ["true", "false"] {
             let refused = restore(&server, "/", &[("at", at), ("dry_run", dry)]);
-            let line = format!("At: {shown} {end}");
+            let line = format!("at: {shown} {end}");
             assert_eq!((refused.status, refused.body), (400, line), "{at} {dry}");
         }
     }
@@ -276,7 +276,7 @@ fn slow_read_of_history_times_out_with_its_own_error() {
     let (_dir, server) = with_history();
     for path in ["keys/p/a?at=3", "keys/p?at=3", "history/p/a?from=3", "diff/p?from=3"] {
         let reply = server.get(&format!("/v1/{path}&stale=true&timeout=0"));
-        let late = "Reading History Timed Out: Raise timeout=\n";
+        let late = "reading history timed out: raise timeout=\n";
         assert_eq!((reply.status, &*reply.body), (503, late), "{path}");
     }
 }
@@ -506,5 +506,5 @@ fn restore_replaces_what_is_in_the_place_of_an_old_key() {
     assert_eq!(server.get("/v1/list/p").body, "{\"Key\":\"d\",\"Value\":\"1\",\"Type\":\"f\"}\n");
     // A file is in the place of a parent directory.
     let above = restore(&server, "/p/d/x/y", &[("at", "5")]);
-    assert_eq!((above.status, &*above.body), (400, "Not A Directory: /p/d\n"));
+    assert_eq!((above.status, &*above.body), (400, "not a directory: /p/d\n"));
 }

@@ -24,7 +24,7 @@ fn responses(server: &Server) -> Vec<String> {
             let reply = server.get(path);
             body.clone_from(&reply.body);
             if reply.status == 503 {
-                assert_eq!(body, "History Is Still Being Read From The Log\n");
+                assert_eq!(body, "history is still being read from the log\n");
             } else {
                 assert_eq!(reply.status, 200, "{path}: {body}");
             }
@@ -81,14 +81,14 @@ fn machine_without_event_store_returns_an_error() {
     fs::write(dir.path().join("events"), "in the way").unwrap();
     let server = Server::start_with(dir.path(), &ARGS);
     let reply = server.get("/v1/keys/?at=1");
-    assert_eq!((reply.status, &*reply.body), (503, "This Machine Stores No Events\n"));
+    assert_eq!((reply.status, &*reply.body), (503, "this machine stores no events\n"));
 }
 
 /// The oldest retained index, from the error for an older one.
 fn oldest(server: &Server) -> Option<u64> {
     let reply = server.get("/v1/keys/k?at=3");
     (reply.status == 410).then(|| {
-        let rest = reply.body.strip_prefix("At: 3 Is No Longer Kept; The Oldest Is ").unwrap();
+        let rest = reply.body.strip_prefix("at: 3 is no longer kept; the oldest is ").unwrap();
         rest.trim_end().parse().unwrap()
     })
 }
@@ -108,15 +108,15 @@ fn deleted_history_is_reported_as_deleted() {
         let oldest_now = oldest(server).unwrap();
         let (last, first) = (oldest_now - 1, oldest_now);
         let gone = |field: &str, at: u64| {
-            (410, format!("{field}: {at} Is No Longer Kept; The Oldest Is {first}\n"))
+            (410, format!("{field}: {at} is no longer kept; the oldest is {first}\n"))
         };
         let asked = [
-            (format!("/v1/keys/k?at={last}"), gone("At", last)),
-            (format!("/v1/list/k?at={last}"), gone("At", last)),
-            (format!("/v1/history/k?from={last}"), gone("From", last)),
-            ("/v1/history/k?from=0".to_owned(), gone("From", 0)),
-            (format!("/v1/history/k?from={first}&to={last}"), gone("To", last)),
-            (format!("/v1/diff/k?from={last}"), gone("From", last)),
+            (format!("/v1/keys/k?at={last}"), gone("at", last)),
+            (format!("/v1/list/k?at={last}"), gone("at", last)),
+            (format!("/v1/history/k?from={last}"), gone("from", last)),
+            ("/v1/history/k?from=0".to_owned(), gone("from", 0)),
+            (format!("/v1/history/k?from={first}&to={last}"), gone("to", last)),
+            (format!("/v1/diff/k?from={last}"), gone("from", last)),
         ];
         let asked = asked.map(|(path, expected)| {
             let reply = server.get(&path);
@@ -135,7 +135,7 @@ fn deleted_history_is_reported_as_deleted() {
         for (path, found, expected) in asked {
             assert_eq!(found, expected, "{path}");
         }
-        assert_eq!((refused.status, refused.body), gone("At", last));
+        assert_eq!((refused.status, refused.body), gone("at", last));
         assert_eq!((since.status, since.body), gone("if_index", 1));
         // Command 3 set the first key.
         assert_eq!((at.status, at.body.lines().count() as u64), (200, first - 2));

@@ -128,7 +128,7 @@ fn position_beyond_the_newest_event_is_refused() {
         "/v1/keys/d?after=999&stream=true&recursive=true",
     ] {
         let refused = server.get(path);
-        let text = "Watch After Event: 999 Is Not In This Cluster; The Newest Is 3\n";
+        let text = "watch after event: 999 is not in this cluster; the newest is 3\n";
         assert_eq!((refused.status, &*refused.body), (410, text), "{path}");
     }
     assert_eq!(server.ask("GET", "/v1/watch/d", &[("Last-Event-ID", "4")]).status, 410);
@@ -143,7 +143,7 @@ fn position_of_another_cluster_is_refused() {
     let own = server.get(&path);
     assert_eq!((own.status, own.header("x-etcd-ignored")), (200, ""));
     let refused = other.get(&path);
-    let text = "Watch: The Position Is From Another Cluster\n";
+    let text = "watch: the position is from another cluster\n";
     assert_eq!((refused.status, &*refused.body), (410, text));
 }
 
@@ -165,7 +165,7 @@ fn follower_refuses_a_position_only_with_a_majority() {
     let mut stream = cluster.server(follower).lines("/v1/watch/k?after=999&stream=true", &[]);
     cluster.launch(third, &[]);
     let last = stream.next().unwrap();
-    assert!(last.starts_with(r#"{"error":"Watch After Event: 999 Is Not In"#), "{last}");
+    assert!(last.starts_with(r#"{"error":"watch after event: 999 is not in"#), "{last}");
 }
 
 #[test]
@@ -218,8 +218,8 @@ fn frozen_errors_have_a_hint() {
     for (method, path, body, hint) in [
         ("GET", "/v2/keys/d", "404 page not found\n", "etcd 2 is not served"),
         ("GET", "/keys/d", "404 page not found\n", "/v1/openapi.yaml"),
-        ("DELETE", "/v1/keys/d", "Not A File: /d\n", "dir=true"),
-        ("DELETE", "/v1/keys/d?dir=true", "Not Empty: /d\n", "recursive=true"),
+        ("DELETE", "/v1/keys/d", "not a file: /d\n", "dir=true"),
+        ("DELETE", "/v1/keys/d?dir=true", "not empty: /d\n", "recursive=true"),
     ] {
         let reply = server.ask(method, path, &[]);
         assert_eq!(reply.body, body, "{path}");

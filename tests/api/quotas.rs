@@ -21,7 +21,7 @@ fn full_quota_refuses_only_writes_that_need_more_space() {
     let refused = set(&"x".repeat(1020));
     assert_eq!(
         (refused.status, &*refused.body),
-        (507, "Quota Exceeded: At Most 1.0 KiB Under /app\n")
+        (507, "quota exceeded: at most 1.0 KiB under /app\n")
     );
     assert_eq!(set("x").status, 200, "a smaller value is accepted");
     assert_eq!(set(&"x".repeat(1018)).status, 200);
@@ -29,17 +29,17 @@ fn full_quota_refuses_only_writes_that_need_more_space() {
     assert_eq!(ask(&server, "GET", "/v1/quotas/"), (200, format!("{quota}\n")));
     assert_eq!(ask(&server, "GET", "/v1/quotas/other"), (200, "\n".to_owned()));
     for (path, wrong) in [
-        ("/v1/quotas/app", "Quota: Bytes Required\n"),
-        ("/v1/quotas/app?bytes=much", "Quota: Bytes Must Be A Size Like 8GiB\n"),
-        ("/v1/quotas/app?bytes=0", "Quota: Bytes Must Be A Size Like 8GiB\n"),
+        ("/v1/quotas/app", "quota: bytes required\n"),
+        ("/v1/quotas/app?bytes=much", "quota: bytes must be a size like 8GiB\n"),
+        ("/v1/quotas/app?bytes=0", "quota: bytes must be a size like 8GiB\n"),
     ] {
         assert_eq!(ask(&server, "PUT", path), (400, wrong.to_owned()));
     }
     let long = format!("/v1/quotas/{}?bytes=1", "x".repeat(4090));
-    let refused = (400, "Quota: Key Too Long\n".to_owned());
+    let refused = (400, "quota: key too long\n".to_owned());
     assert_eq!(ask(&server, "PUT", &long), refused);
     let reserved = ask(&server, "PUT", "/v1/quotas/_etcd?bytes=1");
-    assert_eq!(reserved, (403, "Reserved For The System: /_etcd\n".to_owned()));
+    assert_eq!(reserved, (403, "reserved for the system: /_etcd\n".to_owned()));
     assert_eq!(ask(&server, "DELETE", "/v1/quotas/app").0, 200);
     assert_eq!(set(&"x".repeat(2000)).status, 200);
     assert_eq!(ask(&server, "DELETE", "/v1/quotas/app").0, 404);

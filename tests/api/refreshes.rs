@@ -55,11 +55,11 @@ fn refresh_that_cannot_succeed_is_refused() {
     for (path, status, body) in [
         ("/job?refresh=true&ttl=5&prevValue=b", 400, "Test a==b fails"),
         ("/none?refresh=true&ttl=5", 404, "404 page not found"),
-        ("/_etcd/cluster?refresh=true&ttl=5", 403, "Reserved For The System: /_etcd/cluster"),
-        ("/job?refresh=true", 400, "Refresh: TTL Required"),
-        ("/job?refresh=true&ttl=5&value=b", 400, "Refresh: Value And Refresh Cannot Be Combined"),
-        ("/job?refresh=true&ttl=5&prevExist=false", 400, "Refresh: PrevExist Must Be true"),
-        ("/job?refresh=true&ttl=5&prevValue=", 400, "Refresh: PrevValue Required"),
+        ("/_etcd/cluster?refresh=true&ttl=5", 403, "reserved for the system: /_etcd/cluster"),
+        ("/job?refresh=true", 400, "refresh: ttl required"),
+        ("/job?refresh=true&ttl=5&value=b", 400, "refresh: value and refresh cannot be combined"),
+        ("/job?refresh=true&ttl=5&prevExist=false", 400, "refresh: prevExist must be true"),
+        ("/job?refresh=true&ttl=5&prevValue=", 400, "refresh: prevValue required"),
     ] {
         let refused = server.ask("PUT", &format!("/v1/keys{path}"), &[]);
         assert_eq!((refused.status, refused.body.trim_end()), (status, body), "{path}");
@@ -154,13 +154,13 @@ fn recursive_delete_removes_a_directory_with_one_command() {
         (
             "/?recursive=true",
             400,
-            "Delete: / Cannot Be Deleted; Delete The Directories In It One By One",
+            "delete: / cannot be deleted; delete the directories in it one by one",
         ),
-        ("/_etcd?recursive=true", 403, "Reserved For The System: /_etcd"),
+        ("/_etcd?recursive=true", 403, "reserved for the system: /_etcd"),
         (
             "/q?recursive=true&prevValue=1",
             400,
-            "Delete: PrevValue And Recursive Cannot Be Combined",
+            "delete: prevValue and recursive cannot be combined",
         ),
     ] {
         let refused = server.delete(&format!("/v1/keys{path}"));

@@ -51,9 +51,9 @@ fn repeated_request_gets_the_first_response() {
     assert!(set.body.ends_with(",\"index\":3}\n"), "{}", set.body);
     for (id, method, path, status, body) in [
         ("2", "POST", "/v1/testAndSet/a?prevValue=y&value=z", 400, "Test x==y fails\n"),
-        ("3", "PUT", "/v1/keys/a?value=y&prevExist=false", 400, "Key Already Exists: /a\n"),
+        ("3", "PUT", "/v1/keys/a?value=y&prevExist=false", 400, "key already exists: /a\n"),
         ("4", "DELETE", "/v1/keys/b", 404, "404 page not found\n"),
-        ("5", "PUT", "/v1/keys/a/b?value=y", 400, "Not A Directory: /a\n"),
+        ("5", "PUT", "/v1/keys/a/b?value=y", 400, "not a directory: /a\n"),
     ] {
         let refused = twice(&server, id, method, path);
         assert_eq!((refused.status, &*refused.body), (status, body));
@@ -151,7 +151,7 @@ fn flag_makes_x_request_id_an_idempotency_key() {
         assert!(is_replayed(&set(&server, "x", &[id])));
         assert_eq!(set(&server, "y", &[id]).status, 409);
         let refused = set(&server, "x", &[("x-request-id", "a b")]);
-        let why = "X-Request-Id Must Have 1 To 64 Visible ASCII Characters\n";
+        let why = "X-Request-Id must have 1 to 64 visible ASCII characters\n";
         assert_eq!((refused.status, &*refused.body), (400, why));
         // The same on the admin socket.
         let mut socket = UnixStream::connect(dir.path().join("admin.sock")).unwrap();
@@ -184,7 +184,7 @@ fn other_command_with_the_same_key_is_refused() {
         let refused = under(&server, "1", method, path);
         assert_eq!(
             (refused.status, &*refused.body),
-            (409, "Idempotency Key Was Used For Another Command\n"),
+            (409, "idempotency key was used for another command\n"),
             "{method} {path}"
         );
     }
@@ -197,8 +197,8 @@ fn other_command_with_the_same_key_is_refused() {
 fn malformed_key_is_refused() {
     let (_dir, server) = fresh();
     let (long, longest) = ("x".repeat(65), "x".repeat(64));
-    let characters = "Idempotency-Key Must Have 1 To 64 Visible ASCII Characters\n";
-    let string = "Idempotency-Key: Malformed Quoted String; Its Escapes Are \\\" And \\\\\n";
+    let characters = "Idempotency-Key must have 1 to 64 visible ASCII characters\n";
+    let string = "Idempotency-Key: malformed quoted string; its escapes are \\\" and \\\\\n";
     for (key, why) in [
         ("", characters),
         ("\"\"", characters),
@@ -220,7 +220,7 @@ fn malformed_key_is_refused() {
     }
     let two = [("idempotency-key", "a"), ("idempotency-key", "b")];
     let refused = server.ask("PUT", "/v1/keys/a?value=x", &two);
-    assert_eq!((refused.status, &*refused.body), (400, "Idempotency-Key Must Be Sent Once\n"));
+    assert_eq!((refused.status, &*refused.body), (400, "Idempotency-Key must be sent once\n"));
     assert_eq!(under(&server, &longest, "PUT", "/v1/keys/a?value=x").status, 200);
     // Reads need no idempotency key, so it is not validated.
     assert_eq!(under(&server, "a b", "GET", "/v1/keys/a").status, 200);
@@ -331,7 +331,7 @@ fn evicted_response_is_read_from_the_log() {
     assert_eq!(refresh(), (200, refreshed.1, true));
     let last = set(19);
     assert!(last.0 == 200 && last.2 && last.1.contains("\"index\":"), "the response is in memory");
-    let why = "Duplicate Request: Refused At Index 4, Reason Expired\n";
+    let why = "duplicate request: refused at index 4, reason expired\n";
     assert_eq!(test(), (409, why.to_owned(), true));
 }
 

@@ -80,7 +80,7 @@ fn commands_are_undone_and_keys_that_changed_again_are_left_alone() {
     let (a, e) =
         (json!({"key": "/a", "from": "3", "to": "1"}), json!({"key": "/d/e", "from": "2"}));
     assert_eq!(preview, [a, e, conflict.clone()]);
-    assert_eq!(ask(&server, "from=6&to=10&if_index=9").body, "Restore: /d/e Was Changed By 10\n");
+    assert_eq!(ask(&server, "from=6&to=10&if_index=9").body, "undo: /d/e was changed by 10\n");
     for changed in [2, 0] {
         let result = revert(&server, "from=6&to=10&if_index=10");
         assert_eq!(
@@ -197,20 +197,20 @@ fn invalid_selections_are_refused() {
     let (_dir, server) = fresh();
     set(&server, "/a", "1");
     for (query, text) in [
-        ("at=2&by=bob", "Restore: At Cannot Be Combined"),
-        ("by=bob", "Restore: From Required"),
-        ("from=3&by=", "By: Not The Name Of A User"),
-        ("from=3&to=", "To: Neither An Index Nor A Time"),
-        ("from=3&match=", "Restore: match Must Not Be Empty"),
-        ("from=3&to=2", "From 3 Is After To 2"),
-        ("from=3&to=9", "To: 9 Is Not Reached"),
-        ("from=-1w", "From: -604800s Is Before The First Command"),
-        ("at=rev:3", "At: rev:3 Is Not Reached; The Newest Is rev:2"),
-        ("at=2&key=/a&key=", "Restore: key Must Not Be Empty"),
-        ("at=2&match=/a**", "Match: Not A Pattern"),
-        ("at=2&match=/a&all=true", "Restore: Key And Match Cannot Be Combined"),
-        ("at=2&at=3", "Repeated Field: at"),
-        (&format!("at=2{}", "&key=a".repeat(1100)), "Restore: More Than 1000"),
+        ("at=2&by=bob", "undo: at cannot be combined"),
+        ("by=bob", "undo: from required"),
+        ("from=3&by=", "by: not the name of a user"),
+        ("from=3&to=", "to: neither an index nor a time"),
+        ("from=3&match=", "undo: match must not be empty"),
+        ("from=3&to=2", "from 3 is after to 2"),
+        ("from=3&to=9", "to: 9 is not reached"),
+        ("from=-1w", "from: -604800s is before the first command"),
+        ("at=rev:3", "at: rev:3 is not reached; the newest is rev:2"),
+        ("at=2&key=/a&key=", "undo: key must not be empty"),
+        ("at=2&match=/a**", "match: not a pattern"),
+        ("at=2&match=/a&all=true", "undo: key and match cannot be combined"),
+        ("at=2&at=3", "repeated field: at"),
+        (&format!("at=2{}", "&key=a".repeat(1100)), "undo: more than 1000"),
     ] {
         let reply = ask(&server, query);
         assert!(reply.status == 400 && reply.body.starts_with(text), "{query}: {}", reply.body);

@@ -153,16 +153,16 @@ fn poll_without_events_returns_where_to_continue() {
 fn unknown_action_is_refused_by_name() {
     let (_dir, server) = small_ring();
     for (action, line) in [
-        ("paint", "Action: Unknown Action: paint\n"),
-        ("set,Paint", "Action: Unknown Action: Paint\n"),
-        ("", "Action: Unknown Action: (No Name)\n"),
+        ("paint", "action: unknown action: paint\n"),
+        ("set,Paint", "action: unknown action: Paint\n"),
+        ("", "action: unknown action: (no name)\n"),
     ] {
         for path in ["watch/d?timeout=1", "keys/d?recursive=true"] {
             let reply = server.get(&format!("/v1/{path}&action={action}"));
             assert_eq!((reply.status, &*reply.body), (400, line), "{path}");
         }
     }
-    assert_eq!(server.get("/v1/watch/d?children=x").body, "children Must Be true Or false\n");
+    assert_eq!(server.get("/v1/watch/d?children=x").body, "children must be true or false\n");
 }
 
 /// An expiry, and the deletion of a key with a TTL, contain the deadline.

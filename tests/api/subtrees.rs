@@ -289,8 +289,8 @@ fn pages_of_a_listing_together_are_complete() {
 fn invalid_page_is_refused() {
     let (_dir, server) = fresh();
     set(&server, "/d/a/b", "1");
-    let limit = "Limit Must Be A Whole Number, 1 Or More\n";
-    let start = "Start Must Be A Key Below The Directory\n";
+    let limit = "limit must be a whole number, 1 or more\n";
+    let start = "start must be a key below the directory\n";
     for (path, line) in [
         ("/v1/keys/d?limit=0", limit),
         ("/v1/keys/d/a/b?limit=x", limit),
@@ -301,14 +301,14 @@ fn invalid_page_is_refused() {
         ("/v1/keys/d?recursive=true&start=/", start),
         (
             "/v1/keys/d?recursive=true&stream=true&limit=5",
-            "Stream Cannot Be Combined With Limit Or Start\n",
+            "stream cannot be combined with limit or start\n",
         ),
-        ("/v1/keys/d?recursive=maybe", "recursive Must Be true Or false\n"),
+        ("/v1/keys/d?recursive=maybe", "recursive must be true or false\n"),
     ] {
         let reply = server.get(path);
         assert_eq!((reply.status, &*reply.body), (400, line), "{path}");
     }
     // Writes do not accept these fields.
     let refused = server.post("/v1/keys/d/a/b?limit=5", &[("value", "x")]);
-    assert_eq!((refused.status, &*refused.body), (400, "Unknown Field: limit\n"));
+    assert_eq!((refused.status, &*refused.body), (400, "unknown field: limit\n"));
 }

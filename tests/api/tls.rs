@@ -100,7 +100,7 @@ fn client_with_the_wrong_protocol_gets_an_error() {
     let mut reply = reply.unwrap();
     assert_eq!(reply.status(), 400);
     let body = reply.body_mut().read_to_string().unwrap();
-    assert_eq!(body, "This Port Speaks TLS: Use https://\n");
+    assert_eq!(body, "this port speaks TLS: use https://\n");
     // A client that first sends a large body gets the same response.
     let mut stream = TcpStream::connect(plain.trim_start_matches("http://")).unwrap();
     stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
@@ -108,7 +108,7 @@ fn client_with_the_wrong_protocol_gets_an_error() {
     stream.write_all(&vec![b'x'; 500_000]).unwrap();
     let mut reply = String::new();
     stream.read_to_string(&mut reply).unwrap();
-    assert!(reply.ends_with("\r\n\r\nThis Port Speaks TLS: Use https://\n"), "{reply}");
+    assert!(reply.ends_with("\r\n\r\nthis port speaks TLS: use https://\n"), "{reply}");
 
     let dir = TempDir::new().unwrap();
     let plain = Server::start(dir.path());

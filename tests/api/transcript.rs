@@ -262,10 +262,10 @@ fn empty_directory_can_be_deleted() {
         (reply.status, reply.body)
     };
     let refused = |status, text: &str| (status, text.to_owned());
-    assert_eq!(delete("/v1/keys/a?dir=true"), refused(400, "Not Empty: /a\n"));
-    assert_eq!(delete("/v1/keys/a/b?dir=true"), refused(400, "Not A Directory: /a/b\n"));
+    assert_eq!(delete("/v1/keys/a?dir=true"), refused(400, "not empty: /a\n"));
+    assert_eq!(delete("/v1/keys/a/b?dir=true"), refused(400, "not a directory: /a/b\n"));
     server.delete("/v1/keys/a/b");
-    assert_eq!(delete("/v1/keys/a"), refused(400, "Not A File: /a\n"));
+    assert_eq!(delete("/v1/keys/a"), refused(400, "not a file: /a\n"));
     let deleted = "{\"action\":\"DELETE\",\"key\":\"/a\",\"dir\":true,\"index\":8}\n";
     assert_eq!(delete("/v1/keys/a?dir=true"), refused(200, deleted));
     assert_eq!(server.get("/v1/watch/a?index=8").body, deleted);

@@ -56,7 +56,7 @@ fn missing_permission_is_named_in_the_error() {
     let root = server.client_as("root", ROOT);
     root.set("/read/a", "1");
     root.set("/other", "1");
-    let unknown = (401, "User Or Token Required");
+    let unknown = (401, "user or token required");
     for path in ["/v1/keys/app", "/v1/machines", "/leader", "/v1/list/", "/v1/watch/app?timeout=0"]
     {
         assert_eq!(status_and_body(&anonymous.get(path)), unknown, "{path}");
@@ -68,7 +68,7 @@ fn missing_permission_is_named_in_the_error() {
     );
     assert_eq!([anonymous.get("/health").status, anonymous.get("/version").status], [200, 200]);
 
-    let wrong = (401, "Wrong User Or Password");
+    let wrong = (401, "wrong user or password");
     for client in [
         server.client_as("alice", "alice's other"),
         server.client_as("unknown", ALICE),
@@ -81,27 +81,27 @@ fn missing_permission_is_named_in_the_error() {
 
     assert_eq!(alice.set("/app/a", "1").status, 200);
     assert_eq!(alice.get("/v1/keys/read/a").status, 200);
-    let may_not = |what: &str| (403, format!("Not Permitted: alice {what}"));
+    let may_not = |what: &str| (403, format!("not permitted: alice {what}"));
     for (method, path, what) in [
-        ("GET", "/v1/keys/other", "May Not Read /other"),
-        ("GET", "/v1/keys/nothing", "May Not Read /nothing"),
-        ("GET", "/v1/keys/", "May Not Read /"),
-        ("GET", "/v1/keys/app-x", "May Not Read /app-x"),
-        ("GET", "/v1/history/other", "May Not Read /other"),
-        ("GET", "/v1/diff/?from=1", "May Not Read /"),
-        ("GET", "/v1/watch/other?timeout=0", "May Not Read /other"),
-        ("DELETE", "/v1/keys/read/a", "May Not Write /read/a"),
-        ("DELETE", "/v1/machines/node", "Is Not root"),
-        ("POST", "/v1/restore/app?at=9", "Is Not root"),
-        ("DELETE", "/v1/auth/users/root", "Is Not root"),
-        ("POST", "/v1/auth/roles/more", "Is Not root"),
+        ("GET", "/v1/keys/other", "may not read /other"),
+        ("GET", "/v1/keys/nothing", "may not read /nothing"),
+        ("GET", "/v1/keys/", "may not read /"),
+        ("GET", "/v1/keys/app-x", "may not read /app-x"),
+        ("GET", "/v1/history/other", "may not read /other"),
+        ("GET", "/v1/diff/?from=1", "may not read /"),
+        ("GET", "/v1/watch/other?timeout=0", "may not read /other"),
+        ("DELETE", "/v1/keys/read/a", "may not write /read/a"),
+        ("DELETE", "/v1/machines/node", "is not root"),
+        ("POST", "/v1/restore/app?at=9", "is not root"),
+        ("DELETE", "/v1/auth/users/root", "is not root"),
+        ("POST", "/v1/auth/roles/more", "is not root"),
     ] {
         let reply = alice.ask(method, path, &[]);
         assert_eq!(status_and_body(&reply), (403, &*may_not(what).1), "{method} {path}");
     }
     assert_eq!(
         status_and_body(&alice.set("/read/a", "2")),
-        (403, &*may_not("May Not Write /read/a").1)
+        (403, &*may_not("may not write /read/a").1)
     );
     // A write without permission takes no space in the log.
     let newest = || root.get("/v1/keys/read/a").number("x-etcd-index");
@@ -113,7 +113,7 @@ fn missing_permission_is_named_in_the_error() {
     let newcomer = root.ask("POST", "/v1/auth/tokens", &[("newcomer", "true")]);
     assert_eq!(
         status_and_body(&newcomer),
-        (403, "Not Permitted: Use The Admin Socket In The Machine's Directory")
+        (403, "not permitted: use the admin socket in the machine's directory")
     );
 }
 
@@ -160,11 +160,11 @@ fn stream_ends_when_read_access_is_revoked() {
     let (id, _) = token.split_once('.').unwrap();
     assert_eq!(root.delete(&format!("/v1/auth/tokens/{id}")).status, 200);
     root.set("/read/a", "2");
-    assert_eq!(borne.next().unwrap(), r#"{"error":"User Or Token Required"}"#);
+    assert_eq!(borne.next().unwrap(), r#"{"error":"user or token required"}"#);
     assert!(watched.next().unwrap().contains(r#""value":"2""#));
     assert_eq!(root.delete("/v1/auth/users/alice/roles/dev").status, 200);
     root.set("/read/a", "3");
-    let why = r#"{"error":"Not Permitted: alice May Not Read /read"}"#;
+    let why = r#"{"error":"not permitted: alice may not read /read"}"#;
     assert_eq!(watched.next().unwrap(), why);
     assert_eq!((watched.next(), borne.next()), (None, None));
 }
@@ -188,7 +188,7 @@ fn password_guesses_are_throttled_without_delaying_other_users() {
         is_slowed
     });
     let wait = reply.header("retry-after");
-    assert_eq!(reply.body, format!("Too Many Tries: Wait {wait} Seconds\n"));
+    assert_eq!(reply.body, format!("too many tries: wait {wait} seconds\n"));
     assert_eq!(
         [alice.get("/v1/keys/app").status, server.client_as("root", ROOT).get("/leader").status],
         [404, 200]
@@ -248,7 +248,7 @@ fn tokens_expire_and_passwords_can_be_changed() {
     let more = bearer.ask("POST", "/v1/auth/tokens", &[("user", "alice")]);
     assert_eq!(
         status_and_body(&more),
-        (403, "Not Permitted: alice Must Authenticate With A Password Or Certificate")
+        (403, "not permitted: alice must authenticate with a password or certificate")
     );
     let password = [("password", "another")];
     assert_eq!(bearer.ask("PUT", "/v1/auth/users/alice", &password).status, 403);
@@ -258,7 +258,7 @@ fn tokens_expire_and_passwords_can_be_changed() {
     assert_eq!(alice.get("/v1/keys/app/a").status, 401);
     assert_eq!(server.client_as("alice", "another").get("/v1/keys/app/a").status, 200);
     let in_query = root.ask("PUT", "/v1/auth/users/alice?password=x", &[]);
-    assert_eq!(status_and_body(&in_query), (400, "Password Must Be In The Body"));
+    assert_eq!(status_and_body(&in_query), (400, "password must be in the body"));
 }
 
 #[test]
@@ -272,7 +272,7 @@ fn client_without_credentials_is_the_guest_user() {
     }
     assert_eq!(anonymous.set("/app/a", "1").status, 200);
     let refused = anonymous.get("/v1/keys/other");
-    assert_eq!(status_and_body(&refused), (403, "Not Permitted: guest May Not Read /other"));
+    assert_eq!(status_and_body(&refused), (403, "not permitted: guest may not read /other"));
 }
 
 /// A client's certificate authenticates its user, as long as that user exists.

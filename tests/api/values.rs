@@ -143,10 +143,10 @@ fn raw_value_is_read_like_any_other() {
         }
     }
     for (path, status, line) in [
-        ("/v1/keys/dir?raw=true", 400, "Not A File: /dir\n"),
-        ("/v1/keys/dir?raw=true&at=3", 400, "Not A File: /dir\n"),
-        ("/v1/keys/dir?raw=true&recursive=true", 400, "Raw And Recursive Cannot Be Combined\n"),
-        ("/v1/keys/dir/a?raw=yes", 400, "raw Must Be true Or false\n"),
+        ("/v1/keys/dir?raw=true", 400, "not a file: /dir\n"),
+        ("/v1/keys/dir?raw=true&at=3", 400, "not a file: /dir\n"),
+        ("/v1/keys/dir?raw=true&recursive=true", 400, "raw and recursive cannot be combined\n"),
+        ("/v1/keys/dir/a?raw=yes", 400, "raw must be true or false\n"),
         ("/v1/keys/nothing?raw=true", 404, "404 page not found\n"),
     ] {
         let refused = server.get(path);
@@ -168,7 +168,7 @@ fn fields_of_a_raw_write_are_in_the_query() {
     assert!(line.contains(r#""ttl":99"#), "{line}");
     assert_eq!(
         put("/v1/keys/a?raw=true&prevExist=false", b"x"),
-        refused(400, "Key Already Exists: /a")
+        refused(400, "key already exists: /a")
     );
     assert_eq!(put("/v1/keys/a?raw=true&prevValue=x", b"y"), refused(400, "Test ttl=5==x fails"));
     assert_eq!(put("/v1/keys/a?raw=true&prevValue=ttl%3D5", b"\xff").0, 200);
@@ -176,12 +176,12 @@ fn fields_of_a_raw_write_are_in_the_query() {
     assert_eq!(put(swap, b"x"), refused(400, "TestAndSet: PrevValue Required"));
     assert_eq!(put(&format!("{swap}&prevValue=%FE"), b"x").0, 400);
     assert_eq!(put(&format!("{swap}&prevValue=%FF"), b"x").0, 200);
-    assert_eq!(put("/v1/keys/a?raw=true&TTL=5", b"y"), refused(400, "Unknown Field: TTL"));
+    assert_eq!(put("/v1/keys/a?raw=true&TTL=5", b"y"), refused(400, "unknown field: TTL"));
     assert_eq!(
         put("/v1/keys/a?raw=true&value=y", b""),
-        refused(400, "Raw And Value Cannot Be Combined: The Body Is The Value")
+        refused(400, "raw and value cannot be combined: the body is the value")
     );
-    assert_eq!(put("/v1/keys/a", b"value=y&raw=true"), refused(400, "Raw Must Be In The Query"));
+    assert_eq!(put("/v1/keys/a", b"value=y&raw=true"), refused(400, "raw must be in the query"));
     assert_eq!(put("/v1/keys/a?raw=false", b"value=z").0, 200);
     assert_eq!(put("/v1/keys/b?raw", b"value=z").0, 200);
     assert_eq!(ok(&server, "GET", "/v1/keys/a?raw=true", b"").body, b"z");
@@ -197,7 +197,7 @@ fn raw_value_in_a_multipart_envelope_is_refused() {
     for kind in ["multipart/form-data; boundary=a1b2", "Multipart/Form-Data ;boundary=a1b2"] {
         for path in ["/v1/keys/a?raw=true", "/v1/testAndSet/a?raw=true&prevValue=x"] {
             let refused = send(&server, "POST", path, kind, envelope);
-            let line = "Raw Value Must Not Be Multipart: Use curl -T FILE Instead Of -F\n";
+            let line = "raw value must not be multipart: use curl -T FILE instead of -F\n";
             assert_eq!((refused.status(), refused.text()), (415, line), "{kind} {path}");
             assert!(refused.has("x-etcd-error: unsupported-body"), "{}", refused.headers);
         }
@@ -236,7 +236,7 @@ fn body_that_is_not_a_form_gets_415_and_advice() {
     server.post("/v1/keys/a", &[("value", "x")]);
     let multipart =
         "--a1b2\r\nContent-Disposition: form-data; name=\"value\"\r\n\r\ny\r\n--a1b2--\r\n";
-    let line = "Body Is Not A Form: Use curl --data-urlencode value@FILE, Or ?raw=true To Store The Body As It Is\n";
+    let line = "body is not a form: use curl --data-urlencode value@FILE, or ?raw=true to store the body as it is\n";
     for (content_type, body) in [
         ("multipart/form-data; boundary=a1b2", multipart),
         ("application/json", r#"{"value":"y"}"#),

@@ -25,7 +25,7 @@ fn form_on_a_foreign_page_cannot_write() {
             let refused = server.ask(method, path, headers);
             assert_eq!(
                 (refused.status, &*refused.body),
-                (403, "Cross-Site Request Refused\n"),
+                (403, "cross-site request refused\n"),
                 "{method} {path} {headers:?}"
             );
         }
@@ -54,7 +54,7 @@ fn page_behind_a_reverse_proxy_can_write() {
     }
     for site in ["same-site", "cross-site", "none", ""] {
         let refused = server.ask("PUT", "/v1/keys/a?value=2", &[origin, ("sec-fetch-site", site)]);
-        assert_eq!((refused.status, &*refused.body), (403, "Cross-Site Request Refused\n"));
+        assert_eq!((refused.status, &*refused.body), (403, "cross-site request refused\n"));
     }
 }
 
@@ -69,7 +69,7 @@ fn page_cannot_write_after_dns_rebinding() {
         let page = [("host", &*host), ("origin", &*origin), ("sec-fetch-site", "same-origin")];
         for (method, path) in [("GET", "/v1/keys/a"), ("PUT", "/v1/keys/a?value=theirs")] {
             let refused = server.ask(method, path, &page);
-            let text = format!("Host Not Allowed: {host}; Add It To --allowed-hosts\n");
+            let text = format!("host not allowed: {host}; add it to --allowed-hosts\n");
             assert_eq!((refused.status, refused.body), (403, text), "{method} {path}");
         }
         assert_eq!(server.get("/v1/keys/a").status, 404);
@@ -86,7 +86,7 @@ fn page_cannot_read_after_dns_rebinding() {
     for (method, path) in [("GET", "/v1/keys/a"), ("GET", "/health"), ("PUT", "/v1/keys/a")] {
         let host = format!("evil.example:{port}");
         let refused = server.ask(method, path, &[("host", &host)]);
-        let text = format!("Host Not Allowed: {host}; Add It To --allowed-hosts");
+        let text = format!("host not allowed: {host}; add it to --allowed-hosts");
         let body = if path == "/health" { crate::support::unhealthy(&text) } else { text + "\n" };
         assert_eq!((refused.status, refused.body), (403, body), "{method} {path}");
     }

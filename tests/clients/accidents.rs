@@ -84,7 +84,7 @@ fn revert_without_room_says_how_to_do_it_in_parts() {
     assert!(error.contains("undo in parts") && !error.contains("[y/N]"), "{error}");
 
     let refused = revert("");
-    assert!(refused.status == 507 && refused.body.contains("Revert In Parts"), "{refused:?}");
+    assert!(refused.status == 507 && refused.body.contains("undo in parts"), "{refused:?}");
     for part in ["/0", "/1", "/2"] {
         assert!(revert(part).body.contains(r#""changed":10"#));
     }

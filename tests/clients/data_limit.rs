@@ -94,7 +94,7 @@ fn full_store_refuses_restarts_and_can_be_emptied() {
     assert_eq!(data, footprint);
     server.wait_for_log("WARN data limit reached: ");
     let refused = server.post("/v1/keys/new", &[("value", "1")]).body;
-    assert_eq!(refused, "Data Limit Reached: Delete Keys, Or Give The Machines More Memory\n");
+    assert_eq!(refused, "data limit reached: delete keys, or give the machines more memory\n");
     assert!(keys.iter().all(|key| set_large(&server, key)), "overwrites add nothing");
     server.kill();
     let server = start_with_memory(dir.path(), 320);
@@ -120,11 +120,11 @@ fn store_above_its_limit_opens_and_refuses_only_what_adds_data() {
     assert_eq!(caller.fail("lease/grant", &json!({"TTL": 600})), NO_SPACE);
     let (refused, text) = (
         server.post("/v1/keys/new", &[("value", "1")]),
-        "Data Limit Reached: Delete Keys, Or Raise --data-limit\n",
+        "data limit reached: delete keys, or raise --data-limit\n",
     );
     assert_eq!((refused.status, &*refused.body), (507, text));
     let (status, output) = run(&server, &["set", "/new", "1"]);
-    assert!(status == Some(1) && output.to_lowercase().contains("data limit reached"), "{output}");
+    assert!(status == Some(1) && output.contains("data limit reached"), "{output}");
     let (status, output) = run(&server, &["status"]);
     assert!(
         status == Some(9) && output.contains("limit reached: 1.0 MiB of 256.0 KiB"),
@@ -293,7 +293,7 @@ fn refusal_names_the_quota_of_another_machine() {
     eventually("a refusal names the flag", || {
         let path = format!("/v1/keys/{}", keys.next().unwrap());
         let reply = cluster.server(0).post(&path, &[("value", &value)]);
-        reply.body == "Data Limit Reached: Delete Keys, Or Raise --quota-backend-bytes\n"
+        reply.body == "data limit reached: delete keys, or raise --quota-backend-bytes\n"
     });
 }
 

@@ -157,7 +157,7 @@ impl Read {
                     (&stream).take(max_bytes.clamp(12, 1024) as u64).read_to_end(&mut start);
                 let start = String::from_utf8_lossy(&start);
                 let is_too_large =
-                    start.contains(" Of Memory") || start.contains("more memory than");
+                    start.contains(" of memory") || start.contains("more memory than");
                 let is_expected = match start.get(9..12) {
                     Some("400" | "429") => {
                         is_too_large || start.contains("too many requests") || max_bytes == 0
@@ -304,7 +304,7 @@ fn machine_with_small_values_survives_every_read_and_is_emptied_in_parts() {
     let (server, keys) = survive(&dir, 512, Shape { value_bytes: 100, together: 128 });
     assert!(keys > 550_000, "{keys} keys");
     let refused = server.delete("/v1/keys/d?recursive=true");
-    assert!(refused.status == 400 && refused.body.contains("In Parts"), "{refused:?}");
+    assert!(refused.status == 400 && refused.body.contains("in parts"), "{refused:?}");
     assert_eq!(server.delete("/v1/keys/d/1?recursive=true&timeout=60").status, 200);
     assert_eq!(server.put("/v1/keys/new", &[("value", "1")]).status, 200);
 }

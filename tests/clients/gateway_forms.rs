@@ -87,9 +87,9 @@ fn all_errors_are_json() {
     let server = Server::start(dir.path());
     let websocket = [("Connection", "Upgrade"), ("Upgrade", "websocket")];
     for (method, headers, status, code, message) in [
-        ("GET", &[][..], 405, 12, "Method Not Allowed"),
+        ("GET", &[][..], 405, 12, "method not allowed"),
         ("GET", &websocket, 405, 12, "WebSocket is not supported"),
-        ("POST", &[("Origin", "http://page.example")], 403, 7, "Cross-Site"),
+        ("POST", &[("Origin", "http://page.example")], 403, 7, "cross-site"),
     ] {
         let reply = server.ask(method, "/v3/watch", headers);
         let error: Value = serde_json::from_str(&reply.body).unwrap();

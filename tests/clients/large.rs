@@ -74,7 +74,7 @@ fn restore_of_many_bytes_is_staged_through_a_follower_once_the_format_permits_it
     let dir = TempDir::new().unwrap();
     let [refused, _] =
         restore(&Server::start_with(dir.path(), &["-c", "0", "-s", "0", "--plays-format", "8"]));
-    assert!(refused.body.contains("Bytes Exceed The Limit"), "{}", refused.body);
+    assert!(refused.body.contains("bytes exceed the limit"), "{}", refused.body);
 
     let cluster = Cluster::start(3, &[]);
     let [first, again] = restore(cluster.server((cluster.leader() + 1) % 3));

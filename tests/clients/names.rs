@@ -71,7 +71,7 @@ fn similar_names_keep_their_own_permissions_after_a_restart_and_a_restore() {
     assert!(user_of("system%3Amaster", "master:1").contains(r#""user":"system:master""#));
     assert!(user_of("system%253Amaster", "master:2").contains(r#""user":"system%3Amaster""#));
     assert!(user_of("Backup Client", "master:3").contains(r#""user":"Backup Client""#));
-    assert_eq!(user_of("system:master", "master:1"), "Wrong User Or Password\n");
+    assert_eq!(user_of("system:master", "master:1"), "wrong user or password\n");
     let history = server.client_as("root", "secret").get("/v1/history/3?by=Backup%20Client");
     assert!(history.body.contains(r#""by":"Backup Client""#), "{}", history.body);
 
@@ -189,7 +189,7 @@ fn certificate_is_no_credential_until_its_user_is_added_in_format_10() {
     let (user, server) = ("/v1/auth/users/system:master", start("9"));
     assert_eq!(server.put("/v1/keys/app/a", &[("value", "1")]).status, 200);
     assert!(server.get("/v1/history/app/a").body.contains(r#""client":"127.0.0.1""#));
-    assert!(server.post(user, &[]).body.starts_with("Upgrade Not Finished"));
+    assert!(server.post(user, &[]).body.starts_with("upgrade not finished"));
     change(&server, "POST", "/v1/auth/users/guest", &[]);
     enable_auth(&server);
     let is_guest = |server: &Server| {
@@ -207,7 +207,7 @@ fn certificate_is_no_credential_until_its_user_is_added_in_format_10() {
     assert!(!is_guest(&server));
     assert_eq!(server.put("/v1/keys/app/a", &[("value", "2")]).status, 200);
     assert!(server.get("/v1/history/app/a").body.contains(r#""by":"system:master""#));
-    assert_eq!(server.get("/v1/keys/b").body, "Not Permitted: system:master May Not Read /b\n");
+    assert_eq!(server.get("/v1/keys/b").body, "not permitted: system:master may not read /b\n");
 }
 
 #[test]

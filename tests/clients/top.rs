@@ -108,11 +108,11 @@ fn span_is_that_of_a_diff_and_bad_fields_are_named() {
     assert_eq!(report(&server.get("/v1/top?to=4"))["writes"]["changes"], 2);
     assert_eq!(report(&server.get("/v1/top?from=-0s"))["writes"]["changes"], 0);
     for (query, error) in [
-        ("?from=5&to=4", "From 5 Is After To 4"),
-        ("?to=999", "To: 999 Is Not Reached"),
-        ("?sort=size", "Sort Must Be changes Or bytes"),
-        ("?depth=9", "Depth Must Be A Whole Number From 1 To 8"),
-        ("/d?prefix=x", "Prefix And A Key Cannot Be Combined"),
+        ("?from=5&to=4", "from 5 is after to 4"),
+        ("?to=999", "to: 999 is not reached"),
+        ("?sort=size", "sort must be changes or bytes"),
+        ("?depth=9", "depth must be a whole number from 1 to 8"),
+        ("/d?prefix=x", "prefix and a key cannot be combined"),
     ] {
         let reply = server.get(&format!("/v1/top{query}"));
         assert!(reply.status != 200 && reply.body.starts_with(error), "{query}: {reply:?}");

@@ -224,7 +224,7 @@ fn to_response(call: &Call, status: u16, body: &str) -> Option<Response> {
             }
         }
         404 => Response::NotFound,
-        400 if body.starts_with("Key Already Exists: ") => Response::Exists,
+        400 if body.starts_with("key already exists: ") => Response::Exists,
         400 => {
             let found = body.strip_prefix("Test ").and_then(|rest| rest.split_once("=="));
             Response::Found(found.unwrap_or_else(|| panic!("{body}")).0.to_owned())

@@ -230,7 +230,7 @@ fn founder_refuses_writes_until_a_majority_has_joined() {
     let mut cluster = Cluster::listed(3);
     let others = respond_as_new(&cluster, &[1, 2]);
     let refuses = "refusing writes until 2 of the machines in -C have a vote: 1 so far";
-    let new = "This Cluster Is New: A Majority Of Its Machines Has Not Joined Yet";
+    let new = "this cluster is new: a majority of its machines has not joined yet";
     cluster.launch(0, &["--metrics-address", "127.0.0.1:0"]);
     wait_for_log(&mut cluster, 0, refuses);
     let founder = cluster.server(0);

@@ -30,7 +30,7 @@ fn full_follower_forwards_writes() {
     assert_eq!(full.get("/v1/keys/b?raw=true").body, "2");
 
     let health = full.get("/health");
-    let reason = "Disk Nearly Full: This Machine Stops Once Its Log Has No Space";
+    let reason = "disk nearly full: this machine stops once its log has no space";
     assert_eq!((health.status, health.body), (503, unhealthy(reason)));
     let ready = full.get("/readyz/disk_room");
     assert!(ready.status == 503 && ready.body.contains("it forwards writes"), "{ready:?}");
@@ -45,7 +45,7 @@ fn full_follower_forwards_writes() {
 #[ignore = "slow_cluster"]
 fn follower_without_space_for_a_checkpoint_lets_clients_fail_over() {
     const WARNING: &str = "cannot receive a checkpoint: not enough disk space";
-    const REASON: &str = "This Machine Has No Disk Space To Catch Up With The Leader";
+    const REASON: &str = "this machine has no disk space to catch up with the leader";
 
     let args = ["--checkpoint-bytes", "100kB", "--segment-bytes", "64KiB", "-m", "10"];
     let mut cluster = Cluster::start(3, &args);

@@ -113,7 +113,7 @@ fn writes_beyond_the_capacity_are_refused_at_once() {
                     let reply = post(server, &format!("much/{writer}"), value);
                     match (reply.status, &*reply.body) {
                         (200, _) => done.fetch_add(1, Ordering::Relaxed),
-                        (503, "Overloaded\n") => {
+                        (503, "overloaded\n") => {
                             assert_eq!(reply.header("retry-after"), "1");
                             thread::sleep(Duration::from_millis(100));
                             refused.fetch_add(1, Ordering::Relaxed)
@@ -174,7 +174,7 @@ fn leader_with_a_hanging_disk_is_replaced() {
 
     let health = |at| cluster.server(at).get("/health").body;
     eventually("it reports the stalled disk", || {
-        health(leader) == unhealthy("Disk Stalled: A Write Has Not Finished")
+        health(leader) == unhealthy("disk stalled: a write has not finished")
     });
     eventually("the new leader is healthy", || {
         health(cluster.leader_without(leader)) == "{\"health\":\"true\"}\n"
@@ -299,8 +299,8 @@ fn unreachable_machines_are_named_in_errors() {
     let reply = post_within(cluster.server(other), 5);
     assert_eq!(reply.status, 503);
     let expected = [
-        format!("No Leader: {name} Does Not Respond\n"),
-        format!("No Majority: {name} Does Not Respond\n"),
+        format!("no leader: {name} does not respond\n"),
+        format!("no majority: {name} does not respond\n"),
     ];
     assert!(expected.contains(&reply.body), "{}", reply.body);
     eventually("the missing leader is logged", || {

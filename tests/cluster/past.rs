@@ -33,7 +33,7 @@ fn read_past(server: &Server, path: &str) -> String {
         let reply = server.get(path);
         body.clone_from(&reply.body);
         if reply.status != 200 {
-            assert_eq!((reply.status, &*body), (503, "History Is Still Being Read From The Log\n"));
+            assert_eq!((reply.status, &*body), (503, "history is still being read from the log\n"));
         }
         reply.status == 200
     });
@@ -87,7 +87,7 @@ fn relative_times_count_from_now_on_every_machine() {
         let server = cluster.server(machine);
         eventually("the value was good a second ago", || is_good(server, ""));
         let future = server.get("/v1/keys/cfg?at=2199-01-01T00:00:00Z");
-        assert!(future.status == 400 && future.body.contains("; The Time Is "), "{}", future.body);
+        assert!(future.status == 400 && future.body.contains("; the time is "), "{}", future.body);
         let restored = server.post("/v1/restore/cfg", &[("at", "-1s")]);
         assert!(restored.body.contains("\"changed\":0"), "{}", restored.body);
     }
@@ -134,9 +134,9 @@ fn restore_is_refused_until_all_machines_are_upgraded() {
     for machine in 0..3 {
         let server = cluster.server((machine + 1) % 3);
         let refused = until_all_respond(|| restore(server, "/p", at - 1));
-        let named = refused.body.strip_prefix("Upgrade Not Finished: node");
+        let named = refused.body.strip_prefix("upgrade not finished: node");
         assert!(refused.status == 409 && named.is_some(), "{}", refused.body);
-        assert!(refused.body.ends_with(" Reads Log Format 1\n"), "{}", refused.body);
+        assert!(refused.body.ends_with(" reads log format 1\n"), "{}", refused.body);
         let dry = [("at", &*(at - 1).to_string()), ("dry_run", "true")];
         let dry = server.post("/v1/restore/p", &dry);
         assert_eq!(dry.body, "{\"key\":\"/p/a\",\"from\":\"2\",\"to\":\"1\"}\n");

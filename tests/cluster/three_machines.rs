@@ -44,7 +44,7 @@ fn every_line_of_the_transcript_matches() {
     let alone = cluster.server(2).get("/v1/keys/foo?timeout=1.5");
     assert_eq!(alone.status, 503, "{}", alone.body);
     let which = alone.body.split(':').next().unwrap();
-    assert!(matches!(which.trim_end(), "No Leader" | "No Majority"), "{}", alone.body);
+    assert!(matches!(which.trim_end(), "no leader" | "no majority"), "{}", alone.body);
     assert_eq!(cluster.server(2).get("/v1/keys/foo?stale=true").body, read);
     cluster.kill(2);
 

@@ -438,7 +438,7 @@ fn revoked_machine_is_cut_off() {
     let peers = cluster.server(leader).peer_url.replace("https://", "http://");
     let mut reply = agent(WAIT_TIMEOUT).get(format!("{peers}/version")).call().unwrap();
     let body = reply.body_mut().read_to_string().unwrap();
-    assert_eq!(body, "This Port Is For Machines Of The Cluster\n");
+    assert_eq!(body, "this port is for machines of the cluster\n");
 }
 
 #[test]

@@ -64,7 +64,7 @@ pub(crate) fn write(urls: &[String], writer: usize, ends: &AtomicBool) -> BTreeM
 pub(crate) fn until_all_respond(request: impl Fn() -> Reply) -> Reply {
     let mut reply = None;
     eventually("all machines respond", || {
-        !reply.insert(request()).body.contains("Does Not Respond")
+        !reply.insert(request()).body.contains("does not respond")
     });
     reply.unwrap()
 }
@@ -96,14 +96,14 @@ fn rolling_upgrade_from_the_first_format_loses_no_write() {
         assert!(read.body.contains(&format!("\"value\":\"{value}\"")), "{key}: {}", read.body);
     }
     assert_eq!(create(cluster.server(1), "lock").status, 200);
-    assert_eq!(create(cluster.server(2), "lock").body, "Key Already Exists: /lock\n");
+    assert_eq!(create(cluster.server(2), "lock").body, "key already exists: /lock\n");
 }
 
 /// Checks that a refusal names one of the machines that are not upgraded yet, and upgrades the first of them.
 fn upgrade_next(cluster: &mut Cluster, at: usize) {
     let refused = until_all_respond(|| create(cluster.server((at + 1) % 3), "lock"));
     let names =
-        |late| refused.body == format!("Upgrade Not Finished: node{late} Reads Log Format 1\n");
+        |late| refused.body == format!("upgrade not finished: node{late} reads log format 1\n");
     assert!(refused.status == 409 && (at + 1..=3).any(names), "{refused:?}");
     assert!(cluster.running().all(|server| format(server) == 1));
 
@@ -138,7 +138,7 @@ fn each_format_refuses_what_it_lacks_until_the_upgrade() {
         let mut cluster = Cluster::start_with_first_args(1, &["--plays-format", &old.to_string()]);
         let refused = request(cluster.server(0));
         let is_refused = match refused.status {
-            409 => refused.body == format!("Upgrade Not Finished: node1 Reads Log Format {old}\n"),
+            409 => refused.body == format!("upgrade not finished: node1 reads log format {old}\n"),
             // Clients of etcd compare the text.
             400 => refused.body.contains("\"etcdserver: not capable\""),
             _ => false,
@@ -180,7 +180,7 @@ fn check_quotas(server: &Server) {
     let refused = server.put("/v1/keys/q", &[("value", &"x".repeat(1100))]);
     assert_eq!(
         (refused.status, &*refused.body),
-        (507, "Quota Exceeded: At Most 1.0 KiB Under /q\n")
+        (507, "quota exceeded: at most 1.0 KiB under /q\n")
     );
 }
 
@@ -235,7 +235,7 @@ fn log_in_the_first_format_has_no_later_commands() {
     let refused = server.delete("/v1/keys/a?dir=true");
     assert_eq!(
         (refused.status, &*refused.body),
-        (409, "Upgrade Not Finished: node1 Reads Log Format 1\n")
+        (409, "upgrade not finished: node1 reads log format 1\n")
     );
     assert!(server.stop("-TERM").0.success());
     let exported = etcd(&["log", "export", "-d"]).arg(&dir).output().unwrap();
@@ -260,7 +260,7 @@ fn unreachable_machine_blocks_the_upgrade_and_is_named() {
     let refused = create(cluster.server(0), "lock");
     assert_eq!(
         (refused.status, &*refused.body),
-        (409, "Upgrade Not Finished: node3 Does Not Respond\n")
+        (409, "upgrade not finished: node3 does not respond\n")
     );
     cluster.launch(2, &[]);
     cluster.wait(2);

@@ -43,7 +43,7 @@ fn one_machine_holds_the_format_until_its_setting_is_removed() {
 
     for server in cluster.running() {
         let refused = add_role_with_a_colon(server);
-        assert_eq!(refused.body, "Upgrade Not Finished: node1 Has --compatible-with 0.6.0\n");
+        assert_eq!(refused.body, "upgrade not finished: node1 has --compatible-with 0.6.0\n");
         assert_eq!(format(server), FORMAT_OF_0_6);
     }
     let shown = "\ncompatible with node1: 0.6.0\n                node2: only its own version\n";

@@ -139,7 +139,7 @@ fn deleted_history_is_reported_as_deleted() {
     eventually("no more history is deleted", || {
         let gone = server.get("/v1/watch/k?index=3").body;
         let (start, oldest) = gone.trim_end().rsplit_once(' ').unwrap();
-        assert_eq!(start, "Watch From Index: 3 Is No Longer Kept; The Oldest Is");
+        assert_eq!(start, "watch from index: 3 is no longer kept; the oldest is");
         let oldest: u64 = oldest.parse().unwrap();
         assert!(oldest > 4, "{gone}");
         let stream = server.get("/v1/watch/k?index=3&stream=true");
@@ -203,7 +203,7 @@ fn stream_that_reaches_damage_ends_with_an_error() {
     bytes[40] ^= 1;
     fs::write(path, bytes).unwrap();
     let server = Server::start_with(dir.path(), &ARGS);
-    let why = |last: usize| format!("The Log Cannot Be Read; Resume After Event {last}");
+    let why = |last: usize| format!("the log cannot be read; resume after event {last}");
     // The stream ends regularly, so the connection can be reused.
     let lines: Vec<_> = server.lines("/v1/watch/?stream=true&after=0", &[]).collect();
     let (error, events) = lines.split_last().unwrap();
@@ -218,7 +218,7 @@ fn stream_that_reaches_damage_ends_with_an_error() {
     assert_eq!(lines[3 * events.len()..], ["event: error", &words, ""]);
     for fields in ["", "&stream=true"] {
         let refused = server.get(&format!("/v1/watch/?after={}{fields}", events.len()));
-        assert_eq!((refused.status, &*refused.body), (500, "The Log Cannot Be Read\n"));
+        assert_eq!((refused.status, &*refused.body), (500, "the log cannot be read\n"));
     }
     assert_eq!(server.get("/v1/watch/k?index=202").status, 200);
 }

@@ -148,7 +148,7 @@ fn machine_without_an_event_store_serves_new_watches_and_reports_it() {
     let mut watch = server.lines("/v1/watch/new?stream=true", &[]);
     assert_eq!(server.post("/v1/keys/new", &[("value", "x")]).status, 200);
     assert!(watch.next().unwrap().contains(r#""key":"/new""#));
-    let no_store = (503, "This Machine Stores No Events\n".to_owned());
+    let no_store = (503, "this machine stores no events\n".to_owned());
     for path in ["/v1/watch/?index=1", "/v1/watch/?index=1&stream=true", "/v1/keys/new?at=1"] {
         let reply = server.get(path);
         assert_eq!((reply.status, reply.body), no_store, "{path}");

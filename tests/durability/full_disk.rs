@@ -123,7 +123,7 @@ fn machine_with_a_disk_full_of_history_recovers_with_less_retention() {
     check(&server, acknowledged);
     eventually("the oldest history is deleted", || server.get("/v1/watch/k?index=1").status == 410);
     let line = server.get("/v1/watch/k?index=1").body;
-    assert!(line.starts_with("Watch From Index: 1 Is No Longer Kept; The Oldest Is "), "{line}");
+    assert!(line.starts_with("watch from index: 1 is no longer kept; the oldest is "), "{line}");
     assert!(server.stop("-TERM").0.success());
     verify(&disk.data());
 }

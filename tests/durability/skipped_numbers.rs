@@ -74,7 +74,7 @@ fn check_past(server: &Server) {
         let response = server.get(&format!("/v1/watch/app?{start}"));
         assert_eq!(response.status, 410, "{start}: {}", response.body);
         assert!(
-            response.body.trim_end().ends_with(&format!("Was Restored; The Oldest Is {first}"))
+            response.body.trim_end().ends_with(&format!("was restored; the oldest is {first}"))
         );
     }
     for start in [format!("index={first}"), format!("after={}", first - 1)] {

@@ -243,7 +243,7 @@ fn text_of_a_new_key_survives_cancelling_and_a_refusal() {
     window.click("Keep editing");
     window.until("document.querySelector('#new-value')");
     window.click("Create");
-    shows(&window, "dialog [role=alert]", "Key Already Exists");
+    shows(&window, "dialog [role=alert]", "key already exists");
     window.run("document.querySelector('#new-key').value += 's'");
     press(&window, "Create", "Created");
     assert_eq!(value(&server, "app/ports"), "typed");

@@ -271,7 +271,7 @@ fn undo_of_an_expiry_does_not_undo_a_later_deletion() {
 
     let window = browser.open(&format!("{}/?view=log", server.url), WIDE);
     window.click("#commands .expired button");
-    shows(&window, "#message", "/brief Was Changed By");
+    shows(&window, "#message", "/brief was changed by");
     shows(&window, "#message", "“Find and undo…”");
     assert_eq!(window.run("return document.querySelector('dialog[open]')"), json!(null));
 }

@@ -111,7 +111,7 @@ fn open_page_shows_a_gap_and_steps_over_it() {
     shows(&window, "#then", "443");
 
     window.go(&format!("{url}/?key=/app/port&at={}", end.as_u64().unwrap() - 1));
-    shows(&window, "#detail", "Is In A Gap Of The Mirror");
+    shows(&window, "#detail", "is in a gap of the mirror");
     window.go(&format!("{url}/?key=/app"));
     shows(&window, "#children", "found by listing");
     window.go(&format!("{url}/?key=/app/gone"));

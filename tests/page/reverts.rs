@@ -60,6 +60,11 @@ fn changes_of_a_user_and_deleted_keys_are_previewed_and_reverted() {
     shows("#message", "Undid 1 key");
     assert_eq!((&*value("/old/*").body, value("/old/b").status), ("first", 404));
     assert_eq!(errors(&window), Vec::<String>::new());
+
+    window.click("#revert");
+    window.write("[name=from]", "999");
+    window.click("Preview");
+    shows("#found", "No changes since then.");
 }
 
 #[test]

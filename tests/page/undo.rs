@@ -115,5 +115,5 @@ fn dialog_begins_with_nothing_selected_and_says_undo() {
     shows(&window, "#found", "1 key to undo");
     let refusal = "return import('/page/api.js').then((api) => api.ask('POST', '/v1/undo', \
                    { all: true, dry_run: true })).catch((error) => error.message)";
-    assert_eq!(window.run(refusal), json!("Undo: At Required"));
+    assert_eq!(window.run(refusal), json!("undo: at required"));
 }

@@ -86,7 +86,7 @@ fn page_opens_at_the_directory_that_the_user_may_read() {
     );
     // A link to another key gives one error.
     window.go(&format!("{}/?key=/secret/price", server.url));
-    window.until(&format!("{DETAIL}.includes('bob May Not Read') && {EVENTS}.includes('/shop')"));
+    window.until(&format!("{DETAIL}.includes('bob may not read') && {EVENTS}.includes('/shop')"));
     assert_eq!(window.run("return document.querySelectorAll('.bad').length"), json!(1));
 }
 

@@ -269,7 +269,7 @@ fn refused_host_name_is_allowed() {
     let server = start(dir.path(), &[]);
     let error = ask(&server).body;
     server.stop("-TERM");
-    let flags = [&flags_after(&error, "Add It To")[..], &["store.example"]].concat();
+    let flags = [&flags_after(&error, "add it to")[..], &["store.example"]].concat();
     assert_eq!(ask(&start(dir.path(), &flags)).status, 200);
 }
 

@@ -129,7 +129,7 @@ fn lock_on_a_directory_fails() {
     let server = Server::start(dir.path());
     server.post("/v1/keys/lock/data", &[("value", "x")]);
     let error = Lock { url: server.url.clone(), me: "alice".to_owned() }.acquire().unwrap_err();
-    assert!(error.to_string().contains("Not A File"), "{error}");
+    assert!(error.to_string().contains("not a file"), "{error}");
 }
 
 #[test]

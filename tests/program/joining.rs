@@ -38,7 +38,7 @@ fn joining_machine_responds_to_health_checks() {
         join(command.arg(dir.path().join("two")).env("NOTIFY_SOCKET", &notify), &founder);
     assert_eq!((server.get("/livez").status, &*server.get("/livez").body), (200, "ok\n"));
     assert_eq!(server.get("/version").status, 200);
-    let why = "This Machine Is Joining: Its Cluster Has Not Accepted It Yet";
+    let why = "this machine is joining: its cluster has not accepted it yet";
     for path in ["/readyz", "/health", "/v1/keys/a", "/v1/watch/a", "/v1/machines"] {
         let reply = server.get(path);
         assert_eq!(reply.status, 503, "{path}");
@@ -58,7 +58,7 @@ fn joining_machine_responds_to_health_checks() {
     }
     for tool in [["machine", "list", "-u"], ["log", "show", "--url"]] {
         let printed = refusal(&[&tool[..], &[&server.url]].concat());
-        assert!(printed.contains(&why.to_lowercase()), "{printed}");
+        assert!(printed.contains(why), "{printed}");
     }
     let mut message = [0; 100];
     let length = socket.recv(&mut message).unwrap();

@@ -311,7 +311,7 @@ fn earlier_values_are_read_compared_and_restored() {
 }
 
 #[test]
-fn error_of_the_api_is_printed_as_a_sentence_with_the_case_of_its_key() {
+fn error_has_the_same_text_in_the_api_and_on_the_command_line() {
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
     output(&["set", "/My Big App", "1", "-u", &server.url]);
@@ -321,5 +321,5 @@ fn error_of_the_api_is_printed_as_a_sentence_with_the_case_of_its_key() {
     assert_eq!(status, 1);
 
     let response = server.post("/v1/keys/My%20Big%20App/port", &[("value", "80")]);
-    assert_eq!(response.body, "Not A Directory: /My Big App\n");
+    assert_eq!(response.body, "not a directory: /My Big App\n");
 }

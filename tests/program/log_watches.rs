@@ -75,7 +75,7 @@ fn watch_before_the_kept_history_is_refused() {
     let refused = watch(&replay.url, "/k", "index=3");
     assert_eq!(refused.status, 410, "{}", refused.body);
     let oldest =
-        refused.body.trim().split("; ").find_map(|it| it.strip_prefix("The Oldest Is ")).unwrap();
+        refused.body.trim().split("; ").find_map(|it| it.strip_prefix("the oldest is ")).unwrap();
     assert_eq!(watch(&replay.url, "/k", &format!("index={oldest}")).status, 200);
 }
 

@@ -264,7 +264,7 @@ fn machine_with_a_nearly_full_disk_refuses_only_writes() {
     let args = ["-c", &*ports.0, "-s", &*ports.1, "--disk-reserve", &*reserve];
     let server = Server::start_with(dir.path(), &args);
     let refused = server.post("/v1/keys/a", &[("value", "y")]);
-    let line = "Disk Nearly Full: Writes Are Refused Until There Is Room\n";
+    let line = "disk nearly full: writes are refused until there is room\n";
     assert_eq!((refused.status, &*refused.body), (507, line));
     assert_eq!(server.delete("/v1/keys/a").status, 507);
     assert!(server.get("/v1/keys/a").body.contains(r#""value":"x""#));
@@ -272,7 +272,7 @@ fn machine_with_a_nearly_full_disk_refuses_only_writes() {
     let health = server.get("/health");
     assert_eq!(
         (health.status, &*health.body),
-        (503, &*crate::support::unhealthy("Disk Nearly Full: Writes Are Refused"))
+        (503, &*crate::support::unhealthy("disk nearly full: writes are refused"))
     );
     assert_eq!(server.get("/health?exclude=NOSPACE&serializable=true").status, 200);
     server.stop("-TERM");

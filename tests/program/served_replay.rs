@@ -168,7 +168,7 @@ fn writes_are_refused_with_the_reason() {
     {
         let refused = replay.post(path, "value=x");
         assert_eq!(refused.status, 405, "{path}");
-        assert!(refused.body.starts_with("This Is A Replay"), "{}", refused.body);
+        assert!(refused.body.starts_with("this is a replay"), "{}", refused.body);
     }
     let put = json!({"key": key("/lock")});
     for (method, request) in [

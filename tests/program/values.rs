@@ -94,12 +94,12 @@ fn api_decodes_for_users_and_refuses_invalid_forms() {
     let (_dir, server) = server_with(&[]);
     let [large, larger] = [2, 10].map(|mebibytes| "a".repeat((mebibytes << 20) + 1));
     for (form, status, text) in [
-        (&[][..], 400, "Decode: Send Either value, Or from And to"),
-        (&[("value", "a"), ("to", "b")], 400, "Decode: Send Either value, Or from And to"),
-        (&[("key", "/a")], 400, "Unknown Field: key"),
-        (&[("show_secrets", "yes")], 400, "Decode: show_secrets Must Be true Or false"),
-        (&[("value", &*large)], 413, "Value Too Large: The Limit Is 2 MiB"),
-        (&[("value", &*larger)], 413, "Body Too Large: The Limit Is 10 MiB"),
+        (&[][..], 400, "decode: send either value, or from and to"),
+        (&[("value", "a"), ("to", "b")], 400, "decode: send either value, or from and to"),
+        (&[("key", "/a")], 400, "unknown field: key"),
+        (&[("show_secrets", "yes")], 400, "decode: show_secrets must be true or false"),
+        (&[("value", &*large)], 413, "value too large: the limit is 2 MiB"),
+        (&[("value", &*larger)], 413, "body too large: the limit is 10 MiB"),
     ] {
         let reply = server.post("/v1/decode", form);
         assert_eq!((reply.status, reply.body.trim_end()), (status, text));

@@ -1,6 +1,6 @@
 //! Checks that the error texts quoted in the documentation exist in the program.
 //!
-//! In a table, a text stands beside its status: | 400 | `Not Empty: /foo` |. It is compared with
+//! In a table, a text stands beside its status: | 400 | `not empty: /foo` |. It is compared with
 //! the string literals in the sources, in which `{…}` matches any text.
 
 use std::fs;
@@ -99,12 +99,12 @@ fn is_of(text: &str, pieces: &[String]) -> bool {
 #[test]
 fn quoted_text_with_other_words_is_detected() {
     let known = literals(
-        r#"line(format_args!("Not Empty: {key}")); write("Set: \
+        r#"line(format_args!("not empty: {key}")); write("Set: \
                             {field} Required")"#,
     );
     let is_known = |text: &str| known.iter().any(|known| is_of(text, known));
-    assert!(is_known("Not Empty: /foo") && is_known("Set: Value Required"));
-    assert!(!is_known("Not A File: /foo") && !is_known("Set: Value Missing"));
+    assert!(is_known("not empty: /foo") && is_known("Set: Value Required"));
+    assert!(!is_known("not a file: /foo") && !is_known("Set: Value Missing"));
     assert_eq!(errors("| 400 | `a`, `b` | c `d` |"), ["a", "b"]);
     assert!(errors("| flag | `a` |").is_empty());
 }

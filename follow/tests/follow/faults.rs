@@ -234,7 +234,7 @@ async fn invalid_event_is_reported() {
 #[tokio::test]
 async fn deleted_history_ends_the_stream() {
     timeout::begin();
-    let reason = "Watch From Event: 1 Is No Longer Kept; The Oldest Is 17";
+    let reason = "watch from event: 1 is no longer kept; the oldest is 17";
     let gone = with_streams(move |_| response("410 Gone", &format!("{reason}\n")));
     let good = server(correct);
     assert_eq!(follow(&[&gone, &good]).await.unwrap(), all());
@@ -262,7 +262,7 @@ async fn permanent_fault_waits_for_a_restarting_machine() {
     }
     let foreign = with_streams(|_| Reaction::Send(stream("00000000000000c2", [])));
     let restarting = with_streams(|request| match request.before {
-        0..3 => response("503 Service Unavailable", "No Leader\n"),
+        0..3 => response("503 Service Unavailable", "no leader\n"),
         _ => correct(request),
     });
     let follower = Follower::new([&*foreign, &restarting]).cluster("c1".parse().unwrap());
@@ -295,7 +295,7 @@ async fn follower_leaves_a_silent_or_unhealthy_machine() {
     let follower = Follower::new([&*silent, &good]).silence(Duration::from_millis(50));
     assert_eq!(numbers(&mut follower.events()).await.unwrap(), all());
     let unhealthy = server(|request| match request.path {
-        "/health" => response("503 Service Unavailable", "No Leader\n"),
+        "/health" => response("503 Service Unavailable", "no leader\n"),
         path if path.contains("after=") => Reaction::Send(stream(
             "00000000000000c1",
             [message(request.after() + 1), ":\n\n".to_owned()],
@@ -402,7 +402,7 @@ async fn skipped_event_without_a_prefix_is_a_fault() {
 async fn unavailable_machine_is_retried() {
     timeout::begin();
     let later = with_streams(|request| match request.before {
-        0..3 => response("503 Service Unavailable", "No Leader\n"),
+        0..3 => response("503 Service Unavailable", "no leader\n"),
         _ => Reaction::Send(correct_stream(request)),
     });
     let faults = Arc::new(Mutex::new(Vec::new()));
@@ -412,7 +412,7 @@ async fn unavailable_machine_is_retried() {
         recorded.lock().unwrap().push((url.to_owned(), fault.to_string()));
     });
     assert_eq!(numbers(&mut follower.events()).await.unwrap(), all());
-    let fault = (later.clone(), "status 503: No Leader".to_owned());
+    let fault = (later.clone(), "status 503: no leader".to_owned());
     assert_eq!(*faults.lock().unwrap(), vec![fault; 3]);
 }
 
@@ -465,12 +465,12 @@ async fn rejection_or_invalid_address_ends_the_stream() {
 #[tokio::test]
 async fn rejection_contains_the_reason() {
     timeout::begin();
-    let forbidden = "Not Allowed: read /";
+    let forbidden = "not allowed: read /";
     let no_permission = server(move |request| match request.method {
         "HEAD" => response("403 Forbidden", ""),
         _ => response("403 Forbidden", forbidden),
     });
-    let https = "This Port Speaks TLS: Use https://";
+    let https = "this port speaks TLS: use https://";
     let tls = server(move |_| {
         let headers = format!("HTTP/1.1 400 Bad Request\r\nContent-Length: {}", https.len());
         Reaction::SendAndClose(format!("{headers}\r\n\r\n{https}"))

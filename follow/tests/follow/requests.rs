@@ -62,25 +62,25 @@ async fn lines_of(response: String) -> Lines {
 #[tokio::test]
 async fn unavailable_machine_is_skipped() {
     timeout::begin();
-    let busy = || machine([response(BUSY, "No Leader\n")]).url;
+    let busy = || machine([response(BUSY, "no leader\n")]).url;
     let mut client = Client::new([busy(), machine([response("200 OK", "1\n")]).url]);
     assert_eq!(lines(&mut client).await.unwrap().next().await.unwrap().unwrap(), "1");
     let mut client = Client::new([machine([String::new()]).url, busy(), machine([]).url]);
     let refused = lines(&mut client).await.unwrap_err();
-    assert!(matches!(&refused, ClientError::Refused { message, .. } if message == "No Leader"));
+    assert!(matches!(&refused, ClientError::Refused { message, .. } if message == "no leader"));
 }
 
 #[tokio::test]
-async fn error_text_is_reworded_in_the_message_but_not_in_the_body() {
+async fn code_of_an_error_comes_from_its_header() {
     timeout::begin();
-    let url = machine([response("400 Bad Request", "Not A File: /a\n")]).url;
-    let original = Client::new([url]).reword_errors(str::to_uppercase);
+    let status = "400 Bad Request\r\nX-Etcd-Error: not-a-file";
+    let url = machine([response(status, "any text: /My App\n")]).url;
+    let original = Client::new([url]);
     let mut clone = original.clone();
     assert_eq!(clone.urls(), original.urls());
 
     let refused = clone.send(Request::new(Method::GET, "/")).await.unwrap();
-    assert_eq!(refused.message(), "NOT A FILE: /A");
-    assert_eq!(refused.body, "Not A File: /a\n");
+    assert_eq!(refused.message(), "any text: /My App");
     assert_eq!(refused.code(), "not-a-file");
 }
 
@@ -111,7 +111,7 @@ async fn write_of_a_key_is_repeated_with_the_same_idempotency_key() {
     timeout::begin();
     let written = || response("200 OK", r#"{"index":7}"#);
     let one = machine([String::new(), written(), written()]);
-    let two = machine([response("504 Gateway Timeout", "Outcome Unknown\n")]);
+    let two = machine([response("504 Gateway Timeout", "outcome unknown\n")]);
     let mut client = Client::new([&one.url, &two.url]).token("t0ken").unwrap();
     for _ in 0..2 {
         assert_eq!(client.set(&KeyPath::clean("/a").unwrap(), "").await.unwrap(), Index(7));
@@ -129,8 +129,8 @@ async fn other_write_is_repeated_only_if_it_has_not_happened() {
     timeout::begin();
     for (first, is_repeated) in [
         (String::new(), false),
-        (response("504 Gateway Timeout", "Outcome Unknown\n"), false),
-        (response(BUSY, "No Leader\n"), true),
+        (response("504 Gateway Timeout", "outcome unknown\n"), false),
+        (response(BUSY, "no leader\n"), true),
     ] {
         let other = machine([response("200 OK", "")]);
         let mut client = Client::new([&machine([first]).url, &other.url]);

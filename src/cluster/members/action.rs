@@ -133,7 +133,7 @@ impl Members {
         asked.map(drop).map_err(|error| match error {
             CallError::Refused { refusal: PeerRefusal::Member(refusal), .. } => refusal.into(),
             CallError::Refused { refusal: PeerRefusal::NotUnderstood(_), .. } => {
-                let why = format!("{} Runs An Earlier Version", self.name_of(leader));
+                let why = format!("{} runs an earlier version", self.name_of(leader));
                 WriteError::UpgradeNotFinished(why.into()).into()
             }
             error if error.is_without_effect() => Unavailable::NoLeader.into(),

@@ -120,7 +120,7 @@ impl Members {
         let (machine, reported) = preventing.min_by_key(|(_, reported)| reported.is_none())?;
         Some(match reported {
             Some(reported) => describe(machine, reported, self.ask_release(machine.node).await),
-            None => format!("{} Does Not Respond", machine.name),
+            None => format!("{} does not respond", machine.name),
         })
     }
 
@@ -136,7 +136,7 @@ impl Members {
 /// Describes why a machine prevents an upgrade: by its setting, or else by the newest format that it reads.
 fn describe(machine: &Machine, reads: LogFormat, compatible_with: Option<String>) -> String {
     match compatible_with {
-        Some(release) => format!("{} Has --compatible-with {release}", machine.name),
-        None => format!("{} Reads Log Format {reads}", machine.name),
+        Some(release) => format!("{} has --compatible-with {release}", machine.name),
+        None => format!("{} reads log format {reads}", machine.name),
     }
 }

@@ -9,7 +9,6 @@ use super::api::{self, CONDITION_FAILED, LOCK, Operation, Requests};
 use super::counters::Fault;
 use super::plan::{Api, Plan, Workload};
 use crate::keys::KeyError;
-use crate::shared::sentence::sentence;
 
 /// How much longer than the run the lease of locks in etcd 3 lives, in seconds.
 const LEASE_SPARE: u64 = 60;
@@ -80,7 +79,7 @@ async fn accepted(
         }
         status => {
             let Fault { kind, why } = Fault::refusal(status, &response);
-            Err((&Fault { kind, why: format!("{}, from {url}", sentence(&why)) }).into())
+            Err((&Fault { kind, why: format!("{why}, from {url}") }).into())
         }
     }
 }

@@ -11,7 +11,6 @@ use etcd_follow::Response;
 
 use super::histogram::Histogram;
 use crate::keys::KeyError;
-use crate::shared::sentence::sentence;
 
 /// What is measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -176,7 +175,7 @@ impl Counters {
     /// Returns the most frequent failure.
     pub(super) fn main_fault(&self) -> Option<Fault> {
         let (&kind, main) = self.faults.iter().max_by_key(|(_, fault)| fault.count)?;
-        Some(Fault { kind, why: sentence(&main.first) })
+        Some(Fault { kind, why: main.first.clone() })
     }
 
     /// Adds the results of other workers.

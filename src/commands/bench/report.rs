@@ -12,7 +12,6 @@ use super::chart::{Look, millis, steps, write_chart};
 use super::counters::{Counters, FaultCount, FaultKind, Measure};
 use super::plan::{Plan, Workload};
 use crate::keys::KeyError;
-use crate::shared::sentence::sentence;
 
 /// The titles of the table.
 const COLUMNS: &str =
@@ -139,7 +138,6 @@ impl Report {
         }
         for (kind, FaultCount { count, first }) in self.counters.faults.clone() {
             let count = HumanCount(count).to_string();
-            let first = sentence(&first);
             writeln!(out, "{failure}{:<12}{count:>8}  {kind}: {first}{failure:#}", "failures")?;
         }
         if self.counters.unsent() > 0 {

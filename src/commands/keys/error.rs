@@ -232,10 +232,6 @@ impl KeyError {
             "key-not-found" => Self::NotFound(key.clone()),
             "key-exists" => Self::Condition(format!("{} exists", Printable(key))),
             "test-failed" => Self::Condition(format!("{} has another value", Printable(key))),
-            _ if response.body.starts_with(b"Unknown Field: ") => Self::Refused(format!(
-                "{text}; {} runs an earlier version, which cannot do this: upgrade it",
-                response.url
-            )),
             _ => Self::of_status(&response.url, response.status, &text),
         }
     }

@@ -17,7 +17,6 @@ use super::error::KeyError;
 use super::lookup::check_unused_prefix;
 use crate::log::{HistoryQuery, remote, write_json_lines};
 use crate::shared::client::{lines, read_request, streamed};
-use crate::shared::sentence::sentence;
 
 /// The headers that are equal for responses of one state.
 const POSITION_HEADERS: [&str; 2] = ["x-etcd-index", "x-etcd-event"];
@@ -360,7 +359,7 @@ fn ending(line: &[u8], error: serde_json::Error) -> KeyError {
         error: String,
     }
     match serde_json::from_slice(line) {
-        Ok(EndLine { error }) => KeyError::Refused(Printable(sentence(&error)).to_string()),
+        Ok(EndLine { error }) => KeyError::Refused(Printable(error).to_string()),
         Err(_) => error.into(),
     }
 }

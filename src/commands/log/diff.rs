@@ -76,8 +76,8 @@ pub(crate) fn diff(log: &LogPath, query: &DiffQuery, out: &mut dyn Write) -> Res
     }
     walk.check_end(query.to, to)?;
     let gaps = MirrorGaps::of(&source, walk.state());
-    gaps.check("From", Some(query.from), begin)?;
-    gaps.check("To", query.to, walk.position())?;
+    gaps.check("from", Some(query.from), begin)?;
+    gaps.check("to", query.to, walk.position())?;
     let changes = written.into_iter().map(|key| NetChange {
         from: then.value(&key).cloned(),
         to: walk.state().tree().value(&key).cloned(),

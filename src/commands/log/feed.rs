@@ -114,7 +114,7 @@ fn walk_to_start(source: &OpenedLog, start: StartPoint) -> Result<Walk, ToolErro
         StartPoint::Now => {
             let mut walk = source.walk_from_newest()?;
             walk.go(None)?;
-            MirrorGaps::at_end(walk.state().clone()).check("Start", None, walk.position())?;
+            MirrorGaps::at_end(walk.state().clone()).check("start", None, walk.position())?;
             Ok(walk)
         }
     }
@@ -126,7 +126,7 @@ fn walk_to(source: &OpenedLog, point: PointInTime) -> Result<Walk, ToolError> {
     walk.check_start(Some(point), Some(bound))?;
     walk.go(Some(bound))?;
     walk.check_end(Some(point), Some(bound))?;
-    MirrorGaps::of(source, walk.state()).check("Start", Some(point), walk.position())?;
+    MirrorGaps::of(source, walk.state()).check("start", Some(point), walk.position())?;
     Ok(walk)
 }
 

@@ -76,7 +76,7 @@ fn fork_into(mut machine: NewMachine, fork: &Fork) -> Result<(Identity, State), 
         return Err(ToolError::BeforeAll(fork.at));
     }
     walk.check_end(Some(fork.at), bound)?;
-    MirrorGaps::of(source, walk.state()).check("At", Some(fork.at), walk.position())?;
+    MirrorGaps::of(source, walk.state()).check("at", Some(fork.at), walk.position())?;
     log.close(NewCluster::Copy.batches(walk.state(), &machine.identity))?;
     Ok((machine.finish_after(walk.state(), NewCluster::Copy)?, walk.into_state()))
 }

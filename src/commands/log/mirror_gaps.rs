@@ -10,7 +10,6 @@ use etcd_server::api::v1::gap_text::read_in_gap;
 
 use super::ToolError;
 use super::source::OpenedLog;
-use crate::shared::sentence::sentence;
 
 /// The last state of a mirror's log, or any state of another log.
 pub(crate) struct MirrorGaps(State);
@@ -72,7 +71,7 @@ impl MirrorGaps {
         let point = point.unwrap_or(PointInTime::Index(at.index));
         match KnownGaps::of(self.0.tree()).check_outside(point, self.0.position().time, at) {
             Err(PastError::InGap { moment, gap }) => {
-                Err(ToolError::InGap(sentence(&read_in_gap(subject, moment, &gap))))
+                Err(ToolError::InGap(read_in_gap(subject, moment, &gap)))
             }
             _ => Ok(()),
         }

@@ -32,7 +32,6 @@ use super::history::HistoryQuery;
 use super::show::Selection;
 use super::text::write_lines;
 use crate::shared::client::{SERVER_TIMEOUT_SECONDS, ask, follower, lines, read_request, streamed};
-use crate::shared::sentence::sentence;
 use etcd_machine::command_text::Action;
 
 /// Whether to follow new events.
@@ -324,7 +323,7 @@ fn broken(line: &[u8]) -> ToolError {
     struct EndLine {
         error: String,
     }
-    let message = serde_json::from_slice(line).map(|EndLine { error }| sentence(&error));
+    let message = serde_json::from_slice(line).map(|EndLine { error }| error);
     ToolError::Ends(message.unwrap_or_else(|_| String::from_utf8_lossy(line).into_owned()))
 }
 
@@ -395,7 +394,7 @@ mod tests {
         timeout::begin();
         let one = machine(|path| match path {
             _ if path.ends_with("timeout=0") => response("200 OK", "c1", &line(3)),
-            _ => response("503 Service Unavailable", "c1", "No Leader\n"),
+            _ => response("503 Service Unavailable", "c1", "no leader\n"),
         });
         let other = machine(|_| response("200 OK", "c2", &line(1)));
         let mut client = Client::new([one.await, other.await]);

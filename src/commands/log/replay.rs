@@ -44,7 +44,7 @@ pub(super) fn replay_with(
         checked => checked?,
     }
     if to.is_some() {
-        MirrorGaps::of(source, walk.state()).check("To", to, walk.position())?;
+        MirrorGaps::of(source, walk.state()).check("to", to, walk.position())?;
     } else if walk.state().tree().mirror().is_some_and(|mirror| !mirror.is_complete()) {
         tracing::warn!("the log ends in a gap of the mirror: its source has never had this state");
     }
@@ -95,7 +95,7 @@ pub(crate) fn state_at(from: &LogPath, at: Option<PointInTime>) -> Result<StateA
     walk.go(bound)?;
     walk.check_end(at, bound)?;
     let (gaps, knows_end) = MirrorGaps::with_newest(&source, walk.state());
-    gaps.check("At", at, walk.position())?;
+    gaps.check("at", at, walk.position())?;
     let asked = if let Some(Bound::Time(time)) = bound { Some(time) } else { None };
     StateAt::new(walk.into_state(), asked, &gaps, knows_end)
 }

@@ -250,7 +250,7 @@ mod tests {
         timeout::begin();
         let half = response("204 No Content", "");
         for (message, why) in [
-            (response("504 Gateway Timeout", "Outcome Unknown\n"), "Outcome Unknown"),
+            (response("504 Gateway Timeout", "outcome unknown\n"), "outcome unknown"),
             (half[..half.len() / 2].to_owned(), ""),
             (String::new(), ""),
         ] {
@@ -271,9 +271,9 @@ mod tests {
         let error =
             remove(&mut Client::new(["127.0.0.1:1"]), "two", &mut Vec::new()).await.unwrap_err();
         assert!(is_unreachable(&error), "{error}");
-        let mut client = machine(response("503 Service Unavailable", "No Leader\n")).await;
+        let mut client = machine(response("503 Service Unavailable", "no leader\n")).await;
         let error = remove(&mut client, "two", &mut Vec::new()).await.unwrap_err();
-        assert!(matches!(&error, MachineError::Refused(why) if why == "No Leader"), "{error}");
+        assert!(matches!(&error, MachineError::Refused(why) if why == "no leader"), "{error}");
         // A listing changes nothing, so a lost response leaves no doubt.
         let error = list(&mut machine("").await, &mut Vec::new()).await.unwrap_err();
         assert!(is_unreachable(&error), "{error}");

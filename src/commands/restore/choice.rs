@@ -218,7 +218,7 @@ impl Earlier {
         if let Some(next) = replay.walk.next_time() {
             check_clock(found, self.asked, position, next)?;
         }
-        self.later.check("At", Some(self.asked), position)?;
+        self.later.check("at", Some(self.asked), position)?;
         Ok(replay)
     }
 }

@@ -192,7 +192,7 @@ pub(super) fn state_in_backups(
         let (_, replay) = backups.read_best(None, out, Replay::to_end)?;
         let state = replay.walk.into_state();
         let later = MirrorGaps::at_end(state.clone());
-        later.check("At", None, state.position())?;
+        later.check("at", None, state.position())?;
         return Ok(StateAt::new(state, None, &later, true)?);
     };
     let earlier = backups.earlier(at)?;

@@ -13,7 +13,6 @@ use etcd_follow::{
 };
 use etcd_storage::directory::data_dir::admin_socket_path;
 
-use super::sentence::sentence;
 use super::starting;
 
 /// The timeout for a response that may take long, as when the cluster has to elect a leader first.
@@ -103,10 +102,9 @@ pub enum TrustError {
     Password(#[source] io::Error),
 }
 
-/// Returns a client of these machines, whose errors are sentences. At an admin socket, it waits for
-/// a machine that is starting.
+/// Returns a client of these machines. At an admin socket, it waits for a machine that is starting.
 pub(crate) fn client_of(urls: Vec<String>) -> Client {
-    Client::new(urls).reword_errors(sentence).wait_for_socket(|socket, waited| {
+    Client::new(urls).wait_for_socket(|socket, waited| {
         starting::check(socket.parent().unwrap_or(socket), waited).map_err(io::Error::other)
     })
 }

@@ -6,7 +6,6 @@ pub(super) mod clock_gap;
 pub(super) mod key_name;
 pub(super) mod new_cluster;
 pub(super) mod output;
-pub(super) mod sentence;
 pub(super) mod starting;
 pub(super) mod table;
 
@@ -14,5 +13,4 @@ pub(crate) use client::reached_no_machine;
 pub(crate) use client::{RequestError, TrustError, admin_client, client_of};
 pub(crate) use clock_gap::warn_of_clock_gap;
 pub(crate) use key_name::{KeyName, warn_of_unknown_key};
-pub use sentence::sentence;
 pub(crate) use starting::has_machine;

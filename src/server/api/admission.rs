@@ -89,15 +89,15 @@ impl From<NotAdmitted> for Problem {
         match error {
             NotAdmitted::Login(error) => error.into(),
             NotAdmitted::Rate(wait) => {
-                Self::too_early(ErrorCode::TooManyRequests, "Too Many Requests", wait)
+                Self::too_early(ErrorCode::TooManyRequests, "too many requests", wait)
             }
             NotAdmitted::OtherHost => Self::unavailable(
                 ErrorCode::NotReady,
-                "ETCD_ROOT_PASSWORD Is Set, But Authentication Is Disabled: Enable It On The Host Of This Machine",
+                "ETCD_ROOT_PASSWORD is set, but authentication is disabled: enable it on the host of this machine",
             ),
             NotAdmitted::ClosedMirror => Self::new(
                 ErrorCode::NotPermitted,
-                "The Source Of This Mirror Needs Credentials, But Authentication Is Disabled Here: On Its Host, Give Commands -d DIR, Or Run etcd user add root -d DIR And etcd auth enable -d DIR",
+                "the source of this mirror needs credentials, but authentication is disabled here: on its host, give commands -d DIR, or run etcd user add root -d DIR and etcd auth enable -d DIR",
             ),
         }
     }

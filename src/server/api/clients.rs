@@ -64,7 +64,7 @@ impl Service {
     pub(super) fn permit<B>(self, request: &Request<B>) -> Result<(), Problem> {
         match self {
             Self::HealthOnly if !is_monitoring(request) => {
-                Err(Problem::unavailable(ErrorCode::Overloaded, "Too Many Connections").closing())
+                Err(Problem::unavailable(ErrorCode::Overloaded, "too many connections").closing())
             }
             Self::Monitoring if !is_monitoring(request) => Err(Problem::unknown_path()),
             Self::Full | Self::HealthOnly | Self::Monitoring => Ok(()),
@@ -332,7 +332,7 @@ pub(super) async fn accept_tls(
         Some(_) => {
             HandshakeAddresses::of(&stream, PortKind::Clients)
                 .log_refusal(RefusalCause::PlainOnTlsPort);
-            let refusal = raw_error(ErrorCode::TlsRequired, "This Port Speaks TLS: Use https://");
+            let refusal = raw_error(ErrorCode::TlsRequired, "this port speaks TLS: use https://");
             close_with(stream, &refusal).await;
             Ok(None)
         }

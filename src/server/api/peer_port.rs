@@ -160,7 +160,7 @@ async fn serve_connection(
         }
         (Some(_), _) => {
             endpoints.log_refusal(RefusalCause::PlainOnTlsPort);
-            let text = "This Port Is For Machines Of The Cluster";
+            let text = "this port is for machines of the cluster";
             close_with(stream, &raw_error(ErrorCode::InvalidRequest, text)).await;
             Ok(())
         }

@@ -150,11 +150,11 @@ fn host_of<B>(request: &Request<B>) -> &[u8] {
 }
 
 fn cross_site() -> Problem {
-    Problem::new(ErrorCode::CrossSite, "Cross-Site Request Refused")
+    Problem::new(ErrorCode::CrossSite, "cross-site request refused")
 }
 
 fn wrong_host(host: &str) -> Problem {
-    let text = format!("Host Not Allowed: {host}; Add It To --allowed-hosts");
+    let text = format!("host not allowed: {host}; add it to --allowed-hosts");
     Problem::new(ErrorCode::CrossSite, text)
 }
 

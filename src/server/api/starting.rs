@@ -80,10 +80,10 @@ impl Stage {
     /// Returns why clients are not served.
     fn reason(&self) -> &'static str {
         match self {
-            Self::Recovering | Self::Serving(_) => "This Machine Is Starting",
-            Self::Joining => "This Machine Is Joining: Its Cluster Has Not Accepted It Yet",
+            Self::Recovering | Self::Serving(_) => "this machine is starting",
+            Self::Joining => "this machine is joining: its cluster has not accepted it yet",
             Self::CatchingUp(node) if node.is_founding() => v1::NEW_CLUSTER,
-            Self::CatchingUp(_) => "This Machine Has No Vote Yet",
+            Self::CatchingUp(_) => "this machine has no vote yet",
         }
     }
 }

@@ -18,16 +18,9 @@ takeReplayToken();
 // The address of the next replay on this port differs only in its fragment, so the browser loads nothing.
 window.addEventListener("hashchange", () => takeReplayToken() && location.reload());
 
-/** Returns an error text of the API, which calls an undo a restore or a revert, with the word of the page. */
-export const inPageWords = (text) => text
-  .replace(/^Restore: Another Restore/, "Undo: Another Undo")
-  .replace(/^Restore:/, "Undo:")
-  .replace("Revert In Parts", "Undo In Parts")
-  .replace("To Restore The Empty State, Use at=0", "To Return To The Empty State, Go To #0");
-
 export class Refused extends Error {
   constructor({ status, headers }, text) {
-    super(inPageWords(text));
+    super(text);
     this.status = status;
     this.headers = headers;
     this.code = headers.get("x-etcd-error");

@@ -53,5 +53,5 @@ export async function swap(name, from, to, lease = undefined) {
   const put = { key, value: encodedValue(to), lease, ignore_lease: !lease };
   const otherwise = `Keeping a lease or a deadline needs ${DISABLED}. Enter a TTL to replace it.`;
   const { succeeded } = await call("txn", { compare: [condition], success: [{ request_put: put }] }, otherwise);
-  if (!succeeded) throw Object.assign(new Error("Test Failed: The Key Has Changed"), { code: "test-failed" });
+  if (!succeeded) throw Object.assign(new Error("test failed: the key has changed"), { code: "test-failed" });
 }

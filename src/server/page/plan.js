@@ -1,7 +1,7 @@
 // The plan of an undo. The user leaves keys out or includes hazards, and exactly what is then shown is applied.
 
 import { account, login } from "./account.js";
-import { ask, inPageWords, lines } from "./api.js";
+import { ask, lines } from "./api.js";
 import { difference } from "./compare.js";
 import { ask as dialog, button, el, fill, fillKeepingFocus, notify, shown, whileLoading } from "./dom.js";
 import { mirror, shellCommand, withoutSending } from "./mirror.js";
@@ -89,7 +89,7 @@ export class Plan {
   draw() {
     const { head, changes, conflicts } = this;
     const isCut = changes.length > LISTED || conflicts.length > LISTED;
-    const refusal = head.refusal && account.root && changes.length > 0 ? el("p.bad", inPageWords(head.refusal)) : null;
+    const refusal = head.refusal && account.root && changes.length > 0 ? el("p.bad", head.refusal) : null;
     fill(this.summary, refusal, head.before.map((step) => el("p.bad", `First, ${step}.`)), head.after.map((step) => el("p", `Afterwards, ${step}.`)),
       el("p", `${count(changes.length)} to undo, ${conflicts.length} to leave alone.`, isCut && ` The first ${LISTED} of each are listed.`));
     this.drawChanges();

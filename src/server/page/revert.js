@@ -126,8 +126,11 @@ async function selectionOf(inputs, scope) {
   return { ...keys, by: inputs.by?.value || null, from, to, deleted: inputs.deleted.checked };
 }
 
-// A duration without any command leads to an index that is not reached.
-const failed = ({ message }) => el("p", { role: "alert" }, /^From: \d+ Is Not R/.test(message) ? "No changes since then." : message);
+/** Shows why a selection has no plan. A duration without any command leads to an index that is not reached. */
+function failed({ code, headers, message }, { from }) {
+  const isAfterNewest = code === "not-reached" && Number(from) > Number(headers.get("x-etcd-index"));
+  return el("p", { role: "alert" }, isAfterNewest ? "No changes since then." : message);
+}
 
 /** Shows the dialog, at first for a key, and without a span that would select changes. `scope` is a directory that the user may read. */
 export async function revert(key, scope) {
@@ -161,7 +164,7 @@ export async function revert(key, scope) {
         await whileLoading(preview, load(own));
         if (own === plan) fill(result, own.element);
       } catch (error) {
-        if (own === plan) fill(result, failed(error));
+        if (own === plan) fill(result, failed(error, own.selection));
       }
     };
     form.append(el("div", { id: "filter", oninput: clear },

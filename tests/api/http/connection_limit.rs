@@ -34,7 +34,7 @@ fn client_beyond_the_connection_limit_gets_503() {
     let server = Server::start_limited(dir.path(), 128);
     let watches = use_all_connections(&server);
     let refused = server.post("/v1/keys/a", &[("value", "x")]);
-    assert_eq!((refused.status, &*refused.body), (503, "Too Many Connections\n"));
+    assert_eq!((refused.status, &*refused.body), (503, "too many connections\n"));
     assert_eq!(refused.header("retry-after"), "1");
     let big = server.post("/v1/keys/a", &[("value", &"x".repeat(500_000))]);
     assert_eq!(big.status, 503);

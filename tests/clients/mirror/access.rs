@@ -225,7 +225,7 @@ fn mirror_with_credentials_is_closed_until_it_has_authentication() {
     run(&pair, "auth disable -d mirror");
     pair.etcd().put("/a", "third");
     let end = watch.find(|line| line.contains("third") || line.contains("error"));
-    assert_eq!(end.unwrap(), r#"{"error":"User Or Token Required"}"#);
+    assert_eq!(end.unwrap(), r#"{"error":"user or token required"}"#);
     assert_closed(pair.server());
 
     run(&pair, "backup make backups -d mirror");

@@ -45,7 +45,7 @@ fn assert_ends_at_gap(lines: impl Iterator<Item = String>, key: &str) {
     let lines: Vec<_> = lines.collect();
     let [event, end] = &lines[..] else { panic!("{lines:?}") };
     assert!(event.contains(&format!(r#""key":"{key}","value":"1""#)), "{event}");
-    assert!(end.contains("The Mirror Has A Gap After Index"), "{end}");
+    assert!(end.contains("the mirror has a gap after index"), "{end}");
 }
 
 fn assert_no_linearizable_read(pair: &Pair) {
@@ -85,7 +85,7 @@ fn compaction_leaves_a_gap_that_no_read_or_watch_enters() {
         assert_eq!(value_at(&pair, "/twice", &at), "3");
     }
     let around =
-        format!("Gap Of The Mirror; The States Around It Are rev:{before} And rev:{after}");
+        format!("gap of the mirror; the states around it are rev:{before} and rev:{after}");
     let indexes = (from.index + 1..to.index).map(|index| index.to_string());
     let revisions = (before + 1..after).map(|revision| format!("rev:{revision}"));
     for at in indexes.chain(revisions).chain([just_before(to)]) {
@@ -102,7 +102,7 @@ fn compaction_leaves_a_gap_that_no_read_or_watch_enters() {
     let path = |key: &str, index: u64| format!("/v1/watch{key}?index={index}");
     let stream = pair.server().lines(&format!("{}&stream=true", path("/twice", 1)), &[]);
     assert_ends_at_gap(stream, "/twice");
-    let continues = format!("It Continues With {}", to.index + 1);
+    let continues = format!("it continues with {}", to.index + 1);
     assert_refused(&pair, &path("/twice", from.index + 1), 410, &continues);
     assert_eq!(pair.server().get(&path("/later", to.index + 1)).status, 200);
 }
@@ -124,7 +124,7 @@ fn backlog_is_caught_up_with_up_to_its_limit_and_is_a_gap_beyond() {
     let (before, after) = miss(6);
     assert_one_gap(pair.server(), "backlog", (before, after));
     assert_eq!(events_before_gap(watch(&pair.copy(), 2)), events(&pair.etcd(), 2, before));
-    assert_refused(&pair, &format!("/v1/keys/a?at=rev:{}", before + 1), 410, "In A Gap");
+    assert_refused(&pair, &format!("/v1/keys/a?at=rev:{}", before + 1), 410, "in a gap");
     put(&pair.etcd(), "/a", "later");
     assert_follows(&pair, after + 1);
 }
@@ -206,7 +206,7 @@ fn listing_continues_after_a_kill_and_its_partial_state_is_never_read() {
     pair.start_mirror(&[]);
     pair.logged("cannot record /_etcd/x");
     assert!(listings(pair.server())[0].to.is_none());
-    assert_refused(&pair, "/v1/keys/z", 503, "The Mirror Is Copying The Keys");
+    assert_refused(&pair, "/v1/keys/z", 503, "the mirror is copying the keys");
     let error = pair.copy().fail("kv/range", &json!({"key": bytes("/z"), "serializable": true}));
     assert!(error.contains("the mirror is copying the keys"), "{error}");
     assert_eq!(all_keys(&pair.copy(), before), keys_before);
@@ -238,7 +238,7 @@ fn late_changes_have_revisions_but_no_times() {
     let gap = gaps(pair.server()).pop().unwrap();
     let end = gap.to.unwrap();
     assert!(gap.cause == "late" && gap.from.revision < missed && end.revision == last, "{gap:?}");
-    assert_refused(&pair, &format!("/v1/keys/a?at={}", just_before(end)), 410, "Arrived Late");
+    assert_refused(&pair, &format!("/v1/keys/a?at={}", just_before(end)), 410, "arrived late");
     assert_eq!(value_at(&pair, "/a", &timestamp(end.time)), "3");
     assert_eq!(value_at(&pair, "/a", &format!("rev:{missed}")), "2");
 }
@@ -253,7 +253,7 @@ fn time_of_an_outage_is_unknown_until_etcd_turns_out_to_be_unchanged() {
     let is_in_gap = |pair: &Pair| gaps(pair.server()).iter().any(|gap| gap.to.is_none());
     eventually("a gap begins", || is_in_gap(&pair));
     let during = timestamp(Utc::now());
-    assert_refused(&pair, &format!("/v1/keys/a?at={during}"), 410, "Was Last Current");
+    assert_refused(&pair, &format!("/v1/keys/a?at={during}"), 410, "was last current");
     pair.source.start();
     eventually("the gap ends", || !is_in_gap(&pair));
     assert_eq!(value_at(&pair, "/a", &during), "1");
@@ -273,7 +273,7 @@ fn mirror_without_its_flag_warns_and_knows_no_later_time() {
         &pair,
         &format!("/v1/keys/a?at={}", timestamp(Utc::now())),
         410,
-        "Was Last Current",
+        "was last current",
     );
     put(&pair.etcd(), "/a", "2");
     pair.start_mirror(&[]);

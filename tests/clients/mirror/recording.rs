@@ -111,7 +111,7 @@ fn first_copy_under_writes_has_the_bytes_revisions_and_leases_of_etcd() {
     assert_eq!(all_keys(&pair.copy(), copied), all_keys(&etcd, copied));
     let earlier = pair.server().get("/v1/keys/many/0000?at=rev:2");
     assert_eq!(earlier.status, 410, "{}", earlier.body);
-    assert!(earlier.body.contains("Before The Mirror's First Copy"), "{}", earlier.body);
+    assert!(earlier.body.contains("before the mirror's first copy"), "{}", earlier.body);
     assert_eq!(earlier.header("x-etcd-gap"), "first");
 }
 
@@ -213,7 +213,7 @@ fn writes_are_refused_with_the_url_of_etcd() {
     ] {
         assert_eq!(
             (reply.status, reply.body),
-            (403, format!("This Is A Mirror: Write To {url}\n"))
+            (403, format!("this is a mirror: write to {url}\n"))
         );
     }
     for args in [&["set", "/a", "2"][..], &["lock", "/lock", "--", "true"]] {
@@ -253,7 +253,7 @@ fn erasure_and_retention_remove_values_although_etcd_has_not_compacted() {
     let wait_until_erased = |key: &str, at: u64| {
         eventually("no file has the value", || files_with_marker(&dir).is_empty());
         let reply = read(key, at);
-        assert!(reply.status == 410 && reply.body.contains("Was Erased"), "{reply:?}");
+        assert!(reply.status == 410 && reply.body.contains("was erased"), "{reply:?}");
     };
     let (kept, leaked) = (put(&etcd, "/other", "kept"), put(&etcd, "/password", MARKER));
     delete(&etcd, "/other");
@@ -317,7 +317,7 @@ fn mirror_with_trimmed_history_resumes() {
         put(&etcd, &format!("/k/{}", round % 20), &"v".repeat(500));
         round += 1;
         pair.catch_up();
-        pair.server().get("/v1/keys/k/0?at=rev:2").body.contains("No Longer Kept")
+        pair.server().get("/v1/keys/k/0?at=rev:2").body.contains("no longer kept")
     });
     pair.kill_mirror();
     let missed = delete(&etcd, "/k/0");

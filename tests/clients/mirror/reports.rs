@@ -220,7 +220,7 @@ fn history_has_a_line_for_each_gap_in_its_span() {
         "log show --by alice -d mirror",
         &format!("log show --by alice -u {url}"),
     ] {
-        assert_has(&run(&pair, command, 1).to_lowercase(), "a mirror knows no users");
+        assert_has(&run(&pair, command, 1), "a mirror knows no users");
     }
 }
 

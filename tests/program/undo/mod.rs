@@ -209,11 +209,11 @@ fn route_applies_only_a_plan_and_only_for_root() {
     let id = plan.split('"').nth(3).unwrap();
     assert_eq!(alice.ask("POST", &route, &[("plan", id)]).status, 403);
     for (field, text) in [
-        (("within", id), "Plan Required"),
+        (("within", id), "plan required"),
         (("plan", "7"), "expected the id"),
         (("include", "leases"), "expected one of lease, "),
-        (("skip", "/a**"), "Not A Pattern"),
-        (("lost", "true"), "Cannot Be Combined"),
+        (("skip", "/a**"), "not a pattern"),
+        (("lost", "true"), "cannot be combined"),
     ] {
         let refused = root.ask("POST", &route, &[field]);
         assert!(refused.status == 400 && refused.body.contains(text), "{refused:?}");

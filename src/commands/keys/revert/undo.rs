@@ -30,7 +30,6 @@ use super::writer::{Writer, rehearse};
 use super::{Reverted, hazards_of, keys};
 use crate::keys::error::KeyError;
 use crate::log::DiffQuery;
-use crate::shared::sentence::sentence;
 
 /// The arguments of an undo.
 #[derive(Debug)]
@@ -73,7 +72,7 @@ impl Plan {
     /// Returns the reason for which the store expects to refuse the changes.
     fn refusal(&self) -> Option<String> {
         let text = self.head.refusal.as_ref().filter(|_| self.lines.changes > 0)?;
-        Some(Printable(sentence(text)).to_string())
+        Some(Printable(text).to_string())
     }
 
     /// Fails if the changes would be refused, by this store or by the etcd of a mirror.

@@ -64,7 +64,7 @@ fn fits(revert: &Restore, format: LogFormat) -> Result<bool, PastError> {
     let can_stage = format >= LogFormat::BYTES;
     let max = if can_stage { Command::MAX_CHANGES } else { Restore::MAX_CHANGES };
     if changes > max {
-        return Err(PastError::TooLarge { what: "Changes", found: changes, max });
+        return Err(PastError::TooLarge { what: "changes", found: changes, max });
     }
     if changes > Restore::MAX_CHANGES {
         return Ok(false);
@@ -75,7 +75,7 @@ fn fits(revert: &Restore, format: LogFormat) -> Result<bool, PastError> {
     }
     let bytes = command.written_size();
     if bytes > Restore::MAX_BYTES && !can_stage {
-        return Err(PastError::TooLarge { what: "Bytes", found: bytes, max: Restore::MAX_BYTES });
+        return Err(PastError::TooLarge { what: "bytes", found: bytes, max: Restore::MAX_BYTES });
     }
     Ok(bytes <= Restore::MAX_BYTES)
 }

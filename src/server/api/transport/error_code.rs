@@ -4,7 +4,7 @@
 //! HTTP/1.1 400 Bad Request
 //! x-etcd-error: key-exists
 //!
-//! Key Already Exists: /lock
+//! key already exists: /lock
 //! ```
 //!
 //! The first etcd answered most errors with status 400, and its texts may contain keys and values.

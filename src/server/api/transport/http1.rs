@@ -136,12 +136,12 @@ impl Http1 {
             End::Unused(CloseReason::Evicted) => {
                 close_at_once(
                     self.socket,
-                    &raw_error(ErrorCode::Overloaded, "Too Many Connections"),
+                    &raw_error(ErrorCode::Overloaded, "too many connections"),
                 );
                 return None;
             }
             End::Unused(CloseReason::HeaderTimeout) => {
-                raw_error(ErrorCode::RequestTimeout, "Headers Timed Out")
+                raw_error(ErrorCode::RequestTimeout, "headers timed out")
             }
             End::Tls => HANDSHAKE_FAILURE.to_vec(),
             End::Served | End::Unused(_) => self.socket.state().take_withheld(),

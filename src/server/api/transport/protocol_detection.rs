@@ -4,7 +4,7 @@
 //! | first byte | port with TLS | plain port |
 //! |---|---|---|
 //! | 0x16, a TLS handshake | TLS | a TLS alert |
-//! | other | 400 `This Port Speaks TLS: Use https://` | HTTP |
+//! | other | 400 `this port speaks TLS: use https://` | HTTP |
 
 use std::io;
 use std::mem::MaybeUninit;

@@ -19,7 +19,7 @@ const MAX_FIELDS: usize = 100;
 /// The memory that the copy keeps between requests.
 const KEPT_BYTES: usize = 1 << 10;
 
-const BARE_LF: &str = "Header Lines Must End With CR LF";
+const BARE_LF: &str = "header lines must end with CR LF";
 
 /// The guard of one connection.
 #[derive(Debug, Default)]
@@ -56,10 +56,10 @@ impl RequestGuard {
         let (header_bytes, lengths) = self.find_headers()?;
         let hosts = request.headers().get_all(header::HOST).iter().count();
         if hosts > 1 || (hosts == 0 && request.version() == Version::HTTP_11) {
-            return Err("One Host Header Required");
+            return Err("one Host header required");
         }
         if lengths > 1 {
-            return Err("Content-Length Must Be One Number");
+            return Err("Content-Length must be one number");
         }
         let Some(body_bytes) = request.body().size_hint().exact() else {
             let mut codings = request.headers().get_all(header::TRANSFER_ENCODING).iter();
@@ -67,9 +67,9 @@ impl RequestGuard {
             return match (first, codings.next(), lengths) {
                 (Some(_), None, 0) => Ok(()),
                 (Some(_), None, _) => {
-                    Err("Content-Length And Transfer-Encoding Cannot Be Combined")
+                    Err("Content-Length and Transfer-Encoding cannot be combined")
                 }
-                _ => Err("Transfer-Encoding Must Be chunked"),
+                _ => Err("Transfer-Encoding must be chunked"),
             };
         };
         (self.is_last, self.body_left) = (false, body_bytes);
@@ -100,7 +100,7 @@ impl RequestGuard {
             let name = line.get(..LENGTH.len());
             lengths += usize::from(name.is_some_and(|name| name.eq_ignore_ascii_case(LENGTH)));
         }
-        Err("Malformed Request")
+        Err("malformed request")
     }
 
     /// Returns how many of the next `bytes` belong to the body, and counts them.
@@ -135,7 +135,7 @@ mod tests {
             assert_eq!(guard.check(&parsed(body)), Ok(()));
             sent[read..].chunks(3).for_each(|bytes| guard.record(bytes));
             assert_eq!(guard.copy, second.as_bytes());
-            assert_eq!(guard.check(&parsed("")), Err("Content-Length Must Be One Number"));
+            assert_eq!(guard.check(&parsed("")), Err("Content-Length must be one number"));
         }
     }
 }

@@ -101,7 +101,7 @@ pub(super) async fn route(
 fn name<N: FromStr>(text: &str) -> Result<N, Problem> {
     text.parse().map_err(|_| {
         Problem::invalid(format!(
-            "Name Must Have 1 To {} Characters Of UTF-8 And No Control Character",
+            "name must have 1 to {} characters of UTF-8 and no control character",
             UserName::MAX_CHARS
         ))
     })
@@ -111,7 +111,7 @@ fn name<N: FromStr>(text: &str) -> Result<N, Problem> {
 /// proxies and servers log it.
 async fn fields(request: &mut ApiRequest, known: &[&str]) -> Result<Fields, Problem> {
     if Fields::of_query(request).password()?.is_some() {
-        return Err(Problem::invalid("Password Must Be In The Body"));
+        return Err(Problem::invalid("password must be in the body"));
     }
     let fields = Fields::of_request(request).await?;
     fields.allow_only(&[known, &["timeout"]].concat())?;
@@ -139,7 +139,7 @@ fn whoami(client: &Client) -> Result<Response, Problem> {
 
 async fn auth(client: &Client, request: &mut ApiRequest) -> Result<Response, Problem> {
     let fields = fields(request, &["enabled"]).await?;
-    let enabled = fields.enabled()?.ok_or(Problem::invalid("Auth: Enabled Required"))?;
+    let enabled = fields.enabled()?.ok_or(Problem::invalid("auth: enabled required"))?;
     propose(client, Command::Auth { enabled }, &fields).await
 }
 
@@ -167,7 +167,7 @@ async fn set_password(
     let fields = fields(request, &["password"]).await?;
     let change = |hash| Command::User { name: name.clone(), change: UserChange::Password(hash) };
     client.precheck(&change(SecretHash::locked()), timeout(&fields)?).await?;
-    let password = fields.password()?.ok_or(Problem::invalid("User: Password Required"))?;
+    let password = fields.password()?.ok_or(Problem::invalid("user: password required"))?;
     propose(
         client,
         change(client.hash_password(name.as_str(), password.to_string()).await?),
@@ -192,7 +192,7 @@ async fn grant(
     request: &mut ApiRequest,
 ) -> Result<Response, Problem> {
     let fields = fields(request, &["right", "key", "exact", "all", "range"]).await?;
-    let right = fields.right()?.ok_or(Problem::invalid("Grant: Right Required"))?;
+    let right = fields.right()?.ok_or(Problem::invalid("grant: right required"))?;
     let change = RoleChange::Grant(Grant { right, ranges: ranges(&fields)? });
     propose(client, Command::Role { name, change }, &fields).await
 }
@@ -210,15 +210,15 @@ async fn revoke(
 /// Returns the ranges that a request names: the subtree of a key, all keys, or an explicit range.
 fn ranges(fields: &Fields) -> Result<Vec<KeyRange>, Problem> {
     let is_exact = fields.has("exact") || fields.flag("all")?;
-    let exact = is_exact.then(|| fields.subtree_or_all(KeyPath::root(), "Grant")).transpose()?;
+    let exact = is_exact.then(|| fields.subtree_or_all(KeyPath::root(), "grant")).transpose()?;
     match (fields.key("key")?, exact, fields.range()?) {
         (None, Some(key), None) if key.is_top() => Ok(vec![KeyRange::all()]),
         (Some(key), None, None) | (None, Some(key), None) => Ok(KeyRange::subtree(&key)),
         (None, None, Some(range)) => Ok(vec![range]),
-        (None, None, None) => Err(Problem::invalid("Grant: Key Required")),
-        (Some(_), None, Some(_)) => Err(Problem::invalid("Key And Range Cannot Be Combined")),
+        (None, None, None) => Err(Problem::invalid("grant: key required")),
+        (Some(_), None, Some(_)) => Err(Problem::invalid("key and range cannot be combined")),
         (_, Some(_), _) => {
-            Err(Problem::invalid("Exact Or All Cannot Be Combined With Key Or Range"))
+            Err(Problem::invalid("exact or all cannot be combined with key or range"))
         }
     }
 }
@@ -229,8 +229,8 @@ async fn add_token(client: &Client, request: &mut ApiRequest) -> Result<Response
     let of = match (fields.text("user")?, fields.flag("newcomer")?) {
         (Some(user), false) => TokenOf::User(name(&user)?),
         (None, true) => TokenOf::Newcomer,
-        (None, false) => return Err(Problem::invalid("Token: User Required")),
-        (Some(_), true) => return Err(Problem::invalid("User And Newcomer Cannot Be Combined")),
+        (None, false) => return Err(Problem::invalid("token: user required")),
+        (Some(_), true) => return Err(Problem::invalid("user and newcomer cannot be combined")),
     };
     let (token, receipt) = client.add_token(of, fields.ttl()?, timeout(&fields)?).await?;
     Ok(Response::json(json::token(&token, &*super::write::first_event(&receipt.commit)?)))

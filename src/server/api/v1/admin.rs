@@ -72,10 +72,10 @@ pub(super) async fn route(client: &Client, request: &mut ApiRequest) -> Result<R
 async fn back_up(client: &Client, request: &mut ApiRequest) -> Result<Response, Problem> {
     let fields = Fields::of_request(request).await?;
     fields.allow_only(&["to", "recipient", "stale", "timeout"])?;
-    let to = fields.backup_url()?.ok_or(Problem::invalid("Backup: To Required"))?;
+    let to = fields.backup_url()?.ok_or(Problem::invalid("backup: to required"))?;
     let recipient = fields.text("recipient")?.map(|text| text.parse()).transpose();
     let recipient =
-        recipient.map_err(|_| Problem::invalid("Recipient: Expected A Public Key Of age"))?;
+        recipient.map_err(|_| Problem::invalid("recipient: expected a public key of age"))?;
     if !fields.flag("stale")? {
         client.until_readable(REQUEST_TIMEOUT).await?;
     }

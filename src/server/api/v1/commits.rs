@@ -30,14 +30,14 @@ pub(super) async fn commits(
     fields.refuse_misplaced(|name| matches!(name, "after" | "start"))?;
     let timeout = fields.timeout()?.unwrap_or(REQUEST_TIMEOUT);
     let after = fields.text("after")?.map_or(Ok(Bookmark::default()), |text| text.parse());
-    let after = after.map_err(|_| Problem::invalid("After: Expected INDEX-EVENT-TIME-DIGEST"))?;
+    let after = after.map_err(|_| Problem::invalid("after: expected INDEX-EVENT-TIME-DIGEST"))?;
     let start = start_of(&fields)?;
 
     let commits = client.commits(after, timeout).await?.map_err(|_| {
-        Problem::new(ErrorCode::HistoryExpired, "After: Not In The History Of This Cluster")
+        Problem::new(ErrorCode::HistoryExpired, "after: not in the history of this cluster")
     })?;
     let first_state = if after == Bookmark::default() {
-        client.first_state(start, timeout).await.map_err(|error| Problem::past("Start", error))?
+        client.first_state(start, timeout).await.map_err(|error| Problem::past("start", error))?
     } else {
         None
     };
@@ -52,5 +52,5 @@ pub(super) async fn commits(
 fn start_of(fields: &Fields) -> Result<StartPoint, Problem> {
     let Some(text) = fields.text("start")? else { return Ok(StartPoint::Beginning) };
     text.parse()
-        .map_err(|_| Problem::invalid("Start: Expected beginning, oldest, now, An Index Or A Time"))
+        .map_err(|_| Problem::invalid("start: expected beginning, oldest, now, an index or a time"))
 }

@@ -26,7 +26,7 @@ use crate::api::transport::response::Response;
 /// How often a set is proposed while other clients change the value.
 const MAX_ATTEMPTS: usize = 100;
 
-const CONTENDED: &str = "If-Match: The Key Changed During Each Attempt; Send A New Request";
+const CONTENDED: &str = "If-Match: the key changed during each attempt; send a new request";
 
 /// Executes the write of a key if its precondition holds.
 pub(super) async fn execute(
@@ -50,7 +50,7 @@ pub(super) async fn execute(
             replace(client, key, (value, ttl), id, timeout).await?
         }
         (Precondition::Exists, Command::Create { .. }) => {
-            return Err(Problem::invalid("Set: If-Match And PrevExist Cannot Be Combined"));
+            return Err(Problem::invalid("set: If-Match and prevExist cannot be combined"));
         }
         (Precondition::Exists, command) => {
             return Write { command, id, timeout }.execute(client).await;

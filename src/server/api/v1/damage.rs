@@ -28,7 +28,7 @@ pub(super) async fn route(client: &Client, request: &mut ApiRequest) -> Result<R
 }
 
 async fn drop_history(client: &Client, request: &mut ApiRequest) -> Result<Response, Problem> {
-    const BAD: &str = "To Must Be The Index Of The Last Command That Goes";
+    const BAD: &str = "to must be the index of the last command that goes";
     let fields = Fields::of_request(request).await?;
     fields.allow_only(&["to", "timeout"])?;
     let last = Index(fields.number("to", BAD)?.ok_or(Problem::invalid(BAD))?);
@@ -36,7 +36,7 @@ async fn drop_history(client: &Client, request: &mut ApiRequest) -> Result<Respo
 
     match tokio::time::timeout(timeout, client.drop_damaged_history(last)).await {
         Ok(dropped) => dropped.map(|()| Response::empty()).map_err(problem),
-        Err(_) => Err(Problem::new(ErrorCode::Behind, "Timed Out: The Files Are Not Deleted Yet")),
+        Err(_) => Err(Problem::new(ErrorCode::Behind, "timed out: the files are not deleted yet")),
     }
 }
 

@@ -33,7 +33,7 @@ pub(super) async fn decode(client: &Client, request: &mut ApiRequest) -> Result<
     static PERMITS: Semaphore = Semaphore::const_new(1);
     client.require_user()?;
     let (body, _memory) = request.read_body(MAX_BODY_BYTES).await.map_err(|error| match error {
-        BodyError::TooLarge => too_large("Body Too Large: The Limit Is 10 MiB"),
+        BodyError::TooLarge => too_large("body too large: the limit is 10 MiB"),
         _ => error.into(),
     })?;
     let _permit = permit(&PERMITS).await?;
@@ -77,12 +77,12 @@ impl DecodeForm {
                 (b"from", text) => fields.from = Some(value(text)?),
                 (b"to", text) => fields.to = Some(value(text)?),
                 (b"show_secrets", text) => {
-                    let bad = Problem::invalid("Decode: show_secrets Must Be true Or false");
+                    let bad = Problem::invalid("decode: show_secrets must be true or false");
                     let shows = super::request::boolean(text).ok_or(bad)?;
                     fields.secrets = if shows { Secrets::Shown } else { Secrets::Masked };
                 }
                 _ => {
-                    return Err(Problem::unknown("Unknown Field", &String::from_utf8_lossy(&name)));
+                    return Err(Problem::unknown("unknown field", &String::from_utf8_lossy(&name)));
                 }
             }
         }
@@ -91,7 +91,7 @@ impl DecodeForm {
 
     fn render(&self) -> Result<Rendered, Problem> {
         if self.value.is_some() == (self.from.is_some() || self.to.is_some()) {
-            return Err(Problem::invalid("Decode: Send Either value, Or from And to"));
+            return Err(Problem::invalid("decode: send either value, or from and to"));
         }
         let all = [&self.value, &self.from, &self.to]
             .map(|value| value.as_ref().map(|value| Decoded::new(value, self.secrets)));
@@ -107,7 +107,7 @@ impl DecodeForm {
 fn value(field: &[u8]) -> Result<Value, Problem> {
     let value = str::from_utf8(field).map_or_else(|_| Value::binary(field), Value::from_encoded);
     if value.len() > MAX_VALUE_BYTES {
-        return Err(too_large("Value Too Large: The Limit Is 2 MiB"));
+        return Err(too_large("value too large: the limit is 2 MiB"));
     }
     Ok(value)
 }

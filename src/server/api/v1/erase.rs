@@ -65,15 +65,15 @@ pub(super) async fn erase(
     let range = match (&key, fields.exact_prefix()?) {
         (Some(key), None) => KeyRange::of(&of_client(key.clone())?),
         (None, Some(prefix)) => KeyRange::with_prefix(&of_client(prefix)?),
-        _ => return Err(Problem::invalid("Erase: Either A Key Or prefix=TEXT Required")),
+        _ => return Err(Problem::invalid("erase: either a key or prefix=TEXT required")),
     };
-    let before = fields.point_in_time("before", "Before")?;
+    let before = fields.point_in_time("before")?;
     // An unset variable must not erase more than was meant.
     if before.is_none() && fields.has("before") {
-        return Err(Problem::invalid("Before Must Not Be Empty"));
+        return Err(Problem::invalid("before must not be empty"));
     }
     let (timeout, problem) =
-        (fields.timeout()?.unwrap_or(REQUEST_TIMEOUT), |it| Problem::past("Before", it));
+        (fields.timeout()?.unwrap_or(REQUEST_TIMEOUT), |it| Problem::past("before", it));
     if let Some(key) = key.filter(|_| !fields.has("exact"))
         && (request.uri().path().ends_with('/')
             || client.has_values_below(&key, timeout).await.map_err(problem)?)
@@ -117,14 +117,14 @@ pub(super) async fn retention(
         }
         Method::POST | Method::PUT => {
             fields.allow_only(&["prefix", "seconds", "timeout"])?;
-            let seconds = fields.number("seconds", "Retention: Seconds Must Be A Whole Number")?;
-            Some(seconds.ok_or(Problem::invalid("Retention: Seconds Required"))?)
+            let seconds = fields.number("seconds", "retention: seconds must be a whole number")?;
+            Some(seconds.ok_or(Problem::invalid("retention: seconds required"))?)
         }
         Method::DELETE => fields.allow_only(&["prefix", "timeout"]).map(|()| None)?,
         _ => return Err(Problem::method("GET, HEAD, POST, PUT, DELETE")),
     };
     let prefix =
-        of_client(fields.exact_prefix()?.ok_or(Problem::invalid("Retention: Prefix Required"))?)?;
+        of_client(fields.exact_prefix()?.ok_or(Problem::invalid("retention: prefix required"))?)?;
     let range = KeyRange::with_prefix(&prefix);
     if let Some(seconds) = seconds {
         let new = Retention { range: range.clone(), seconds };
@@ -145,7 +145,7 @@ pub(super) async fn retention(
         Ok(_) => Ok(Response::json(line(&range, seconds, None))),
         Err(Refusal::NothingToDo) => Err(Problem::new(
             ErrorCode::NameNotFound,
-            format!("Retention: No Setting For {prefix}"),
+            format!("retention: no setting for {prefix}"),
         )),
         Err(refusal) => Err(refusal.clone().into()),
     }
@@ -156,7 +156,7 @@ fn check_nesting(outer: &Retention, inner: &Retention) -> Result<(), Problem> {
     let (wide, narrow) = (outer.range.start(), inner.range.start());
     if narrow != wide && narrow.starts_with(wide) && inner.seconds > outer.seconds {
         let text = format!(
-            "Retention: {} Would Erase The Values Of {} Earlier",
+            "retention: {} would erase the values of {} earlier",
             escape_key(wide),
             escape_key(narrow)
         );

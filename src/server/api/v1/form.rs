@@ -24,8 +24,8 @@ pub(super) fn check_form(body: &[u8], is_known: impl Fn(&[u8]) -> bool) -> Resul
     if is_form(body, is_known) {
         return Ok(());
     }
-    let text = "Body Is Not A Form: Use curl --data-urlencode value@FILE, Or ?raw=true To Store \
-                The Body As It Is";
+    let text = "body is not a form: use curl --data-urlencode value@FILE, or ?raw=true to store \
+                the body as it is";
     Err(Problem::new(ErrorCode::UnsupportedBody, text))
 }
 
@@ -34,7 +34,7 @@ pub(super) fn check_raw(headers: &HeaderMap) -> Result<(), Problem> {
     let kind = headers.get(header::CONTENT_TYPE).map_or(&b""[..], HeaderValue::as_bytes);
     let kind = kind.split(|byte| *byte == b';').next().unwrap_or_default();
     if kind.trim_ascii().eq_ignore_ascii_case(b"multipart/form-data") {
-        let text = "Raw Value Must Not Be Multipart: Use curl -T FILE Instead Of -F";
+        let text = "raw value must not be multipart: use curl -T FILE instead of -F";
         return Err(Problem::new(ErrorCode::UnsupportedBody, text));
     }
     Ok(())

@@ -9,22 +9,22 @@ pub fn read_in_gap(subject: &str, moment: PointInTime, gap: &Gap) -> String {
     let before = PointInTime::Revision(gap.start.revision);
     let after = gap.end.map(|end| (PointInTime::Revision(end.revision), end.position.time));
     let text = match (gap.cause, after) {
-        (GapCause::First, None) => "Is Before The Mirror's First Copy".to_owned(),
+        (GapCause::First, None) => "is before the mirror's first copy".to_owned(),
         (GapCause::First, Some((first, time))) => {
-            format!("Is Before The Mirror's First Copy; The Oldest Is {first}, At {time}")
+            format!("is before the mirror's first copy; the oldest is {first}, at {time}")
         }
         (GapCause::Late, None) => {
             format!(
-                "Is After The Mirror Was Last Current, At {}; Name A Revision, Such As {before}",
+                "is after the mirror was last current, at {}; name a revision, such as {before}",
                 gap.since
             )
         }
         (GapCause::Late, Some((last, _))) => {
-            format!("Is Among Changes That Arrived Late; Name A Revision From {before} To {last}")
+            format!("is among changes that arrived late; name a revision from {before} to {last}")
         }
-        (_, None) => format!("Is In A Gap Of The Mirror; The Last State Before It Is {before}"),
+        (_, None) => format!("is in a gap of the mirror; the last state before it is {before}"),
         (_, Some((first, _))) => {
-            format!("Is In A Gap Of The Mirror; The States Around It Are {before} And {first}")
+            format!("is in a gap of the mirror; the states around it are {before} and {first}")
         }
     };
     format!("{subject}: {moment} {text}")
@@ -32,9 +32,9 @@ pub fn read_in_gap(subject: &str, moment: PointInTime, gap: &Gap) -> String {
 
 /// Describes that a watch has reached a gap, and where another one can begin.
 pub(super) fn watch_at_gap(gap: &Gap) -> String {
-    let text = format!("Watch: The Mirror Has A Gap After Index {}", gap.start.position.index.0);
+    let text = format!("watch: the mirror has a gap after index {}", gap.start.position.index.0);
     match gap.end {
-        Some(end) => format!("{text}; It Continues With {}", end.position.index.next().0),
+        Some(end) => format!("{text}; it continues with {}", end.position.index.next().0),
         None => text,
     }
 }

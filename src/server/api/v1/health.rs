@@ -40,7 +40,7 @@ const SERIALIZABLE_READ: &str = "serializable_read";
 
 /// The reason why a new cluster does not serve clients.
 pub(in crate::api) const NEW_CLUSTER: &str =
-    "This Cluster Is New: A Majority Of Its Machines Has Not Joined Yet";
+    "this cluster is new: a majority of its machines has not joined yet";
 
 /// The default timeout. Probes are frequent, and most give up after a second.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(900);
@@ -97,14 +97,14 @@ async fn check_health(
     }
     if !client.has_working_disk() {
         return Err(
-            not_ready("Disk Stalled: A Write Has Not Finished").with_condition(Code::DiskStalled)
+            not_ready("disk stalled: a write has not finished").with_condition(Code::DiskStalled)
         );
     }
     if needs_space && let Some(full_disk) = client.full_disk() {
         let problem = match full_disk {
-            FullDisk::RefusesWrites => not_ready("Disk Nearly Full: Writes Are Refused"),
+            FullDisk::RefusesWrites => not_ready("disk nearly full: writes are refused"),
             FullDisk::ForwardsWrites => {
-                not_ready("Disk Nearly Full: This Machine Stops Once Its Log Has No Space")
+                not_ready("disk nearly full: this machine stops once its log has no space")
             }
             FullDisk::CannotCatchUp => Problem::from(Unavailable::NoSpace),
         };
@@ -113,7 +113,7 @@ async fn check_health(
     if !is_local {
         client.until_readable(max_wait).await?;
         if client.lacks_vote() {
-            return Err(not_ready("This Machine Has No Vote Yet"));
+            return Err(not_ready("this machine has no vote yet"));
         }
         if client.is_founding() {
             return Err(not_ready(NEW_CLUSTER).with_condition(Code::NewCluster));
@@ -122,7 +122,7 @@ async fn check_health(
     // Last, since `etcd-follow` stays with a machine that has only this fault. `/readyz` passes: a load
     // balancer has to forward the deletions.
     if needs_space && client.is_at_data_limit() {
-        return Err(not_ready("Data Limit Reached: Writes That Add Data Are Refused")
+        return Err(not_ready("data limit reached: writes that add data are refused")
             .with_condition(Code::DataLimitReached));
     }
     Ok(())

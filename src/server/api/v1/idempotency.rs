@@ -21,7 +21,7 @@ use super::problem::Problem;
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
 const MALFORMED_QUOTES: &str =
-    r#"Idempotency-Key: Malformed Quoted String; Its Escapes Are \" And \\"#;
+    r#"Idempotency-Key: malformed quoted string; its escapes are \" and \\"#;
 
 /// The header that identifies a request in logs.
 pub(in crate::api) const X_REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
@@ -45,7 +45,7 @@ pub(in crate::api) fn idempotency_key(request: &ApiRequest) -> Result<Option<Req
     let mut keys = request.headers().get_all(IDEMPOTENCY_KEY).iter();
     match (keys.next(), keys.next()) {
         (Some(key), None) => parse(key.as_bytes().trim_ascii()).map(Some),
-        (Some(_), Some(_)) => Err(Problem::invalid("Idempotency-Key Must Be Sent Once")),
+        (Some(_), Some(_)) => Err(Problem::invalid("Idempotency-Key must be sent once")),
         (None, _) if request.request_id_use == RequestIdUse::Logs => Ok(None),
         (None, _) => request_id(request.headers()),
     }
@@ -85,7 +85,7 @@ fn request_id(headers: &HeaderMap) -> Result<Option<RequestId>, Problem> {
 
 fn malformed(header: &str) -> Problem {
     let max = RequestId::MAX_CHARS;
-    Problem::invalid(format!("{header} Must Have 1 To {max} Visible ASCII Characters"))
+    Problem::invalid(format!("{header} must have 1 to {max} visible ASCII characters"))
 }
 
 #[cfg(test)]

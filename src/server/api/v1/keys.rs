@@ -33,7 +33,7 @@ const DELETE: [&str; 6] = ["prevValue", "dir", "recursive", "timeout", "raw", "e
 
 const NO_PREV_VALUE: &str = "TestAndSet: PrevValue Required";
 
-const ROOT_STAYS: &str = "Delete: / Cannot Be Deleted; Delete The Directories In It One By One";
+const ROOT_STAYS: &str = "delete: / cannot be deleted; delete the directories in it one by one";
 
 /// The requests that write a key.
 #[derive(Clone, Copy, Debug)]
@@ -81,7 +81,7 @@ async fn read(
     if let Some(state) = fields.page_state()? {
         return Box::pin(past::next_page(client, scope, state, request, fields, kind)).await;
     }
-    if let Some(at) = fields.point_in_time("at", "At")? {
+    if let Some(at) = fields.point_in_time("at")? {
         return Box::pin(past::get(client, scope, at, request, fields, kind)).await;
     }
     let selection = Selection::of(fields, false)?;
@@ -168,7 +168,7 @@ fn set(key: KeyPath, fields: &Fields) -> Result<Command, Problem> {
     let value = fields.value()?.ok_or(Problem::invalid("Set: Value Required"))?;
     let ttl = fields.ttl()?;
     match (fields.prev_value(NO_PREV_VALUE)?, fields.creates()?) {
-        (Some(_), true) => Err(Problem::invalid("Set: PrevValue And PrevExist Cannot Be Combined")),
+        (Some(_), true) => Err(Problem::invalid("set: prevValue and prevExist cannot be combined")),
         (Some(prev_value), false) => {
             Ok(Command::TestAndSet(TestAndSet { key, prev_value, value, ttl }))
         }
@@ -181,13 +181,13 @@ fn set(key: KeyPath, fields: &Fields) -> Result<Command, Problem> {
 /// `prevExist=true`, which changes nothing.
 fn refresh(key: KeyPath, fields: &Fields) -> Result<Command, Problem> {
     if fields.text("value")?.is_some() {
-        return Err(Problem::invalid("Refresh: Value And Refresh Cannot Be Combined"));
+        return Err(Problem::invalid("refresh: value and refresh cannot be combined"));
     }
     if !fields.may_exist()? {
-        return Err(Problem::invalid("Refresh: PrevExist Must Be true"));
+        return Err(Problem::invalid("refresh: prevExist must be true"));
     }
-    let prev_value = fields.prev_value("Refresh: PrevValue Required")?;
-    let ttl = fields.ttl()?.ok_or(Problem::invalid("Refresh: TTL Required"))?;
+    let prev_value = fields.prev_value("refresh: prevValue required")?;
+    let ttl = fields.ttl()?.ok_or(Problem::invalid("refresh: ttl required"))?;
     Ok(Command::Refresh { key, prev_value, ttl })
 }
 
@@ -202,12 +202,12 @@ fn test_and_set(key: KeyPath, fields: &Fields) -> Result<Command, Problem> {
 /// directory, or one with everything below it.
 fn delete(key: KeyPath, fields: &Fields) -> Result<Command, Problem> {
     let is_recursive = fields.flag("recursive")?;
-    match fields.prev_value("Delete: PrevValue Required")? {
+    match fields.prev_value("delete: prevValue required")? {
         Some(_) if is_recursive => {
-            Err(Problem::invalid("Delete: PrevValue And Recursive Cannot Be Combined"))
+            Err(Problem::invalid("delete: prevValue and recursive cannot be combined"))
         }
         Some(_) if fields.flag("dir")? => {
-            Err(Problem::invalid("Delete: PrevValue And Dir Cannot Be Combined"))
+            Err(Problem::invalid("delete: prevValue and dir cannot be combined"))
         }
         Some(prev_value) => Ok(Command::TestAndDelete { key, prev_value }),
         None if is_recursive => Ok(Command::DeleteTree { key }),
@@ -226,7 +226,7 @@ fn written_key(path: KeyPath, fields: &Fields) -> Result<KeyPath, Problem> {
         return Ok(key);
     }
     if key.is_top() {
-        return Err(Problem::invalid("Exact Must Not Be Empty In A Write"));
+        return Err(Problem::invalid("exact must not be empty in a write"));
     }
     let is_recursive = fields.flag("recursive")?;
     if key.is_root() && is_recursive {

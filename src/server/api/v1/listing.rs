@@ -96,7 +96,7 @@ impl ListingKind {
             (Some(TreeEntry::File { value, .. }), Self::Children { .. })
                 if let Some(erased) = value.erased() =>
             {
-                Some(Problem::past("At", PastError::Erased(erased.clone())).into_response())
+                Some(Problem::past("at", PastError::Erased(erased.clone())).into_response())
             }
             (Some(TreeEntry::File { value, .. }), Self::Children { raw: true }) => {
                 Some(Response::value(value))
@@ -157,7 +157,7 @@ impl Selection {
     /// Parses the selection of a request.
     pub(super) fn of(fields: &Fields, is_deep: bool) -> Result<Self, Problem> {
         if is_deep && fields.raw()? {
-            return Err(Problem::invalid("Raw And Recursive Cannot Be Combined"));
+            return Err(Problem::invalid("raw and recursive cannot be combined"));
         }
         let (limit, start) = (fields.limit()?, fields.start(is_deep)?);
         let search = if is_deep { Search::of(fields)? } else { None };
@@ -364,7 +364,7 @@ impl Listing {
 
 /// Describes why a view was not read.
 pub(super) fn unread(error: PastError) -> Problem {
-    Problem::past("At", error)
+    Problem::past("at", error)
 }
 
 /// Counts the entries of one part of a listing.

@@ -75,18 +75,18 @@ fn start_of(fields: &Fields) -> Result<LogStart, Problem> {
         (None, None) => Ok(LogStart::Newest),
         (Some(before), None) => Ok(LogStart::Before(point_of(&before)?)),
         (None, Some(after)) => Ok(LogStart::After(point_of(&after)?)),
-        (Some(_), Some(_)) => Err(Problem::invalid("Before And After Cannot Be Combined")),
+        (Some(_), Some(_)) => Err(Problem::invalid("before and after cannot be combined")),
     }
 }
 
 fn point_of(text: &str) -> Result<LogPoint, Problem> {
-    text.parse().map_err(|_| Problem::invalid("Point: Expected INDEX Or INDEX.EVENT"))
+    text.parse().map_err(|_| Problem::invalid("point: expected INDEX or INDEX.EVENT"))
 }
 
 fn filter_of(fields: &Fields) -> Result<LogFilter, Problem> {
     let named = |name: &str| {
         let found = LogResult::ALL.into_iter().find(|it| it.name().eq_ignore_ascii_case(name));
-        found.ok_or(Problem::invalid("Result: Expected done, refused Or expired"))
+        found.ok_or(Problem::invalid("result: expected done, refused or expired"))
     };
     Ok(LogFilter {
         prefix: fields.raw_bytes("prefix").to_vec(),
@@ -98,11 +98,11 @@ fn filter_of(fields: &Fields) -> Result<LogFilter, Problem> {
 async fn projections(client: &Client, point: &str) -> Result<Response, Problem> {
     if !client.is_of_replay() {
         let text =
-            "Only A Served Replay Has The Projections After A Command: Run etcd log replay --serve";
+            "only a served replay has the projections after a command: run etcd log replay --serve";
         return Err(Problem::new(ErrorCode::UnknownPath, text));
     }
     let Some(found) = client.projections_at(point_of(point)?, REQUEST_TIMEOUT).await? else {
-        return Err(Problem::new(ErrorCode::NameNotFound, "The Log Has No Such Point"));
+        return Err(Problem::new(ErrorCode::NameNotFound, "the log has no such point"));
     };
     Ok(Response::json(projections_json(&found)))
 }
@@ -135,7 +135,7 @@ impl From<LogViewError> for Problem {
         match error {
             LogViewError::Read(error) => error.into(),
             LogViewError::Replay(error) => {
-                let text = format!("Log: Replay Failed: {}", ErrorChain(&error));
+                let text = format!("log: replay failed: {}", ErrorChain(&error));
                 Self::new(ErrorCode::HistoryUnavailable, text)
             }
         }

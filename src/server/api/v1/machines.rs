@@ -46,7 +46,7 @@ pub(super) async fn route(
     fields.allow_only(&["timeout"])?;
     let timeout = fields.timeout()?.unwrap_or(REQUEST_TIMEOUT);
     let name = percent_decode_str(name).decode_utf8();
-    let name = name.map_err(|_| Problem::invalid("Key Must Be UTF-8"))?;
+    let name = name.map_err(|_| Problem::invalid("key must be UTF-8"))?;
     match action {
         Some(action) => act(client, &name, action, timeout).await?,
         None => remove(client, &name, timeout).await?,

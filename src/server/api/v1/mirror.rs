@@ -47,7 +47,7 @@ async fn status(client: &Client, timeout: Duration) -> Result<MirrorStatus, Prob
 }
 
 pub(super) fn not_a_mirror() -> Problem {
-    Problem::new(ErrorCode::NameNotFound, "This Cluster Is Not A Mirror")
+    Problem::new(ErrorCode::NameNotFound, "this cluster is not a mirror")
 }
 
 async fn verify(client: &Client, request: &mut ApiRequest) -> Result<Response, Problem> {
@@ -59,7 +59,7 @@ async fn verify(client: &Client, request: &mut ApiRequest) -> Result<Response, P
     let MirrorStatus { state, problem, .. } = status(client, at_start).await?;
     // Equal keys would not undo that.
     if state == MirrorState::Diverged {
-        let text = format!("Verify: {}", problem.unwrap_or_default());
+        let text = format!("verify: {}", problem.unwrap_or_default());
         return Err(Problem::new(ErrorCode::Conflict, text));
     }
     let (code, why) = match tokio::time::timeout(timeout, client.verify_mirror()).await {
@@ -67,9 +67,9 @@ async fn verify(client: &Client, request: &mut ApiRequest) -> Result<Response, P
         Ok(Err(VerifyError::Unavailable(which))) => return Err(which.into()),
         Ok(Err(error @ VerifyError::NoSource)) => (ErrorCode::Conflict, error.to_string()),
         Ok(Err(error @ VerifyError::Source(_))) => (ErrorCode::Behind, error.to_string()),
-        Err(_) => (ErrorCode::Behind, "Timed Out: Raise timeout=".to_owned()),
+        Err(_) => (ErrorCode::Behind, "timed out: raise timeout=".to_owned()),
     };
-    Err(Problem::new(code, format!("Verify: {why}")))
+    Err(Problem::new(code, format!("verify: {why}")))
 }
 
 #[derive(Serialize)]

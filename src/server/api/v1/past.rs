@@ -50,7 +50,7 @@ pub(super) async fn get(
     let listing = Listing { kind, selection };
     let found =
         client.scope_at(at, scope, fields.freshness()?, timeout, |view| listing.short(view)).await;
-    let found = found.map_err(|error| Problem::past("At", error))?;
+    let found = found.map_err(|error| Problem::past("at", error))?;
     respond(client, listing, found, request, timeout).await
 }
 
@@ -84,7 +84,7 @@ pub(super) async fn next_page(
 
     let found =
         client.scope_at_position(state.position, scope, timeout, |view| listing.short(view));
-    let found = found.await.map_err(|error| Problem::past("Start", error))?;
+    let found = found.await.map_err(|error| Problem::past("start", error))?;
     respond(client, listing, found, request, timeout).await
 }
 
@@ -120,8 +120,8 @@ pub(super) async fn history(
     let query = HistoryQuery {
         key: scope.directory(),
         recursive: fields.flag("recursive")? || fields.has("pattern"),
-        from: fields.point_in_time("from", "From")?,
-        to: fields.point_in_time("to", "To")?,
+        from: fields.point_in_time("from")?,
+        to: fields.point_in_time("to")?,
         reverse: fields.flag("reverse")?,
     };
     let (from, reverse) = (query.from, query.reverse);
@@ -133,7 +133,7 @@ pub(super) async fn history(
     let events = client.history_of(&scope, query, fields.freshness()?, timeout).await;
     let mut events = events.map_err(|error| Problem::past(field_of(from, &error), error))?;
     if by.is_some() && client.mirrored_revision().is_some() {
-        return Err(Problem::past("By", PastError::NoUsers));
+        return Err(Problem::past("by", PastError::NoUsers));
     }
     let gaps = GapLines::new(std::mem::take(&mut events.gaps), reverse);
     let (newest, applied) = events.newest();
@@ -152,7 +152,7 @@ pub(super) async fn history(
     };
     // An error before the first event becomes the status, so it must be known before the body
     // begins.
-    let response = match lines.next().await.map_err(|error| Problem::past("History", error))? {
+    let response = match lines.next().await.map_err(|error| Problem::past("history", error))? {
         None => Response::json_lines(Vec::new()),
         Some(first) => {
             // It holds no view, so it has no timeout.
@@ -251,7 +251,7 @@ impl HistoryLines {
     fn last_lines(&mut self, error: &PastError) -> Vec<u8> {
         let (continuation, mut lines) = (self.events.continuation(), Vec::new());
         self.gaps.write_before(self.events.reached(), &mut lines);
-        let reason = format!("History Incomplete: {error}; Resume With {continuation}");
+        let reason = format!("history incomplete: {error}; resume with {continuation}");
         lines.extend(json::error(&reason));
         lines.push(b'\n');
         lines
@@ -270,10 +270,8 @@ pub(super) async fn diff(
     request: &ApiRequest,
 ) -> Result<Response, Problem> {
     let fields = Fields::of_query(request);
-    let from =
-        fields.point_in_time("from", "From")?.ok_or(Problem::invalid("Diff: From Required"))?;
-    let (to, timeout) =
-        (fields.point_in_time("to", "To")?, fields.timeout()?.unwrap_or(REQUEST_TIMEOUT));
+    let from = fields.point_in_time("from")?.ok_or(Problem::invalid("diff: from required"))?;
+    let (to, timeout) = (fields.point_in_time("to")?, fields.timeout()?.unwrap_or(REQUEST_TIMEOUT));
     let scope = fields.scope(key)?;
     let compared = client.diff(&scope, (from, to), fields.freshness()?, timeout).await;
     let diff = compared.map_err(|error| Problem::past(field_of(Some(from), &error), error))?;
@@ -319,7 +317,7 @@ pub(super) async fn timeline<B>(
     let parts = fields.limit()?.unwrap_or(PARTS.0).min(PARTS.1);
     let timeout = fields.timeout()?.unwrap_or(REQUEST_TIMEOUT);
     let parts = client.timeline(prefix, parts, fields.freshness()?, timeout).await;
-    let parts = parts.map_err(|error| Problem::past("Timeline", error))?;
+    let parts = parts.map_err(|error| Problem::past("timeline", error))?;
     let lines: Vec<_> =
         parts.iter().map(|(end, changes)| json::timeline_part(*end, *changes)).collect();
     Ok(Response::json(lines.join(&b"\n"[..])).of_json_lines())
@@ -354,5 +352,5 @@ pub(super) async fn send_lines(
 
 /// Returns which of two points in time an error refers to.
 pub(super) fn field_of(from: Option<PointInTime>, error: &PastError) -> &'static str {
-    if error.point_in_time().is_some_and(|point| Some(point) != from) { "To" } else { "From" }
+    if error.point_in_time().is_some_and(|point| Some(point) != from) { "to" } else { "from" }
 }

@@ -22,9 +22,9 @@ use super::problem::Problem;
 use crate::api::transport::error_code::ErrorCode;
 use crate::api::transport::response::Response;
 
-const PARTIAL: &str = "Content-Range Is Not Supported: Send The Whole Value (curl Without -C)";
+const PARTIAL: &str = "Content-Range is not supported: send the whole value (curl without -C)";
 
-const MALFORMED: &str = "If-None-Match Must Be * Or Quoted Entity Tags";
+const MALFORMED: &str = "If-None-Match must be * or quoted entity tags";
 
 /// What a write requires of its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,10 +69,10 @@ impl Precondition {
     /// Returns the problem of a request whose precondition does not hold.
     pub(in crate::api) fn failed(self) -> Problem {
         let text = match self {
-            Self::Exists => "Precondition Failed: The Key Does Not Exist",
-            Self::Absent => "Precondition Failed: The Key Exists",
+            Self::Exists => "precondition failed: the key does not exist",
+            Self::Absent => "precondition failed: the key exists",
             Self::Unsatisfiable => {
-                "Precondition Failed: There Are No ETags; Use prevValue=, Or * In One Header"
+                "precondition failed: there are no ETags; use prevValue=, or * in one header"
             }
         };
         Problem::new(ErrorCode::PreconditionFailed, text)
@@ -97,7 +97,7 @@ pub(in crate::api) fn refuse_precondition(request: &ApiRequest) -> Result<(), Pr
         None => Ok(()),
         Some(Precondition::Unsatisfiable) => Err(Precondition::Unsatisfiable.failed()),
         Some(Precondition::Exists | Precondition::Absent) => Err(Problem::invalid(
-            "If-Match And If-None-Match Are For /v1/keys And /v1/testAndSet; A Restore Has if_index=",
+            "If-Match and If-None-Match are for /v1/keys and /v1/testAndSet; an undo has if_index=",
         )),
     }
 }

@@ -34,7 +34,7 @@ const X_ETCD_HINT: HeaderName = HeaderName::from_static("x-etcd-hint");
 const NOT_FOUND: &str = "404 page not found";
 
 /// The text at the data limit, unless a setting has fixed that.
-const NEEDS_MEMORY: &str = "Data Limit Reached: Delete Keys, Or Give The Machines More Memory";
+const NEEDS_MEMORY: &str = "data limit reached: delete keys, or give the machines more memory";
 
 /// The maximum number of shown characters of an unknown name.
 const NAME_CHARS: usize = 64;
@@ -92,7 +92,7 @@ impl Problem {
     pub(crate) fn unknown(what: &str, name: &str) -> Self {
         let end = name.char_indices().nth(NAME_CHARS).map_or(name.len(), |(at, _)| at);
         let rest = if end < name.len() { "..." } else { "" };
-        let name = if name.is_empty() { "(No Name)" } else { &name[..end] };
+        let name = if name.is_empty() { "(no name)" } else { &name[..end] };
         Self::invalid(format!("{what}: {name}{rest}"))
     }
 
@@ -114,7 +114,7 @@ impl Problem {
     /// The machine is a served replay, and the request would change something.
     pub(in crate::api) fn of_replay() -> Self {
         Self::method("GET, HEAD")
-            .with_text("This Is A Replay, Which Cannot Be Changed: To Write, Use etcd log fork")
+            .with_text("this is a replay, which cannot be changed: to write, use etcd log fork")
     }
 
     /// The request lacks valid credentials.
@@ -124,13 +124,13 @@ impl Problem {
 
     /// The path supports only these methods.
     pub(crate) fn method(allowed: &'static str) -> Self {
-        Self::new(ErrorCode::MethodNotAllowed, "Method Not Allowed")
+        Self::new(ErrorCode::MethodNotAllowed, "method not allowed")
             .with(header::ALLOW, HeaderValue::from_static(allowed))
     }
 
     /// Only the owner of the data directory may send the request.
     pub(crate) fn owner_only() -> Self {
-        let text = "Not Permitted: Use The Admin Socket In The Machine's Directory";
+        let text = "not permitted: use the admin socket in the machine's directory";
         Self::new(ErrorCode::NotPermitted, text)
     }
 
@@ -143,7 +143,7 @@ impl Problem {
     pub(crate) fn too_early(code: ErrorCode, what: &str, wait: Duration) -> Self {
         // Fractions of a second are rounded up.
         let seconds = wait.as_secs() + u64::from(wait.subsec_nanos() > 0);
-        let text = format!("{what}: Wait {seconds} Seconds");
+        let text = format!("{what}: wait {seconds} seconds");
         Self::new(code, text).with(header::RETRY_AFTER, HeaderValue::from(seconds))
     }
 
@@ -185,8 +185,8 @@ impl Problem {
         if names.is_empty() {
             return self;
         }
-        let verb = if names.len() == 1 { "Does" } else { "Do" };
-        let text = format!("{}: {} {verb} Not Respond", self.text, names.join(", "));
+        let verb = if names.len() == 1 { "does" } else { "do" };
+        let text = format!("{}: {} {verb} not respond", self.text, names.join(", "));
         Self { text: text.into(), ..self }
     }
 
@@ -196,9 +196,9 @@ impl Problem {
             return self;
         }
         self.with_text(match kind {
-            LimitKind::DataLimit => "Data Limit Reached: Delete Keys, Or Raise --data-limit",
+            LimitKind::DataLimit => "data limit reached: delete keys, or raise --data-limit",
             LimitKind::QuotaBackendBytes => {
-                "Data Limit Reached: Delete Keys, Or Raise --quota-backend-bytes"
+                "data limit reached: delete keys, or raise --quota-backend-bytes"
             }
             LimitKind::Memory | LimitKind::Quota => NEEDS_MEMORY,
         })
@@ -235,47 +235,47 @@ fn code_of(reason: Unavailable) -> ErrorCode {
 
 fn text_of(reason: Unavailable) -> &'static str {
     match reason {
-        Unavailable::NoLeader => "No Leader",
-        Unavailable::NoMajority => "No Majority",
-        Unavailable::LostFiles => "Files Of This Machine Have Vanished: Writes Are Refused",
-        Unavailable::NoSpace => "This Machine Has No Disk Space To Catch Up With The Leader",
-        Unavailable::NotReached => "Index Not Reached",
-        Unavailable::Busy => "Too Many Large Responses In Progress",
-        Unavailable::NoMemory => "No Memory For The Response: Retry Later",
-        Unavailable::Overloaded => "Overloaded",
-        Unavailable::Listing => "The Mirror Is Copying The Keys Of etcd",
+        Unavailable::NoLeader => "no leader",
+        Unavailable::NoMajority => "no majority",
+        Unavailable::LostFiles => "files of this machine have vanished: writes are refused",
+        Unavailable::NoSpace => "this machine has no disk space to catch up with the leader",
+        Unavailable::NotReached => "index not reached",
+        Unavailable::Busy => "too many large responses in progress",
+        Unavailable::NoMemory => "no memory for the response: retry later",
+        Unavailable::Overloaded => "overloaded",
+        Unavailable::Listing => "the mirror is copying the keys of etcd",
         Unavailable::StoppedListing => {
-            "The Mirror Has Stopped While Copying The Keys: Read An Earlier Revision"
+            "the mirror has stopped while copying the keys: read an earlier revision"
         }
-        Unavailable::SourceNotReached => "The Mirror May Be Behind etcd",
-        Unavailable::Late => "Reading History Timed Out: Raise timeout=",
+        Unavailable::SourceNotReached => "the mirror may be behind etcd",
+        Unavailable::Late => "reading history timed out: raise timeout=",
     }
 }
 
 /// Describes that a watch starts before the oldest kept event.
 pub(in crate::api) fn history_expired(cursor: Cursor, oldest: Index) -> String {
     let (from, requested) = start_of(cursor);
-    format!("Watch {from}: {requested} Is No Longer Kept; The Oldest Is {}", oldest.0)
+    format!("watch {from}: {requested} is no longer kept; the oldest is {}", oldest.0)
 }
 
 /// Describes a watch that begins before the cluster was restored.
 pub(in crate::api) fn before_restore(cursor: Cursor, first: Cursor) -> String {
     let ((from, requested), (_, first)) = (start_of(cursor), start_of(first));
     format!(
-        "Watch {from}: {requested} Is From Before The Cluster Was Restored; The Oldest Is {first}"
+        "watch {from}: {requested} is from before the cluster was restored; the oldest is {first}"
     )
 }
 
 /// Describes a watch that begins after an event which the cluster does not have.
 pub(in crate::api) fn beyond_newest(after: EventNumber, newest: EventNumber) -> String {
     let (requested, newest) = (after.0, newest.0);
-    format!("Watch After Event: {requested} Is Not In This Cluster; The Newest Is {newest}")
+    format!("watch after event: {requested} is not in this cluster; the newest is {newest}")
 }
 
 fn start_of(cursor: Cursor) -> (&'static str, u64) {
     match cursor {
-        Cursor::Index(index) => ("From Index", index.0),
-        Cursor::Number(number) => ("From Event", number.0),
+        Cursor::Index(index) => ("from index", index.0),
+        Cursor::Number(number) => ("from event", number.0),
     }
 }
 
@@ -283,26 +283,26 @@ fn start_of(cursor: Cursor) -> (&'static str, u64) {
 #[deny(clippy::wildcard_enum_match_arm)]
 pub(in crate::api) fn not_permitted(denied: &Denied) -> String {
     let Denied { by, wanted: permission } = denied;
-    let Some(user) = by else { return "User Or Token Required".to_owned() };
+    let Some(user) = by else { return "user or token required".to_owned() };
     match permission {
         Permission::Read(key) | Permission::ReadBelow(key) if key.is_top() => {
-            format!("Not Permitted: {user} May Not Read All Keys")
+            format!("not permitted: {user} may not read all keys")
         }
         Permission::Read(key) | Permission::ReadBelow(key) => {
-            format!("Not Permitted: {user} May Not Read {key}")
+            format!("not permitted: {user} may not read {key}")
         }
         Permission::Write(key) | Permission::WriteBelow(key) => {
-            format!("Not Permitted: {user} May Not Write {key}")
+            format!("not permitted: {user} may not write {key}")
         }
         Permission::ReadRange(range) => {
-            format!("Not Permitted: {user} May Not Read The Range {range}")
+            format!("not permitted: {user} may not read the range {range}")
         }
         Permission::WriteRange(range) => {
-            format!("Not Permitted: {user} May Not Write The Range {range}")
+            format!("not permitted: {user} may not write the range {range}")
         }
-        Permission::Everything => format!("Not Permitted: {user} Is Not root"),
+        Permission::Everything => format!("not permitted: {user} is not root"),
         Permission::InPerson => {
-            format!("Not Permitted: {user} Must Authenticate With A Password Or Certificate")
+            format!("not permitted: {user} must authenticate with a password or certificate")
         }
         _ => unknown_variant(permission),
     }
@@ -312,10 +312,10 @@ impl From<BodyError> for Problem {
     fn from(error: BodyError) -> Self {
         match error {
             BodyError::TooLarge => {
-                Self::new(ErrorCode::TooLarge, "Body Too Large: The Limit Is 1 MiB").closing()
+                Self::new(ErrorCode::TooLarge, "body too large: the limit is 1 MiB").closing()
             }
-            BodyError::TimedOut => Self::new(ErrorCode::RequestTimeout, "Body Timed Out").closing(),
-            BodyError::Incomplete => Self::invalid("Body Incomplete"),
+            BodyError::TimedOut => Self::new(ErrorCode::RequestTimeout, "body timed out").closing(),
+            BodyError::Incomplete => Self::invalid("body incomplete"),
             BodyError::NoMemory => Unavailable::Overloaded.into(),
         }
     }
@@ -333,36 +333,36 @@ impl From<Refusal> for Problem {
             Refusal::TestFailed { found, expected } => {
                 (ErrorCode::TestFailed, format!("Test {found}=={expected} fails"))
             }
-            Refusal::NotAFile(key) => (ErrorCode::NotAFile, format!("Not A File: {key}")),
+            Refusal::NotAFile(key) => (ErrorCode::NotAFile, format!("not a file: {key}")),
             Refusal::NotADirectory(key) => {
-                (ErrorCode::NotADirectory, format!("Not A Directory: {key}"))
+                (ErrorCode::NotADirectory, format!("not a directory: {key}"))
             }
-            Refusal::NotEmpty(key) => (ErrorCode::NotEmpty, format!("Not Empty: {key}")),
-            Refusal::KeyExists(key) => (ErrorCode::KeyExists, format!("Key Already Exists: {key}")),
+            Refusal::NotEmpty(key) => (ErrorCode::NotEmpty, format!("not empty: {key}")),
+            Refusal::KeyExists(key) => (ErrorCode::KeyExists, format!("key already exists: {key}")),
             Refusal::InvalidMachine(name) => {
-                (ErrorCode::InvalidRequest, format!("Invalid Machine: {name}"))
+                (ErrorCode::InvalidRequest, format!("invalid machine: {name}"))
             }
             Refusal::Overtaken { base: Index(base) } => {
-                (conflict, format!("Overtaken: Another Command Was Applied After Index {base}"))
+                (conflict, format!("overtaken: another command was applied after index {base}"))
             }
-            Refusal::LeaseFull(id) => (conflict, format!("Too Many Keys Have The Lease {id}")),
-            Refusal::NothingToDo => (conflict, "Nothing To Do".to_owned()),
-            Refusal::Erased => (conflict, "Refused: The Reason Was Erased".to_owned()),
+            Refusal::LeaseFull(id) => (conflict, format!("too many keys have the lease {id}")),
+            Refusal::NothingToDo => (conflict, "nothing to do".to_owned()),
+            Refusal::Erased => (conflict, "refused: the reason was erased".to_owned()),
             Refusal::Repeated(first) => {
                 let index = first.index.0;
-                (conflict, format!("Duplicate Request: Refused At Index {index}, Reason Expired"))
+                (conflict, format!("duplicate request: refused at index {index}, reason expired"))
             }
             Refusal::RequestIdUsed => {
-                (conflict, "Idempotency Key Was Used For Another Command".to_owned())
+                (conflict, "idempotency key was used for another command".to_owned())
             }
-            Refusal::RootNeeded => (conflict, "User root With A Password Required".to_owned()),
-            Refusal::TooManyTokens(user) => (conflict, format!("Too Many Tokens For User {user}")),
-            Refusal::AccountNotFound(key) => (ErrorCode::NameNotFound, format!("Not Found: {key}")),
+            Refusal::RootNeeded => (conflict, "user root with a password required".to_owned()),
+            Refusal::TooManyTokens(user) => (conflict, format!("too many tokens for user {user}")),
+            Refusal::AccountNotFound(key) => (ErrorCode::NameNotFound, format!("not found: {key}")),
             Refusal::Reserved(key) => {
-                (ErrorCode::Reserved, format!("Reserved For The System: {key}"))
+                (ErrorCode::Reserved, format!("reserved for the system: {key}"))
             }
             Refusal::OverQuota { prefix, max } => {
-                let text = format!("Quota Exceeded: At Most {} Under {prefix}", ByteSize(max));
+                let text = format!("quota exceeded: at most {} under {prefix}", ByteSize(max));
                 (ErrorCode::QuotaExceeded, text)
             }
             // Only the etcd v3 API and mirrors send these commands.
@@ -375,14 +375,14 @@ impl From<Refusal> for Problem {
             Refusal::TreeTooLarge(key) => {
                 let (max, bytes) = (Restore::MAX_CHANGES, Restore::MAX_BYTES.div_ceil(1 << 20));
                 let text = format!(
-                    "Delete: {key} Exceeds The Limit, {} Keys ({max} Keys Or {bytes} MiB Until All \
-                     Machines Are Upgraded); Delete The Directories In It First",
+                    "delete: {key} exceeds the limit, {} keys ({max} keys or {bytes} MiB until all \
+                     machines are upgraded); delete the directories in it first",
                     etcd_log::Command::MAX_CHANGES
                 );
                 (ErrorCode::TooMuch, text)
             }
             Refusal::NotStaged(_) => {
-                (ErrorCode::Conflict, "Restore: Another Restore Of This Key Has Begun".to_owned())
+                (ErrorCode::Conflict, "undo: another undo of this key has begun".to_owned())
             }
             _ => unknown_variant(&refusal),
         };
@@ -404,9 +404,9 @@ impl From<Denied> for Problem {
 impl From<LoginError> for Problem {
     fn from(error: LoginError) -> Self {
         match error {
-            LoginError::Wrong => Self::unauthenticated("Wrong User Or Password"),
+            LoginError::Wrong => Self::unauthenticated("wrong user or password"),
             LoginError::TooManyTries(wait) => {
-                Self::too_early(ErrorCode::TooManyTries, "Too Many Tries", wait)
+                Self::too_early(ErrorCode::TooManyTries, "too many tries", wait)
             }
         }
     }
@@ -434,28 +434,28 @@ impl From<WriteError> for Problem {
             WriteError::Unavailable(which) => which.into(),
             WriteError::DiskFull => Self::new(
                 ErrorCode::DiskFull,
-                "Disk Nearly Full: Writes Are Refused Until There Is Room",
+                "disk nearly full: writes are refused until there is room",
             ),
             WriteError::DataLimit => Self::new(ErrorCode::DataLimit, NEEDS_MEMORY),
             WriteError::TooManyDeletions => Self::new(
                 ErrorCode::TooMuch,
-                "Too Many Changes At Once For The Memory Of The Machines: Delete Or Revert In Parts",
+                "too many changes at once for the memory of the machines: delete or undo in parts",
             ),
             WriteError::TooLarge => {
-                Self::new(ErrorCode::TooMuch, "Too Large For The Memory Of The Machines")
+                Self::new(ErrorCode::TooMuch, "too large for the memory of the machines")
             }
             WriteError::UpgradeNotFinished(why) => {
-                Self::new(ErrorCode::UpgradeNotFinished, format!("Upgrade Not Finished: {why}"))
+                Self::new(ErrorCode::UpgradeNotFinished, format!("upgrade not finished: {why}"))
             }
             WriteError::Denied(denied) => Refusal::Denied(denied).into(),
             WriteError::Mirror(urls) => {
-                Self::new(ErrorCode::Mirror, format!("This Is A Mirror: Write To {urls}"))
+                Self::new(ErrorCode::Mirror, format!("this is a mirror: write to {urls}"))
             }
             WriteError::Replay => Self::of_replay(),
             WriteError::OwnerOnly => Self::owner_only(),
             WriteError::Unknown => Self::new(
                 ErrorCode::OutcomeUnknown,
-                "Outcome Unknown: The Write May Or May Not Have Happened",
+                "outcome unknown: the write may or may not have happened",
             ),
         }
     }
@@ -472,9 +472,9 @@ mod tests {
 
     #[test]
     fn name_of_a_field_is_cut_between_characters() {
-        let text = |name: &str| Problem::unknown("Unknown Field", name).text;
-        assert_eq!(text(""), "Unknown Field: (No Name)");
-        assert_eq!(text(&"ä".repeat(64)), format!("Unknown Field: {}", "ä".repeat(64)));
-        assert_eq!(text(&"ä".repeat(65)), format!("Unknown Field: {}...", "ä".repeat(64)));
+        let text = |name: &str| Problem::unknown("unknown field", name).text;
+        assert_eq!(text(""), "unknown field: (no name)");
+        assert_eq!(text(&"ä".repeat(64)), format!("unknown field: {}", "ä".repeat(64)));
+        assert_eq!(text(&"ä".repeat(65)), format!("unknown field: {}...", "ä".repeat(64)));
     }
 }

@@ -23,10 +23,10 @@ pub(super) async fn route(
         Method::POST | Method::PUT => {
             let fields = Fields::of_request(request).await?;
             fields.allow_only(&["bytes", "timeout"])?;
-            let bytes = fields.bytes()?.ok_or(Problem::invalid("Quota: Bytes Required"))?;
+            let bytes = fields.bytes()?.ok_or(Problem::invalid("quota: bytes required"))?;
             // The quota is stored in a key whose name contains the prefix, which may become too
             // long.
-            quota_key(&prefix).ok_or(Problem::invalid("Quota: Key Too Long"))?;
+            quota_key(&prefix).ok_or(Problem::invalid("quota: key too long"))?;
             propose(client, Command::Quota { prefix, bytes: Some(bytes) }, &fields).await
         }
         Method::DELETE => {

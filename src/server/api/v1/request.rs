@@ -150,7 +150,7 @@ impl Fields {
         }
         let fields = Self::of_request(request).await?;
         if fields.raw()? {
-            return Err(Problem::invalid("Raw Must Be In The Query"));
+            return Err(Problem::invalid("raw must be in the query"));
         }
         Ok(fields)
     }
@@ -158,7 +158,7 @@ impl Fields {
     async fn of_raw_set(request: &mut ApiRequest) -> Result<Self, Problem> {
         if Self::of_query(request).get("value").is_some() {
             return Err(Problem::invalid(
-                "Raw And Value Cannot Be Combined: The Body Is The Value",
+                "raw and value cannot be combined: the body is the value",
             ));
         }
         check_raw(request.headers())?;
@@ -221,7 +221,7 @@ impl Fields {
     pub(in crate::api) fn text(&self, name: &str) -> Result<Option<Arc<str>>, Problem> {
         let Some(bytes) = self.get(name).filter(|bytes| !bytes.is_empty()) else { return Ok(None) };
         let text = std::str::from_utf8(bytes);
-        text.map(|text| Some(Arc::from(text))).map_err(|_| Problem::invalid("Value Must Be UTF-8"))
+        text.map(|text| Some(Arc::from(text))).map_err(|_| Problem::invalid("value must be UTF-8"))
     }
 
     /// Returns the bytes of a field; none if it is absent.
@@ -239,7 +239,7 @@ impl Fields {
     #[inline]
     pub(in crate::api) fn flag(&self, name: &str) -> Result<bool, Problem> {
         let Some(text) = self.get(name) else { return Ok(false) };
-        boolean(text).ok_or_else(|| Problem::invalid(format!("{name} Must Be true Or false")))
+        boolean(text).ok_or_else(|| Problem::invalid(format!("{name} must be true or false")))
     }
 
     /// Returns the value to store, which may be empty only in a raw request.
@@ -267,7 +267,7 @@ impl Fields {
         match self.get("prevExist").map(boolean) {
             None => Ok(false),
             Some(Some(false)) => Ok(true),
-            Some(_) => Err(Problem::invalid("Set: PrevExist Must Be false")),
+            Some(_) => Err(Problem::invalid("set: prevExist must be false")),
         }
     }
 
@@ -277,7 +277,7 @@ impl Fields {
     }
 
     pub(in crate::api) fn ttl(&self) -> Result<Option<Ttl>, Problem> {
-        let bad = "Set: TTL Must Be A Whole Number Of Seconds, 1 Or More";
+        let bad = "set: ttl must be a whole number of seconds, 1 or more";
         let ttl = self.number_or_none("ttl", bad)?;
         ttl.map(|ttl| Ttl::new(ttl.min(MAX_TTL)).ok_or(Problem::invalid(bad))).transpose()
     }
@@ -300,44 +300,43 @@ impl Fields {
         names.split(',').try_fold(Actions::NONE, |actions, name| {
             actions
                 .with(&name.to_ascii_lowercase())
-                .ok_or_else(|| Problem::unknown("Action: Unknown Action", name))
+                .ok_or_else(|| Problem::unknown("action: unknown action", name))
         })
     }
 
     /// Returns the maximum number of results.
     pub(in crate::api) fn limit(&self) -> Result<Option<usize>, Problem> {
-        let bad = "Limit Must Be A Whole Number, 1 Or More";
+        let bad = "limit must be a whole number, 1 or more";
         match self.number("limit", bad)? {
             Some(0) => Err(Problem::invalid(bad)),
             lines => Ok(lines.map(|lines| usize::try_from(lines).unwrap_or(usize::MAX))),
         }
     }
 
-    /// Returns the point in time in a field; `shown` names the field in errors.
+    /// Returns the point in time in a field.
     pub(in crate::api) fn point_in_time(
         &self,
         field: &str,
-        shown: &str,
     ) -> Result<Option<PointInTime>, Problem> {
         let Some(bytes) = self.get(field) else { return Ok(None) };
         let text = String::from_utf8_lossy(bytes);
         text.parse()
             .map(Some)
-            .map_err(|_| Problem::unknown(&format!("{shown}: Neither An Index Nor A Time"), &text))
+            .map_err(|_| Problem::unknown(&format!("{field}: neither an index nor a time"), &text))
     }
 
     /// Returns the user whose changes are requested.
     pub(in crate::api) fn by(&self) -> Result<Option<UserName>, Problem> {
         let Some(bytes) = self.get("by") else { return Ok(None) };
         let name = String::from_utf8_lossy(bytes);
-        name.parse().map(Some).map_err(|_| Problem::unknown("By: Not The Name Of A User", &name))
+        name.parse().map(Some).map_err(|_| Problem::unknown("by: not the name of a user", &name))
     }
 
     /// Returns the size of a quota.
     pub(in crate::api) fn bytes(&self) -> Result<Option<NonZeroU64>, Problem> {
         let Some(text) = self.text("bytes")? else { return Ok(None) };
         let size = text.parse().ok().and_then(|size: ByteSize| NonZeroU64::new(size.as_u64()));
-        size.map(Some).ok_or(Problem::invalid("Quota: Bytes Must Be A Size Like 8GiB"))
+        size.map(Some).ok_or(Problem::invalid("quota: bytes must be a size like 8GiB"))
     }
 
     /// Returns the URL of the backup.
@@ -345,12 +344,12 @@ impl Fields {
         let Some(url) = self.text("to")? else { return Ok(None) };
         url.parse()
             .map(Some)
-            .map_err(|error: InvalidUrl| Problem::invalid(format!("Backup: {error}")))
+            .map_err(|error: InvalidUrl| Problem::invalid(format!("backup: {error}")))
     }
 
     /// Returns the index after which the keys must not have changed.
     pub(in crate::api) fn if_index(&self) -> Result<Option<Index>, Problem> {
-        Ok(self.number("if_index", "if_index: Valid Index Required")?.map(Index))
+        Ok(self.number("if_index", "if_index: valid index required")?.map(Index))
     }
 
     /// Returns how a revert sets the time to live of keys.
@@ -359,7 +358,7 @@ impl Fields {
             None | Some(b"rest") => Ok(TtlPolicy::Rest),
             Some(b"keep") => Ok(TtlPolicy::Keep),
             Some(b"drop") => Ok(TtlPolicy::Drop),
-            Some(_) => Err(Problem::invalid("Restore: TTL Must Be rest, keep Or drop")),
+            Some(_) => Err(Problem::invalid("undo: ttl must be rest, keep or drop")),
         }
     }
 
@@ -371,7 +370,7 @@ impl Fields {
     pub(in crate::api) fn password(&self) -> Result<Option<Arc<str>>, Problem> {
         let password = self.text("password")?;
         if password.as_ref().is_some_and(|password| password.len() > PASSWORD_BYTES) {
-            let text = format!("Password Must Have At Most {PASSWORD_BYTES} Bytes");
+            let text = format!("password must have at most {PASSWORD_BYTES} bytes");
             return Err(Problem::invalid(text));
         }
         Ok(password)
@@ -382,12 +381,12 @@ impl Fields {
         right
             .parse()
             .map(Some)
-            .map_err(|_| Problem::invalid("Right Must Be read, write Or readwrite"))
+            .map_err(|_| Problem::invalid("right must be read, write or readwrite"))
     }
 
     pub(in crate::api) fn range(&self) -> Result<Option<KeyRange>, Problem> {
         let Some(range) = self.text("range")? else { return Ok(None) };
-        range.parse().map(Some).map_err(|_| Problem::invalid("Range Must Be START,END"))
+        range.parse().map(Some).map_err(|_| Problem::invalid("range must be START,END"))
     }
 
     /// Returns whether each check is listed.
@@ -410,14 +409,14 @@ impl Fields {
         let Some(bytes) = self.get("timeout") else { return Ok(None) };
         let seconds = std::str::from_utf8(bytes).ok().and_then(|text| text.parse::<f64>().ok());
         let seconds = seconds.filter(|seconds| *seconds >= 0.0);
-        let seconds = seconds.ok_or(Problem::invalid("Timeout Must Be A Number Of Seconds"))?;
+        let seconds = seconds.ok_or(Problem::invalid("timeout must be a number of seconds"))?;
         Ok(Some(Duration::from_secs_f64(seconds.min(MAX_TIMEOUT))))
     }
 
     /// Returns how fresh the read must be.
     pub(in crate::api) fn freshness(&self) -> Result<Freshness, Problem> {
         let is_stale = self.flag("stale")?;
-        Ok(match self.number("min_index", "min_index: Valid Index Required")? {
+        Ok(match self.number("min_index", "min_index: valid index required")? {
             Some(index) => Freshness::AtLeast(Index(index)),
             None if is_stale => Freshness::Stale,
             None => Freshness::Linearizable,
@@ -449,7 +448,7 @@ fn number(bytes: &[u8]) -> Option<u64> {
 
 /// Parses the number of the event after which a watch starts.
 pub(in crate::api) fn event_number(text: &[u8]) -> Result<EventNumber, Problem> {
-    let bad = Problem::invalid("Watch After Event: Valid Event Number Required");
+    let bad = Problem::invalid("watch after event: valid event number required");
     number(text).map(EventNumber).ok_or(bad)
 }
 

@@ -221,22 +221,22 @@ pub(super) fn query(path: KeyPath, fields: &Fields) -> Result<RevertQuery, Probl
     if let Some(key) = keys.roots().into_iter().find(is_reserved) {
         return Err(Refusal::Reserved(key).into());
     }
-    let (at, from) = (fields.point_in_time("at", "At")?, fields.point_in_time("from", "From")?);
+    let (at, from) = (fields.point_in_time("at")?, fields.point_in_time("from")?);
     let is_lost = fields.flag("lost")?;
-    let undone = match (at, from, fields.point_in_time("to", "To")?, fields.by()?) {
+    let undone = match (at, from, fields.point_in_time("to")?, fields.by()?) {
         _ if is_lost && fields.has("if_index") => {
-            Err("Undo: Lost Cannot Be Combined With if_index")
+            Err("undo: lost cannot be combined with if_index")
         }
         (None, None, None, None) if is_lost => Ok(Undone::Lost(None)),
         (Some(PointInTime::Revision(at)), None, None, None) if is_lost => {
             Ok(Undone::Lost(Some(at)))
         }
-        _ if is_lost => Err("Undo: Lost Cannot Be Combined With From, To Or By; At Must Be rev:N"),
+        _ if is_lost => Err("undo: lost cannot be combined with from, to or by; at must be rev:N"),
         (Some(at), None, None, None) => Ok(Undone::After(at)),
         (None, Some(from), to, by) => Ok(Undone::Commands { from, to, by }),
-        (Some(_), ..) => Err("Restore: At Cannot Be Combined With From, To Or By"),
-        (None, None, None, None) => Err("Restore: At Required"),
-        (None, None, ..) => Err("Restore: From Required"),
+        (Some(_), ..) => Err("undo: at cannot be combined with from, to or by"),
+        (None, None, None, None) => Err("undo: at required"),
+        (None, None, ..) => Err("undo: from required"),
     };
     Ok(RevertQuery {
         keys,
@@ -252,11 +252,11 @@ pub(super) fn query(path: KeyPath, fields: &Fields) -> Result<RevertQuery, Probl
 /// Returns the field that an error refers to, or else the request.
 pub(super) fn subject(undone: &Undone, error: &PastError) -> &'static str {
     match (error.point_in_time(), undone) {
-        (None, _) | (_, Undone::Lost(_)) => "Restore",
-        (Some(point), Undone::After(at)) if point == *at => "At",
+        (None, _) | (_, Undone::Lost(_)) => "undo",
+        (Some(point), Undone::After(at)) if point == *at => "at",
         (Some(_), Undone::After(_)) => "if_index",
-        (Some(point), Undone::Commands { from, .. }) if point == *from => "From",
-        (Some(_), Undone::Commands { .. }) => "To",
+        (Some(point), Undone::Commands { from, .. }) if point == *from => "from",
+        (Some(_), Undone::Commands { .. }) => "to",
     }
 }
 

@@ -19,7 +19,7 @@ use crate::api::transport::slow_readers::written_by;
 /// Streams the state at `at`, or the newest one.
 pub(super) async fn state(client: &Client, request: &ApiRequest) -> Result<Response, Problem> {
     let fields = Fields::of_query(request);
-    let (at, timeout) = (fields.point_in_time("at", "At")?, fields.timeout()?);
+    let (at, timeout) = (fields.point_in_time("at")?, fields.timeout()?);
     let state = client.state_at(at, fields.freshness()?, timeout.unwrap_or(REQUEST_TIMEOUT));
     let state = state.await.map_err(problem)?;
     let (connection, hold) = (Arc::clone(&request.connection), state.hold());
@@ -40,13 +40,13 @@ fn write_line(out: &mut dyn Write, line: &impl Serialize) -> io::Result<()> {
 
 fn problem(error: StateError) -> Problem {
     match error {
-        StateError::Past(error) => Problem::past("At", error),
+        StateError::Past(error) => Problem::past("at", error),
         StateError::InsideBatch(at) => Problem::invalid(format!(
-            "At: More Keys Expired At The Same Time; Use An Index Near {}",
+            "at: more keys expired at the same time; use an index near {}",
             at.index.0
         )),
         StateError::Replay(_) | StateError::MissingKey => {
-            let text = format!("At: Replay Failed: {}", ErrorChain(&error));
+            let text = format!("at: replay failed: {}", ErrorChain(&error));
             Problem::new(ErrorCode::HistoryUnavailable, text)
         }
     }

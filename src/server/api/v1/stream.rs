@@ -335,14 +335,14 @@ pub(super) fn end_reason(watch: &mut Watch, error: &WatchError) -> Option<String
         WatchError::Gap(gap) => watch_at_gap(gap),
         WatchError::Denied(denied) => not_permitted(denied),
         WatchError::Unreadable { .. } => unreachable!("only watches of etcd v3 end so"),
-        WatchError::NoStore => "This Machine Stores No Events".to_owned(),
+        WatchError::NoStore => "this machine stores no events".to_owned(),
         WatchError::Log(error) => {
             tracing::error!("cannot read the log for a stream: {}", ErrorChain(error));
             let place = match watch.seen() {
-                Seen::Upto(position) => format!("After Event {}", position.event.0),
-                Seen::NothingBefore(index) => format!("From Index {}", index.0),
+                Seen::Upto(position) => format!("after event {}", position.event.0),
+                Seen::NothingBefore(index) => format!("from index {}", index.0),
             };
-            format!("The Log Cannot Be Read; Resume {place}")
+            format!("the log cannot be read; resume {place}")
         }
     })
 }
@@ -417,7 +417,7 @@ mod tests {
     fn error_is_the_last_line_of_either_form() {
         let end_reason =
             history_expired(etcd_machine::operations::Cursor::Number(EventNumber(3)), Index(17));
-        let line = r#"{"error":"Watch From Event: 3 Is No Longer Kept; The Oldest Is 17"}"#;
+        let line = r#"{"error":"watch from event: 3 is no longer kept; the oldest is 17"}"#;
         assert_eq!(
             text(StreamFormat::Lines { bookmarks: false }.error(&end_reason)),
             format!("{line}\n")

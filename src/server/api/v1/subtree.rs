@@ -49,9 +49,9 @@ pub(super) async fn subtree(
     if !streams && let Some(state) = fields.page_state()? {
         return past::next_page(client, scope, state, request, fields, kind).await;
     }
-    if let Some(at) = fields.point_in_time("at", "At")? {
+    if let Some(at) = fields.point_in_time("at")? {
         if streams {
-            return Err(Problem::invalid("At And Stream Cannot Be Combined"));
+            return Err(Problem::invalid("at and stream cannot be combined"));
         }
         return past::get(client, scope, at, request, fields, kind).await;
     }
@@ -73,7 +73,7 @@ async fn follow(
     fields: &Fields,
 ) -> Result<Response, Problem> {
     if !listing.selection.is_all() {
-        return Err(Problem::invalid("Stream Cannot Be Combined With Limit Or Start"));
+        return Err(Problem::invalid("stream cannot be combined with limit or start"));
     }
     let timeout = fields.timeout()?;
     let waits = request.method() != Method::HEAD;

@@ -27,8 +27,8 @@ pub(super) async fn top(
     let fields = Fields::of_query(request);
     let query = TopQuery {
         scope: scope(&fields, key)?,
-        from: fields.point_in_time("from", "From")?,
-        to: fields.point_in_time("to", "To")?,
+        from: fields.point_in_time("from")?,
+        to: fields.point_in_time("to")?,
         limit: fields.limit()?.unwrap_or(LIMIT).min(TopQuery::MAX_LIMIT),
         sort: sort(&fields)?,
         depth: depth(&fields)?,
@@ -48,7 +48,7 @@ pub(super) async fn top(
 fn scope(fields: &Fields, path: KeyPath) -> Result<Scope, Problem> {
     let has_key = !path.is_root() || fields.has("exact");
     match fields.exact_prefix()? {
-        Some(_) if has_key => Err(Problem::invalid("Prefix And A Key Cannot Be Combined")),
+        Some(_) if has_key => Err(Problem::invalid("prefix and a key cannot be combined")),
         Some(prefix) => Ok(Scope::Prefix(prefix)),
         None if has_key => fields.exact_or(path).map(Scope::Subtree),
         None => Ok(Scope::Subtree(KeyPath::top())),
@@ -59,12 +59,12 @@ fn sort(fields: &Fields) -> Result<Measure, Problem> {
     match fields.text("sort")?.map(|sort| sort.to_ascii_lowercase()).as_deref() {
         None | Some("changes") => Ok(Measure::Count),
         Some("bytes") => Ok(Measure::Bytes),
-        Some(_) => Err(Problem::invalid("Sort Must Be changes Or bytes")),
+        Some(_) => Err(Problem::invalid("sort must be changes or bytes")),
     }
 }
 
 fn depth(fields: &Fields) -> Result<Option<usize>, Problem> {
-    const BAD: &str = "Depth Must Be A Whole Number From 1 To 8";
+    const BAD: &str = "depth must be a whole number from 1 to 8";
     let Some(depth) = fields.number("depth", BAD)? else { return Ok(None) };
     let depth = usize::try_from(depth).ok().filter(|it| (1..=TopQuery::MAX_DEPTH).contains(it));
     depth.map(Some).ok_or(Problem::invalid(BAD))

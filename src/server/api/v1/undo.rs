@@ -83,7 +83,7 @@ pub(super) async fn undo(
     let problem = |error| match error {
         // A revert advises `at=0`, which deletes all selected keys.
         PastError::BeforeFirst { moment } => Problem::invalid(format!(
-            "{moment} Is Before The First Command; Name A Later Time, Or An Index"
+            "{moment} is before the first command; name a later time, or an index"
         )),
         error => Problem::past(subject(&undone, &error), error),
     };
@@ -104,7 +104,7 @@ pub(super) async fn undo(
         return Err(WriteError::Mirror(urls).into());
     }
     if !matches!(query.basis(), Basis::Exactly(_)) {
-        return Err(Problem::invalid("Undo: Plan Required; Get One With dry_run=true"));
+        return Err(Problem::invalid("undo: plan required; get one with dry_run=true"));
     }
     apply(client, (query, id), timeout, problem).await
 }
@@ -113,12 +113,12 @@ fn query(path: KeyPath, fields: &Fields) -> Result<RevertQuery, Problem> {
     fields.allow_only(&[&FIELDS[..], &OWN_FIELDS].concat())?;
     let basis = match (fields.text("plan")?, fields.text("within")?) {
         (None, None) => Basis::Fresh,
-        (Some(id), None) => Basis::Exactly(parse("Plan", &id)?),
-        (None, Some(id)) => Basis::Within(parse("Within", &id)?),
-        (Some(_), Some(_)) => return Err(Problem::invalid("Plan And Within Cannot Be Combined")),
+        (Some(id), None) => Basis::Exactly(parse("plan", &id)?),
+        (None, Some(id)) => Basis::Within(parse("within", &id)?),
+        (Some(_), Some(_)) => return Err(Problem::invalid("plan and within cannot be combined")),
     };
     let names = fields.text("include")?.unwrap_or_default();
-    let included = names.split_terminator(',').map(|name| parse("Include", name));
+    let included = names.split_terminator(',').map(|name| parse("include", name));
     let undo = Undo { included: included.collect::<Result<_, _>>()?, basis };
     Ok(revert::query(path, fields)?.into_undo(undo))
 }

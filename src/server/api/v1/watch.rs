@@ -92,7 +92,7 @@ fn check_cluster(fields: &Fields, own: ClusterId) -> Result<(), Problem> {
     if named.eq_ignore_ascii_case(&own.to_string()) {
         return Ok(());
     }
-    Err(Problem::new(ErrorCode::HistoryExpired, "Watch: The Position Is From Another Cluster"))
+    Err(Problem::new(ErrorCode::HistoryExpired, "watch: the position is from another cluster"))
 }
 
 /// Waits for one event. After the timeout, or if no more will follow, the response states where to
@@ -140,10 +140,10 @@ pub(super) fn problem(error: WatchError) -> Problem {
         WatchError::Shutdown | WatchError::EndOfReplay => Unavailable::NoLeader.into(),
         WatchError::Denied(denied) => denied.into(),
         WatchError::Unreadable { .. } => unreachable!("only watches of etcd v3 end so"),
-        WatchError::NoStore => Problem::past("Watch", PastError::NoStore),
+        WatchError::NoStore => Problem::past("watch", PastError::NoStore),
         WatchError::Log(error) => {
             tracing::error!("cannot read the log for a watch: {}", ErrorChain(&error));
-            Problem::new(ErrorCode::Internal, "The Log Cannot Be Read")
+            Problem::new(ErrorCode::Internal, "the log cannot be read")
         }
     }
 }

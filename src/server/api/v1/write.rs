@@ -131,7 +131,7 @@ async fn first_result(
         RecordedResult::Refused(refusal) => Err(refusal.clone()),
         RecordedResult::Evicted => {
             let event = client.event_again(first, timeout).await;
-            let event = event.map_err(|error| Problem::past("Request", error))?;
+            let event = event.map_err(|error| Problem::past("request", error))?;
             event.ok_or_else(|| Refusal::Repeated(Arc::clone(first)))
         }
     })

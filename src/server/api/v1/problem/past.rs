@@ -13,10 +13,9 @@ use crate::api::v1::gap_text::read_in_gap;
 const X_ETCD_GAP: HeaderName = HeaderName::from_static("x-etcd-gap");
 
 /// What to do about a revert that is too large.
-const IN_PARTS: &str =
-    "Revert In Parts, One Directory Or Pattern After The Other, To The Same Index";
+const IN_PARTS: &str = "undo in parts, one directory or pattern after the other, to the same index";
 
-const NO_RESTORE: &str = "Lost: The History Shows No Restore There; Name The Revision Before A Gap";
+const NO_RESTORE: &str = "lost: the history shows no restore there; name the revision before a gap";
 
 impl Problem {
     /// A request for the past failed; `subject` names its field or request.
@@ -27,11 +26,11 @@ impl Problem {
             }
             PastError::FutureRevision { revision, newest } => {
                 let [moment, newest] = [revision, newest].map(PointInTime::Revision);
-                let text = format!("{subject}: {moment} Is Not Reached; The Newest Is {newest}");
+                let text = format!("{subject}: {moment} is not reached; the newest is {newest}");
                 Self::new(ErrorCode::NotReached, text)
             }
             PastError::Gone { moment, oldest: Index(oldest) } => {
-                let text = format!("{subject}: {moment} Is No Longer Kept; The Oldest Is {oldest}");
+                let text = format!("{subject}: {moment} is no longer kept; the oldest is {oldest}");
                 Self::new(ErrorCode::HistoryExpired, text)
             }
             PastError::Skipped(_) => Self::new(ErrorCode::HistoryExpired, error.to_string()),
@@ -39,49 +38,49 @@ impl Problem {
                 Self::new(ErrorCode::HistoryExpired, format!("{error}; list again without start="))
             }
             PastError::InGap { moment, gap } => Self::in_gap(subject, moment, &gap),
-            PastError::NoUsers => Self::invalid("By: A Mirror Knows No Users"),
+            PastError::NoUsers => Self::invalid("by: a mirror knows no users"),
             PastError::Erased(erased) => Self::new(
                 ErrorCode::HistoryExpired,
-                format!("{subject}: The Value Was Erased By Command {}", erased.index.0),
+                format!("{subject}: the value was erased by command {}", erased.index.0),
             ),
             PastError::BeforeFirst { moment } => {
-                let text = format!("{subject}: {moment} Is Before The First Command");
-                Self::invalid(format!("{text}; To Restore The Empty State, Use at=0"))
+                let text = format!("{subject}: {moment} is before the first command");
+                Self::invalid(format!("{text}; to return to the empty state, name index 0"))
             }
             PastError::NotStored { .. } => Self::unavailable(
                 ErrorCode::HistoryUnavailable,
-                "History Is Still Being Read From The Log",
+                "history is still being read from the log",
             ),
             PastError::NoStore => {
-                Self::unavailable(ErrorCode::HistoryUnavailable, "This Machine Stores No Events")
+                Self::unavailable(ErrorCode::HistoryUnavailable, "this machine stores no events")
             }
             PastError::Backwards { from, to } => {
-                Self::invalid(format!("From {from} Is After To {to}"))
+                Self::invalid(format!("from {from} is after to {to}"))
             }
             PastError::TooMuch { max } => {
-                let text = format!("{subject}: Needs More Than {} MiB Of Memory", max >> 20);
+                let text = format!("{subject}: needs more than {} MiB of memory", max >> 20);
                 let advice =
-                    if subject == "Restore" { IN_PARTS } else { "Choose A Smaller Directory" };
+                    if subject == "undo" { IN_PARTS } else { "choose a smaller directory" };
                 Self::new(ErrorCode::TooMuch, format!("{text}; {advice}"))
             }
             PastError::Shortage(_) => Unavailable::NoMemory.into(),
             PastError::NoRoomToStage => Self::new(
                 ErrorCode::DataLimit,
                 format!(
-                    "Data Limit Reached: The Earlier Values Have No Room Beside The Current Ones; {IN_PARTS}"
+                    "data limit reached: the earlier values have no room beside the current ones; {IN_PARTS}"
                 ),
             ),
             PastError::TooLarge { what, found, max } => {
                 let text =
-                    format!("{subject}: {found} {what} Exceed The Limit Of One Batch, {max}");
+                    format!("{subject}: {found} {what} exceed the limit of one batch, {max}");
                 Self::new(ErrorCode::TooMuch, text)
             }
             PastError::Changed { key, index: Index(index) } => {
-                Self::new(ErrorCode::Conflict, format!("{subject}: {key} Was Changed By {index}"))
+                Self::new(ErrorCode::Conflict, format!("{subject}: {key} was changed by {index}"))
             }
-            PastError::Outdated => Self::new(ErrorCode::PlanOutdated, "The Plan Is Outdated"),
+            PastError::Outdated => Self::new(ErrorCode::PlanOutdated, "the plan is outdated"),
             PastError::NoRestore => Self::invalid(NO_RESTORE),
-            PastError::Source(why) => Self::new(ErrorCode::Behind, format!("Source: {why}")),
+            PastError::Source(why) => Self::new(ErrorCode::Behind, format!("source: {why}")),
             PastError::Refused(refusal) => refusal.into(),
             PastError::Unavailable(which) | PastError::Write(WriteError::Unavailable(which)) => {
                 Self::unavailable(code_of(which), text_of(which))
@@ -92,10 +91,10 @@ impl Problem {
 
     fn not_reached(subject: &str, moment: PointInTime, newest: Index, now: LogTime) -> Self {
         let end = match moment {
-            PointInTime::Index(_) => format!("The Newest Is {}", newest.0),
-            _ => format!("The Time Is {now}"),
+            PointInTime::Index(_) => format!("the newest is {}", newest.0),
+            _ => format!("the time is {now}"),
         };
-        Self::new(ErrorCode::NotReached, format!("{subject}: {moment} Is Not Reached; {end}"))
+        Self::new(ErrorCode::NotReached, format!("{subject}: {moment} is not reached; {end}"))
     }
 
     fn in_gap(subject: &str, moment: PointInTime, gap: &Gap) -> Self {

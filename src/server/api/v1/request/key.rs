@@ -26,7 +26,7 @@ impl Fields {
         match self.get("exact") {
             None => Ok(path),
             Some(_) if !path.is_root() => {
-                Err(Problem::invalid("Exact And A Key In The Path Cannot Be Combined"))
+                Err(Problem::invalid("exact and a key in the path cannot be combined"))
             }
             Some(bytes) => exact_key(bytes),
         }
@@ -62,9 +62,9 @@ impl Fields {
         let names_no_key = key.is_top() || (key.is_root() && !self.has("exact"));
         match self.flag("all")? {
             true if names_no_key => Ok(KeyPath::top()),
-            true => Err(Problem::invalid(format!("{action}: All And A Key Cannot Be Combined"))),
+            true => Err(Problem::invalid(format!("{action}: all and a key cannot be combined"))),
             false if key.is_top() => Err(Problem::invalid(format!(
-                "{action}: Exact Must Not Be Empty; For All Keys, Add all=true"
+                "{action}: exact must not be empty; for all keys, add all=true"
             ))),
             false => Ok(key),
         }
@@ -73,7 +73,7 @@ impl Fields {
     /// Returns the bytes in `prefix` as they are. An empty one may be an unset variable.
     pub(in crate::api) fn exact_prefix(&self) -> Result<Option<KeyPath>, Problem> {
         match self.get("prefix") {
-            Some([]) => Err(Problem::invalid("Prefix Must Not Be Empty")),
+            Some([]) => Err(Problem::invalid("prefix must not be empty")),
             prefix => prefix.map(exact_key).transpose(),
         }
     }
@@ -82,7 +82,7 @@ impl Fields {
     pub(in crate::api) fn prefix(&self) -> Result<KeyPath, Problem> {
         match self.key("prefix")? {
             Some(_) if self.has("exact") => {
-                Err(Problem::invalid("Exact And Prefix Cannot Be Combined"))
+                Err(Problem::invalid("exact and prefix cannot be combined"))
             }
             Some(prefix) => Ok(prefix),
             None => self.exact_or(KeyPath::root()),
@@ -94,7 +94,7 @@ impl Fields {
         let Some((state, _)) = self.get("start").and_then(PageState::split) else {
             return Ok(None);
         };
-        let is_meant = self.point_in_time("at", "At")?.is_none_or(|at| state.is_meant_by(at));
+        let is_meant = self.point_in_time("at")?.is_none_or(|at| state.is_meant_by(at));
         Ok(is_meant.then_some(state))
     }
 
@@ -105,12 +105,12 @@ impl Fields {
             return Ok(String::new());
         };
         let bytes = PageState::split(bytes).map_or(bytes, |(_, entry)| entry);
-        let outside = "Start Must Be A Key Below The Directory";
+        let outside = "start must be a key below the directory";
         let written =
             if self.has("exact") { Some(bytes) } else { bytes.strip_prefix(AS_WRITTEN.as_bytes()) };
         if let Some(written) = written.filter(|written| is_deep || is_name(written)) {
             let text =
-                str::from_utf8(written).map_err(|_| Problem::invalid("Key Must Be UTF-8"))?;
+                str::from_utf8(written).map_err(|_| Problem::invalid("key must be UTF-8"))?;
             return if text.is_empty() {
                 Err(Problem::invalid(outside))
             } else {
@@ -148,18 +148,18 @@ pub(super) fn exact_key(field: &[u8]) -> Result<KeyPath, Problem> {
         return Ok(KeyPath::top());
     }
     let key = str::from_utf8(field).ok().and_then(KeyPath::from_escaped);
-    key.ok_or(Problem::invalid("Exact Must Be UTF-8"))
+    key.ok_or(Problem::invalid("exact must be UTF-8"))
 }
 
 /// Parses a key in a field.
 pub(super) fn key_in(field: &[u8]) -> Result<KeyPath, Problem> {
-    clean_key(std::str::from_utf8(field).map_err(|_| Problem::invalid("Key Must Be UTF-8"))?)
+    clean_key(std::str::from_utf8(field).map_err(|_| Problem::invalid("key must be UTF-8"))?)
 }
 
 fn clean_key(text: &str) -> Result<KeyPath, Problem> {
     KeyPath::clean_escaped(text).map_err(|_| {
         let (bytes, parts) = (KeyPath::MAX_BYTES, KeyPath::MAX_PARTS);
-        Problem::invalid(format!("Key Must Have At Most {bytes} Bytes And {parts} Parts"))
+        Problem::invalid(format!("key must have at most {bytes} bytes and {parts} parts"))
     })
 }
 

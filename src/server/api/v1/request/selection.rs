@@ -20,7 +20,7 @@ impl Fields {
     pub(in crate::api) fn patterns(&self, name: &str) -> Result<Vec<KeyPattern>, Problem> {
         let given: Vec<_> = self.known.iter().filter(|(found, _)| *found == name).collect();
         if given.len() > KeySelection::MAX {
-            return Err(Problem::invalid(format!("More Than {} Patterns", KeySelection::MAX)));
+            return Err(Problem::invalid(format!("more than {} patterns", KeySelection::MAX)));
         }
         given.into_iter().map(|(_, range)| pattern(&self.text[range.clone()])).collect()
     }
@@ -37,22 +37,22 @@ impl Fields {
         let (mut subtrees, mut patterns) = (Vec::new(), Vec::new());
         let skipped = self.patterns("skip")?;
         if matches!(*given, [] | [("exact", _)]) {
-            subtrees.push(self.subtree_or_all(path, "Restore")?);
+            subtrees.push(self.subtree_or_all(path, "undo")?);
             return Ok(KeySelection { subtrees, patterns, skipped });
         }
         if given.len() + skipped.len() > KeySelection::MAX {
             let max = KeySelection::MAX;
-            return Err(Problem::invalid(format!("Restore: More Than {max} Keys And Patterns")));
+            return Err(Problem::invalid(format!("undo: more than {max} keys and patterns")));
         }
         if !path.is_root() || self.flag("all")? {
-            let text = "Restore: Key And Match Cannot Be Combined With All Or A Key In The Path";
+            let text = "undo: key and match cannot be combined with all or a key in the path";
             return Err(Problem::invalid(text));
         }
         for (name, range) in given {
             match (*name, &self.text[range.clone()]) {
                 // It may be an unset variable.
                 (_, []) => {
-                    return Err(Problem::invalid(format!("Restore: {name} Must Not Be Empty")));
+                    return Err(Problem::invalid(format!("undo: {name} must not be empty")));
                 }
                 ("key", field) => subtrees.push(key_in(field)?),
                 ("exact", field) => subtrees.push(exact_key(field)?),
@@ -64,6 +64,6 @@ impl Fields {
 }
 
 fn pattern(field: &[u8]) -> Result<KeyPattern, Problem> {
-    let text = str::from_utf8(field).map_err(|_| Problem::invalid("Match Must Be UTF-8"))?;
-    text.parse().map_err(|error| Problem::invalid(format!("Match: Not A Pattern: {error}")))
+    let text = str::from_utf8(field).map_err(|_| Problem::invalid("match must be UTF-8"))?;
+    text.parse().map_err(|error| Problem::invalid(format!("match: not a pattern: {error}")))
 }

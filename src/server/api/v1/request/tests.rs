@@ -43,7 +43,7 @@ fn fuzzed_forms_and_keys_are_read_or_refused() {
         );
         let ignored = fields.ignored(|_| false, true).expect("it names the body");
         assert!(ignored.to_str().is_ok_and(|text| text.len() < 2000), "{ignored:?}");
-        let _moments = ["at", "from", "to"].map(|field| fields.point_in_time(field, "At"));
+        let _moments = ["at", "from", "to"].map(|field| fields.point_in_time(field));
         if let Ok(Some(timeout)) = fields.timeout() {
             assert!(timeout <= Duration::from_secs_f64(MAX_TIMEOUT));
         }
@@ -74,7 +74,7 @@ fn form_is_decoded() {
 
 #[test]
 fn malformed_numbers_are_refused() {
-    let ttl = refused("Set: TTL Must Be A Whole Number Of Seconds, 1 Or More");
+    let ttl = refused("set: ttl must be a whole number of seconds, 1 or more");
     for text in ["ttl=0", "ttl=1.5", "ttl=-1", "ttl=%2B5", "ttl=abc", "ttl=99999999999999999999"] {
         assert_eq!(fields(text).ttl(), ttl, "{text}");
     }
@@ -83,11 +83,11 @@ fn malformed_numbers_are_refused() {
         assert_eq!(fields(text).index(), index, "{text}");
     }
     assert_eq!(fields("prevValue=").prev_value("Required"), refused("Required"));
-    let timeout = refused("Timeout Must Be A Number Of Seconds");
+    let timeout = refused("timeout must be a number of seconds");
     for text in ["timeout=x", "timeout=-1", "timeout=NaN", "timeout="] {
         assert_eq!(fields(text).timeout(), timeout, "{text}");
     }
-    let flag = refused("stream Must Be true Or false");
+    let flag = refused("stream must be true or false");
     assert_eq!(fields("stream=maybe").flag("stream"), flag);
 }
 
@@ -100,7 +100,7 @@ fn actions_are_a_list_of_names() {
     for (text, name) in
         [("paint", "paint"), ("set,paint", "paint"), ("Paint", "Paint"), ("set,", ""), ("", "")]
     {
-        let bad = Err(Problem::unknown("Action: Unknown Action", name));
+        let bad = Err(Problem::unknown("action: unknown action", name));
         assert_eq!(fields(&format!("action={text}")).actions(), bad, "{text}");
     }
 }
@@ -108,14 +108,14 @@ fn actions_are_a_list_of_names() {
 #[test]
 fn listing_part_has_limit_and_start() {
     assert_eq!(fields("limit=5").limit(), Ok(Some(5)));
-    let lines = refused("Limit Must Be A Whole Number, 1 Or More");
+    let lines = refused("limit must be a whole number, 1 or more");
     for text in ["limit=0", "limit=x", "limit=-1", "limit=", "limit=1.5"] {
         assert_eq!(fields(text).limit(), lines, "{text}");
     }
     let start = |text| fields(text).start(true);
     assert_eq!(start("start=a%20b/c"), Ok("a b/c".to_owned()));
     assert_eq!(start("start="), Ok(String::new()));
-    assert_eq!(start("start=.."), refused("Start Must Be A Key Below The Directory"));
+    assert_eq!(start("start=.."), refused("start must be a key below the directory"));
 }
 
 #[test]
@@ -139,7 +139,7 @@ fn first_unknown_field_is_reported() {
         ("value=a&index=3", "index"),
         ("value=a&%FF", "\u{fffd}"),
     ] {
-        assert_eq!(refused(text), Err(Problem::unknown("Unknown Field", name)), "{text}");
+        assert_eq!(refused(text), Err(Problem::unknown("unknown field", name)), "{text}");
     }
 }
 
@@ -158,21 +158,21 @@ fn field_may_occur_once_in_body_and_once_in_query() {
         ("", "value=a&v%61lue=b", "value"),
     ] {
         let refused = checked(body, query).1;
-        let text = "Write & In A Value As %26 (curl --data-urlencode)";
-        let repeated = Problem::invalid(format!("Repeated Field: {name}; {text}"));
+        let text = "write & in a value as %26 (curl --data-urlencode)";
+        let repeated = Problem::invalid(format!("repeated field: {name}; {text}"));
         assert_eq!(refused, Err(repeated), "{body} {query}");
     }
 }
 
 #[test]
 fn value_that_is_not_utf8_is_refused() {
-    assert_eq!(fields("value=%FF").text("value"), refused("Value Must Be UTF-8"));
-    assert_eq!(key("/%FF"), refused("Key Must Be UTF-8"));
+    assert_eq!(fields("value=%FF").text("value"), refused("value must be UTF-8"));
+    assert_eq!(key("/%FF"), refused("key must be UTF-8"));
 }
 
 #[test]
 fn key_is_decoded_and_cleaned() {
     assert_eq!(key("/a%20b//c/").unwrap().as_str(), "/a b/c");
     assert_eq!(key("").unwrap().as_str(), "/");
-    assert_eq!(key(&"/x".repeat(4096)), refused("Key Must Have At Most 4096 Bytes And 128 Parts"));
+    assert_eq!(key(&"/x".repeat(4096)), refused("key must have at most 4096 bytes and 128 parts"));
 }

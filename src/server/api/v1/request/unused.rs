@@ -64,7 +64,7 @@ impl Fields {
     pub(in crate::api) fn allow_only(&self, names: &[&str]) -> Result<(), Problem> {
         match self.repeated.first() {
             Some(name) => Err(Problem::invalid(format!(
-                "Repeated Field: {name}; Write & In A Value As %26 (curl --data-urlencode)"
+                "repeated field: {name}; write & in a value as %26 (curl --data-urlencode)"
             ))),
             None => self.allow_names(names),
         }
@@ -74,7 +74,7 @@ impl Fields {
     pub(in crate::api) fn allow_names(&self, names: &[&str]) -> Result<(), Problem> {
         let other = self.known.iter().map(|(name, _)| *name).find(|name| !names.contains(name));
         match self.unknown.first().map(String::as_str).or(other) {
-            Some(name) => Err(Problem::unknown("Unknown Field", name)),
+            Some(name) => Err(Problem::unknown("unknown field", name)),
             None => Ok(()),
         }
     }
