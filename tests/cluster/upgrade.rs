@@ -86,7 +86,7 @@ fn rolling_upgrade_loses_no_write() {
         assert!(read.body.contains(&format!("\"value\":\"{value}\"")), "{key}: {}", read.body);
     }
     assert_eq!(create(cluster.server(1), "lock").status, 200);
-    assert_eq!(create(cluster.server(2), "lock").body, "Key Already Exists: /lock\n");
+    assert_eq!(create(cluster.server(2), "lock").body, "key already exists: /lock\n");
 }
 
 /// Checks that the format has not risen yet, and upgrades a machine.

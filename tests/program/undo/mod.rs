@@ -214,8 +214,8 @@ fn route_applies_a_plan_once_and_only_for_root() {
         (("within", id), "is for a dry run"),
         (("plan", "7"), "expected the id"),
         (("include", "leases"), "expected one of lease, "),
-        (("skip", "/a**"), "Not A Pattern"),
-        (("lost", "true"), "Cannot Be Combined"),
+        (("skip", "/a**"), "not a pattern"),
+        (("lost", "true"), "cannot be combined"),
     ] {
         let refused = root.ask("POST", &route, &[field]);
         assert!(refused.status == 400 && refused.body.contains(text), "{refused:?}");

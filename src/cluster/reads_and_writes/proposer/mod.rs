@@ -275,10 +275,7 @@ impl Proposer {
     ///
     /// Commands that are still queued when this machine does not lead are refused without the task.
     /// That may be forwarding to their sender, whose own task waits for this response.
-    pub async fn propose_group(
-        &self,
-        commands: Vec<Command>,
-    ) -> Result<Response, ProposalError> {
+    pub async fn propose_group(&self, commands: Vec<Command>) -> Result<Response, ProposalError> {
         if commands.iter().any(|command| self.check_format(command).is_err()) {
             // The sender tries again, since the upgrade may be about to be applied here.
             return Err(ProposalError::NotLeader);

@@ -60,7 +60,7 @@ fn fits(revert: &Restore) -> Result<bool, PastError> {
     let changes = revert.changes.len();
     let max = Command::MAX_CHANGES;
     if changes > max {
-        return Err(PastError::TooLarge { what: "Changes", found: changes, max });
+        return Err(PastError::TooLarge { what: "changes", found: changes, max });
     }
     if changes > Restore::MAX_CHANGES {
         return Ok(false);

@@ -20,7 +20,7 @@ use super::problem::Problem;
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
 const MALFORMED_QUOTES: &str =
-    r#"Idempotency-Key: Malformed Quoted String; Its Escapes Are \" And \\"#;
+    r#"Idempotency-Key: malformed quoted string; its escapes are \" and \\"#;
 
 /// Returns the idempotency key of a write, if it has one.
 ///
@@ -31,7 +31,7 @@ pub(in crate::api) fn idempotency_key(request: &ApiRequest) -> Result<Option<Req
     let mut keys = request.headers().get_all(IDEMPOTENCY_KEY).iter();
     match (keys.next(), keys.next()) {
         (Some(key), None) => parse(key.as_bytes().trim_ascii()).map(Some),
-        (Some(_), Some(_)) => Err(Problem::invalid("Idempotency-Key Must Be Sent Once")),
+        (Some(_), Some(_)) => Err(Problem::invalid("Idempotency-Key must be sent once")),
         (None, _) => Ok(None),
     }
 }
@@ -61,7 +61,7 @@ fn unquote(quoted: &[u8]) -> Option<Vec<u8>> {
 
 fn malformed() -> Problem {
     let max = RequestId::MAX_CHARS;
-    Problem::invalid(format!("Idempotency-Key Must Have 1 To {max} Visible ASCII Characters"))
+    Problem::invalid(format!("Idempotency-Key must have 1 to {max} visible ASCII characters"))
 }
 
 #[cfg(test)]

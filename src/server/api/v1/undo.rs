@@ -110,12 +110,12 @@ fn query(path: KeyPath, fields: &Fields) -> Result<RevertQuery, Problem> {
     fields.allow_only(&FIELDS)?;
     let basis = match (fields.text("plan")?, fields.text("within")?) {
         (None, None) => Basis::Fresh,
-        (Some(id), None) => Basis::Exactly(parse("Plan", &id)?),
-        (None, Some(id)) => Basis::Within(parse("Within", &id)?),
-        (Some(_), Some(_)) => return Err(Problem::invalid("Plan And Within Cannot Be Combined")),
+        (Some(id), None) => Basis::Exactly(parse("plan", &id)?),
+        (None, Some(id)) => Basis::Within(parse("within", &id)?),
+        (Some(_), Some(_)) => return Err(Problem::invalid("plan and within cannot be combined")),
     };
     let names = fields.text("include")?.unwrap_or_default();
-    let included = names.split_terminator(',').map(|name| parse("Include", name));
+    let included = names.split_terminator(',').map(|name| parse("include", name));
     let mut undo = Undo { included: included.collect::<Result<_, _>>()?, ..Undo::default() };
     if fields.flag("leases")? {
         undo.included.insert(Hazard::Lease);
