@@ -9,8 +9,7 @@ use std::time::Duration;
 use etcd_cluster::authentication::Principal;
 use etcd_log::{Batch, Command, Entry, Index, KeyPath, RequestId};
 use etcd_machine::operations::{
-    Client, Freshness, HistoryQuery, Node, PastError, PointInTime, RevertQuery, Reverted,
-    WriteError,
+    Client, Freshness, HistoryQuery, Node, PastError, PointInTime, Reverted, UndoQuery, WriteError,
 };
 use etcd_machine::operations::{Traversal, TreeView};
 use etcd_projections::{KeyTree, Refusal, State, TreeEntry, TreeEvent};
@@ -50,7 +49,7 @@ pub(crate) async fn restore_own_directory(world: &World, name: &str, node: &Clie
         return;
     }
     let point = PointInTime::Index(at);
-    let query = RevertQuery::of(top.clone(), point);
+    let query = UndoQuery::of(top.clone(), point);
     let id: Option<RequestId> = world.dice().one_in(2).then(|| world.unique().parse().unwrap());
     let restored = node.revert(query.clone(), id.clone(), TIMEOUT).await;
     if let (Ok(first), Some(id)) = (&restored, id)

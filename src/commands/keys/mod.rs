@@ -21,8 +21,8 @@ mod lookup;
 mod process;
 mod read;
 mod register;
-mod revert;
 mod sync;
+mod undo;
 mod write;
 
 pub(crate) use error::{CommandStatus, KeyError};
@@ -35,6 +35,6 @@ pub(crate) use lookup::{
 };
 pub(crate) use read::{Format, ListQuery, get, get_all, history, list};
 pub(crate) use register::{Registration, register};
-pub(crate) use revert::{Consent, UndoCommand, WriteTo};
 pub(crate) use sync::sync;
+pub(crate) use undo::{Consent, UndoCommand, WriteTo};
 pub(crate) use write::{Condition, Report, delete, delete_prefix, refresh, set};

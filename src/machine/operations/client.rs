@@ -34,8 +34,8 @@ use tokio::time::Instant;
 use super::Node;
 use super::reads::Freshness;
 use crate::past::{
-    Diff, HistoryQuery, PastError, PastEvents, PastState, PointInTime, RevertQuery, RevertTarget,
-    Reverted, Start, StateError, StatePoint, TimelinePart, TreeView, Watch,
+    Diff, HistoryQuery, PastError, PastEvents, PastState, PointInTime, Reverted, Start, StateError,
+    StatePoint, TimelinePart, TreeView, UndoQuery, UndoTarget, Watch,
 };
 
 /// A client of the machine. Clones are separate handles for the same principal.
@@ -63,7 +63,7 @@ impl Node {
     }
 }
 
-impl RevertTarget for Client {
+impl UndoTarget for Client {
     async fn catch_up(&self, timeout: Duration) -> Result<(), Unavailable> {
         self.node.inner.reads.state(Freshness::Linearizable, timeout).await.map(drop)
     }
@@ -418,7 +418,7 @@ impl Client {
     /// As there, or if the client is not `root`.
     pub async fn revert(
         &self,
-        query: RevertQuery,
+        query: UndoQuery,
         id: Option<RequestId>,
         timeout: Duration,
     ) -> Result<Reverted, PastError> {

@@ -61,9 +61,9 @@ pub use crate::mirror::VerifyError;
 pub use crate::past::{
     Basis, CommitStream, Commits, CommitsError, Conflict, ConflictReason, Diff, Erasable, Hazard,
     HazardCounts, HistoryQuery, Items, KeySelection, NetChange, PastError, PastEvent, PastEvents,
-    PlanId, PointInTime, Preview, RangeLookup, RangeView, RangeWatch, RevertQuery, RevertTarget,
-    Reverted, Review, Seen, SourceState, SourceWrite, Start, Step, Traversal, TreeView, TtlPolicy,
-    Undo, Undone, Watch, WatchError,
+    PlanId, PointInTime, Preview, RangeLookup, RangeView, RangeWatch, Reverted, Review, Seen,
+    SourceState, SourceWrite, Start, Step, Traversal, TreeView, TtlPolicy, Undo, UndoQuery,
+    UndoTarget, Undone, Watch, WatchError,
 };
 pub use etcd_cluster::members::{JoinPolicy, LeaveError, MemberError, MemberStatus, MetricsPolicy};
 pub use etcd_cluster::peers::{

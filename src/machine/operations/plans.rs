@@ -9,14 +9,14 @@ use etcd_projections::Permission;
 
 use super::client::Client;
 use super::reads::Freshness;
-use crate::past::{PastError, Preview, RevertQuery, SourceKeys};
+use crate::past::{PastError, Preview, SourceKeys, UndoQuery};
 
 /// How long a plan waits for the changes that the source has.
 const SOURCE_TIMEOUT: Duration = Duration::from_secs(8);
 
 impl Client {
     /// Returns the URLs of the source, if this is a mirror. Fails there unless the client may read the keys.
-    pub fn source_to_revert(&self, query: &RevertQuery) -> Result<Option<Arc<str>>, PastError> {
+    pub fn source_to_undo(&self, query: &UndoQuery) -> Result<Option<Arc<str>>, PastError> {
         let urls = self.node.current().state.tree().mirror().map(|it| Arc::clone(&it.source.urls));
         if urls.is_some() {
             for root in query.keys.roots() {
@@ -29,7 +29,7 @@ impl Client {
     /// Returns the plan of an undo. A mirror that no longer follows reads the keys of its source first.
     pub async fn plan_undo(
         &self,
-        query: RevertQuery,
+        query: UndoQuery,
         timeout: Duration,
     ) -> Result<Preview, PastError> {
         let reached = self.reach_source(Freshness::Linearizable, timeout.min(SOURCE_TIMEOUT)).await;
@@ -48,7 +48,7 @@ impl Client {
     async fn preview_against(
         &self,
         source: Option<Arc<SourceKeys>>,
-        query: RevertQuery,
+        query: UndoQuery,
         timeout: Duration,
     ) -> Result<Preview, PastError> {
         // A pattern needs its whole directory. Otherwise a refusal would reveal which keys match.
@@ -64,7 +64,7 @@ impl Client {
         let is_written_here = !self.node.summary().is_mirror;
         let limits = is_written_here.then_some(&self.node.inner.data_limits);
         let mut preview =
-            self.node.inner.past.preview_revert(query, source, limits, now, left).await?;
+            self.node.inner.past.preview_undo(query, source, limits, now, left).await?;
         if is_written_here && let Err(denied) = self.permit(Permission::Everything) {
             preview.refusal = Some(denied.into());
         }

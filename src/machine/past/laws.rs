@@ -24,12 +24,12 @@ use super::deadline::Deadline;
 use super::diff::{Diff, NetChange};
 use super::history::{HistoryQuery, PastEvents};
 use super::reader::Reader;
-use super::revert::model::inputs::PlanInputs;
-use super::revert::model::present::Present;
-use super::revert::plan::Plan;
-use super::revert::selection::plan;
-use super::revert::{Hazard, RevertQuery, TtlPolicy};
 use super::tree_view::{Traversal, TreeView};
+use super::undo::model::inputs::PlanInputs;
+use super::undo::model::present::Present;
+use super::undo::plan::Plan;
+use super::undo::selection::plan;
+use super::undo::{Hazard, TtlPolicy, UndoQuery};
 use super::{Items, PastError, PointInTime, Step};
 use arbitrary_logs::{log, prefix};
 
@@ -121,7 +121,7 @@ impl World {
     fn plan(&self, key: &KeyPath, at: usize, ttl: TtlPolicy) -> Result<Plan, PastError> {
         let (then, base) = (self.states[at].0, self.state.position());
         let moment = PointInTime::Index(then.index);
-        let mut query = RevertQuery { ttl, ..RevertQuery::of(key.clone(), moment) };
+        let mut query = UndoQuery { ttl, ..UndoQuery::of(key.clone(), moment) };
         query.undo.included.insert(Hazard::Lease);
         let present = Present { tree: self.state.tree(), source: None };
         let reader = &self.reader();

@@ -48,7 +48,6 @@ mod other_machines;
 mod range_view;
 mod range_watch;
 mod reader;
-mod revert;
 mod revision;
 mod room;
 mod serve;
@@ -58,6 +57,7 @@ mod timeline;
 mod top;
 mod tree_view;
 mod unconfirmed_start;
+mod undo;
 mod watch;
 mod watch_error;
 
@@ -77,15 +77,15 @@ pub use moment::PointInTime;
 pub use range_view::RangeView;
 pub use range_watch::{RangeLookup, RangeWatch};
 pub use reader::Items;
-pub(crate) use revert::FoundSource;
-pub(crate) use revert::SourceKeys;
-pub use revert::{
-    Basis, Conflict, ConflictReason, Hazard, HazardCounts, KeySelection, PlanId, Preview,
-    RevertQuery, RevertTarget, Reverted, Review, SourceState, SourceWrite, TtlPolicy, Undo, Undone,
-};
 pub use state_at::{LaterFacts, PastState, StateError, StateHeader, StatePoint};
 pub(crate) use timeline::TimelinePart;
 pub use top::{DataReport, Measure, Top, TopQuery, TopReport, WritesReport};
 pub use tree_view::{Step, Traversal, TreeView};
+pub(crate) use undo::FoundSource;
+pub(crate) use undo::SourceKeys;
+pub use undo::{
+    Basis, Conflict, ConflictReason, Hazard, HazardCounts, KeySelection, PlanId, Preview, Reverted,
+    Review, SourceState, SourceWrite, TtlPolicy, Undo, UndoQuery, UndoTarget, Undone,
+};
 pub use watch::{Seen, Start, Watch};
 pub use watch_error::WatchError;

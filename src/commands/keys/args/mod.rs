@@ -3,8 +3,8 @@
 pub(crate) mod history;
 pub(crate) mod lock;
 pub(crate) mod register;
-mod revert;
 pub(crate) mod undo;
+mod undo_selection;
 pub(crate) mod watch;
 pub(crate) mod write_args;
 

@@ -1,4 +1,4 @@
-//! The arguments of `etcd undo`. Those that select its changes are in `revert`.
+//! The arguments of `etcd undo`. Those that select its changes are in `undo_selection`.
 
 use std::error::Error;
 use std::ffi::OsString;
@@ -10,8 +10,8 @@ use etcd_base::util::key_pattern::KeyPattern;
 use etcd_log::Revision;
 use etcd_machine::operations::{Basis, Hazard, KeySelection, PlanId, Undone};
 
-use super::revert::{Prepared, RevertArgs, check_names};
 use super::run;
+use super::undo_selection::{Prepared, UndoSelectionArgs, check_names};
 use super::write_args::MIRROR;
 use crate::etcdctl::with_key_alias;
 use crate::flags::scanner::Scanner;
@@ -44,7 +44,7 @@ pub(crate) struct UndoArgs {
     #[arg(short = 'y', long, conflicts_with = "dry_run")]
     yes: bool,
     #[command(flatten)]
-    revert: RevertArgs,
+    revert: UndoSelectionArgs,
     /// On a mirror, return the writes that its
     /// etcd has lost in the last restore, or in
     /// the gap after this revision

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use etcd_log::{KeyPath, Revision};
 use etcd_machine::operations::{
-    Basis, Client, Conflict, Hazard, PlanId, Preview, RevertQuery, SourceState, Undo, WriteError,
+    Basis, Client, Conflict, Hazard, PlanId, Preview, SourceState, Undo, UndoQuery, WriteError,
 };
 use serde::{Deserialize, Serialize};
 
@@ -24,7 +24,7 @@ use super::idempotency::idempotency_key;
 use super::mirror::not_a_mirror;
 use super::problem::Problem;
 use super::request::Fields;
-use super::revert::{self, apply, preview, subject, timeout};
+use super::undo_response::{self, apply, preview, subject, timeout};
 use crate::api::transport::response::Response;
 
 /// The fields of an undo.
@@ -84,7 +84,7 @@ pub(super) async fn undo(
     let timeout = timeout(client, &fields).await?;
     let undone = query.undone.clone();
     let problem = |error| Problem::past(subject(&undone, &error), error);
-    let source = client.source_to_revert(&query).map_err(problem)?;
+    let source = client.source_to_undo(&query).map_err(problem)?;
     if source.is_none() && undone.is_lost() {
         return Err(not_a_mirror());
     }
@@ -106,7 +106,7 @@ pub(super) async fn undo(
     apply(client, (query, id), timeout, problem).await
 }
 
-fn query(path: KeyPath, fields: &Fields) -> Result<RevertQuery, Problem> {
+fn query(path: KeyPath, fields: &Fields) -> Result<UndoQuery, Problem> {
     fields.allow_only(&FIELDS)?;
     let basis = match (fields.text("plan")?, fields.text("within")?) {
         (None, None) => Basis::Fresh,
@@ -120,7 +120,7 @@ fn query(path: KeyPath, fields: &Fields) -> Result<RevertQuery, Problem> {
     if fields.flag("leases")? {
         undo.included.insert(Hazard::Lease);
     }
-    Ok(revert::query(path, fields, undo)?.based_on(basis))
+    Ok(undo_response::query(path, fields, undo)?.based_on(basis))
 }
 
 fn parse<T: FromStr<Err: Display>>(field: &str, text: &str) -> Result<T, Problem> {

@@ -16,7 +16,7 @@ use etcd_base::util::printable::Printable;
 use etcd_follow::Client;
 use etcd_log::Index;
 use etcd_machine::etcd_client::Endpoint;
-use etcd_machine::operations::{Basis, HazardCounts, RevertQuery};
+use etcd_machine::operations::{Basis, HazardCounts, UndoQuery};
 use etcd_server::api::v1::PlanHead;
 use serde_json::json;
 
@@ -34,7 +34,7 @@ use crate::log::DiffQuery;
 #[derive(Debug)]
 pub(crate) struct UndoCommand {
     /// What to undo.
-    pub query: RevertQuery,
+    pub query: UndoQuery,
     /// How the plan is shown.
     pub shown: DiffQuery,
     /// The etcd of a mirror.
@@ -126,7 +126,7 @@ impl UndoCommand {
     async fn attempt(
         &self,
         client: &mut Client,
-        query: &RevertQuery,
+        query: &UndoQuery,
         out: &mut Dialogue<'_>,
     ) -> Result<(), KeyError> {
         let mut plan = self.plan(client, query).await?;
@@ -160,7 +160,7 @@ impl UndoCommand {
         }
     }
 
-    async fn plan(&self, client: &mut Client, query: &RevertQuery) -> Result<Plan, KeyError> {
+    async fn plan(&self, client: &mut Client, query: &UndoQuery) -> Result<Plan, KeyError> {
         let destination = match &self.write_to {
             Some(write_to) => Some(write_to.connect().await?),
             None => None,
@@ -185,7 +185,7 @@ impl UndoCommand {
         Ok(Plan { head, lines, hazards, destination })
     }
 
-    fn query_with(&self, basis: Basis) -> RevertQuery {
+    fn query_with(&self, basis: Basis) -> UndoQuery {
         let mut query = self.query.clone();
         query.undo.basis = basis;
         query

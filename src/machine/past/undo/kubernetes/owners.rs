@@ -9,9 +9,9 @@ use itertools::Itertools as _;
 
 use super::registry::{ObjectName, Registry};
 use crate::past::diff::NetChange;
-use crate::past::revert::model::hazard::{Hazard, Warning};
-use crate::past::revert::model::key::KeyTarget;
-use crate::past::revert::model::present::Present;
+use crate::past::undo::model::hazard::{Hazard, Warning};
+use crate::past::undo::model::key::KeyTarget;
+use crate::past::undo::model::present::Present;
 
 const NAMESPACES: &str = "namespaces";
 const DEFINITIONS: &str = "apiextensions.k8s.io/customresourcedefinitions";
@@ -35,7 +35,7 @@ pub(super) struct Relations<'a> {
 }
 
 /// Sorts changes, which are in the order of their keys, so that each follows those that it depends on.
-pub(in crate::past::revert) fn owners_first(
+pub(in crate::past::undo) fn owners_first(
     present: Present<'_>,
     roots: &[KeyPath],
     targets: &mut [KeyTarget],

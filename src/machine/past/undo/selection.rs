@@ -22,7 +22,7 @@ use itertools::Itertools as _;
 use super::model::hazard::Hazard;
 use super::model::inputs::PlanInputs;
 use super::model::key::{ConflictReason, Earlier};
-use super::model::query::{RevertQuery, Undone};
+use super::model::query::{UndoQuery, Undone};
 use super::plan::{Plan, Planner};
 use crate::past::error::PastError;
 use crate::past::reader::Reader;
@@ -58,7 +58,7 @@ impl Selected {
 /// A search for the changes to undo.
 struct Search<'a> {
     reader: &'a Reader,
-    query: &'a RevertQuery,
+    query: &'a UndoQuery,
     /// The positions before the first undone change, and after the last.
     span: (Position, Position),
     selected: BTreeMap<Key, Box<Selected>>,

@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use etcd_log::{KeyPath, RequestId, UserName};
 use etcd_machine::operations::{
-    Client, Conflict, ConflictReason, NetChange, PastError, PointInTime, Preview, RevertQuery,
-    RevertTarget as _, Reverted, Review, SourceWrite, Undo, Undone,
+    Client, Conflict, ConflictReason, NetChange, PastError, PointInTime, Preview, Reverted, Review,
+    SourceWrite, Undo, UndoQuery, UndoTarget as _, Undone,
 };
 use etcd_projections::{Refusal, is_reserved};
 use hyper::header::{HeaderName, HeaderValue};
@@ -120,7 +120,7 @@ pub(super) async fn timeout(client: &Client, fields: &Fields) -> Result<Duration
 /// Changes the keys. `problem` describes an error.
 pub(super) async fn apply(
     client: &Client,
-    (query, id): (RevertQuery, Option<RequestId>),
+    (query, id): (UndoQuery, Option<RequestId>),
     timeout: Duration,
     problem: impl FnOnce(PastError) -> Problem,
 ) -> Result<Response, Problem> {
@@ -162,7 +162,7 @@ fn with_review(response: Response, review: &Review) -> Response {
     response.with(X_ETCD_HAZARDS, if_any(hazards)).with(X_ETCD_STEPS, if_any(steps))
 }
 
-pub(super) fn query(path: KeyPath, fields: &Fields, undo: Undo) -> Result<RevertQuery, Problem> {
+pub(super) fn query(path: KeyPath, fields: &Fields, undo: Undo) -> Result<UndoQuery, Problem> {
     let keys = fields.selection(path)?;
     if let Some(key) = keys.roots().into_iter().find(is_reserved) {
         return Err(Refusal::Reserved(key).into());
@@ -184,7 +184,7 @@ pub(super) fn query(path: KeyPath, fields: &Fields, undo: Undo) -> Result<Revert
         (None, None, None, None) => Err("undo: at required"),
         (None, None, ..) => Err("undo: from required"),
     };
-    Ok(RevertQuery {
+    Ok(UndoQuery {
         keys,
         undone: undone.map_err(Problem::invalid)?,
         only_deleted: fields.flag("deleted")?,

@@ -9,7 +9,7 @@ use etcd_base::util::point_in_time::PointInTime;
 use etcd_base::util::scope::Scope;
 use etcd_follow::Client;
 use etcd_log::{Index, UserName};
-use etcd_machine::operations::{Hazard, KeySelection, RevertQuery, TtlPolicy, Undo, Undone};
+use etcd_machine::operations::{Hazard, KeySelection, TtlPolicy, Undo, UndoQuery, Undone};
 
 use super::style;
 use super::write_args::WriteArgs;
@@ -23,7 +23,7 @@ use crate::shared::{KeyName, warn_of_clock_gap};
 
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("changes").args(["at", "command", "from"]).required(true))]
-pub(crate) struct RevertArgs {
+pub(crate) struct UndoSelectionArgs {
     /// Only print what would change
     #[arg(long)]
     pub(crate) dry_run: bool,
@@ -103,13 +103,13 @@ impl SelectionArgs {
 /// What the arguments mean.
 pub(crate) struct Prepared {
     pub names: Vec<KeyName>,
-    pub query: RevertQuery,
+    pub query: UndoQuery,
     pub shown: DiffQuery,
     pub client: Client,
     pub(super) write_to: Option<WriteTo>,
 }
 
-impl RevertArgs {
+impl UndoSelectionArgs {
     /// Reads passwords, or asks for them. `lost` takes the place of a point in time.
     pub(super) fn prepare(self, lost: Option<Undone>) -> Result<Prepared, Box<dyn Error>> {
         let Self { selection, at, command, by, leases, json, .. } = self;
@@ -126,7 +126,7 @@ impl RevertArgs {
         if leases {
             undo.included.insert(Hazard::Lease);
         }
-        let query = RevertQuery {
+        let query = UndoQuery {
             keys: KeySelection { subtrees, patterns: selection.patterns, skipped: Vec::new() },
             undone,
             only_deleted: selection.deleted,
@@ -150,7 +150,7 @@ impl RevertArgs {
 pub(super) async fn check_names(
     client: &mut Client,
     names: &[KeyName],
-    query: &RevertQuery,
+    query: &UndoQuery,
 ) -> Result<(), KeyError> {
     let [from, to] = query.undone.points();
     warn_of_clock_gap(client, &[from, to]).await;

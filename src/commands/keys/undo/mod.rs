@@ -2,12 +2,12 @@
 //!
 //! On a mirror, it keeps the plan in a `spool`, checks the `destination`, and gives it to the `writer`.
 
+mod command;
 mod destination;
 mod dialogue;
 mod request;
 mod spool;
 mod stayed;
-mod undo;
 mod writer;
 
 use std::fmt;
@@ -21,8 +21,8 @@ use serde::Deserialize;
 use super::error::KeyError;
 use crate::log::{DiffQuery, write_json_lines, write_net_change};
 
+pub(crate) use command::{Consent, UndoCommand};
 pub(crate) use destination::WriteTo;
-pub(crate) use undo::{Consent, UndoCommand};
 
 /// The response to an undo.
 #[derive(Debug, Deserialize)]

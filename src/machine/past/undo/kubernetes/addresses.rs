@@ -7,7 +7,7 @@ use etcd_log::{KeyPath, Value};
 
 use super::registry::{ObjectName, Registry};
 use crate::past::diff::NetChange;
-use crate::past::revert::model::hazard::{Hazard, Warning};
+use crate::past::undo::model::hazard::{Hazard, Warning};
 
 const SERVICES: &str = "services/specs";
 

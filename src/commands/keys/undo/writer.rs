@@ -10,7 +10,7 @@ use etcd_base::util::scope::Scope;
 use etcd_follow::Client;
 use etcd_log::{KeyPath, LogTime, Revision};
 use etcd_machine::etcd_client::{Endpoint, GuardedWrite, TxnError, Written};
-use etcd_machine::operations::{PointInTime, RevertQuery, SourceState, Undone};
+use etcd_machine::operations::{PointInTime, SourceState, UndoQuery, Undone};
 use tokio::time::timeout;
 
 use super::destination::{Destination, failure};
@@ -54,7 +54,7 @@ impl Writer {
     pub(super) fn new(
         destination: Destination,
         source: &SourceState,
-        query: &RevertQuery,
+        query: &UndoQuery,
         total: usize,
     ) -> Self {
         Self {
@@ -74,7 +74,7 @@ impl Writer {
         &mut self,
         spool: &mut Spool,
         mirror: &mut Client,
-        query: &RevertQuery,
+        query: &UndoQuery,
     ) -> Result<(), KeyError> {
         let result = self.write_all(spool).await;
         if let Some(last) = self.last_revision().filter(|_| !self.is_diverged) {
@@ -242,7 +242,7 @@ fn first_part(writes: &[GuardedWrite], max: PartLimits) -> (&[GuardedWrite], usi
 }
 
 /// Returns the advice for another run. It names the times that relative ones stood for at `now`.
-fn how_to_repeat(query: &RevertQuery, now: LogTime) -> String {
+fn how_to_repeat(query: &UndoQuery, now: LogTime) -> String {
     let undone = &query.undone;
     let flags = if matches!(undone, Undone::After(_)) { ["--at", ""] } else { ["--from", "--to"] };
     let fixed = flags.into_iter().zip(undone.points()).filter_map(|(flag, point)| {
@@ -255,7 +255,7 @@ fn how_to_repeat(query: &RevertQuery, now: LogTime) -> String {
 }
 
 /// Waits until the mirror has a revision, so that the next read there shows the result.
-async fn wait_for_mirror(client: &mut Client, query: &RevertQuery, revision: Revision) {
+async fn wait_for_mirror(client: &mut Client, query: &UndoQuery, revision: Revision) {
     let Some(scope) = query.keys.roots().pop().map(Scope::Subtree) else { return };
     let reached = wait_until_reached(client, &scope, PointInTime::Revision(revision));
     if timeout(MIRROR_TIMEOUT, Box::pin(reached)).await.is_err() {

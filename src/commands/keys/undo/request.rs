@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use etcd_base::util::printable::Printable;
 use etcd_follow::{Client, Method, Request, Response};
-use etcd_machine::operations::{Basis, PointInTime, RevertQuery, Undone};
+use etcd_machine::operations::{Basis, PointInTime, UndoQuery, Undone};
 
 use crate::keys::error::KeyError;
 use crate::keys::lookup::never_existed;
@@ -25,7 +25,7 @@ pub(super) enum Mode {
 
 pub(super) async fn send(
     client: &mut Client,
-    query: &RevertQuery,
+    query: &UndoQuery,
     mode: Mode,
 ) -> Result<Response, KeyError> {
     for key in &query.keys.subtrees {
@@ -65,7 +65,7 @@ pub(super) fn not_a_mirror(url: &str, flag: &str) -> KeyError {
     KeyError::Refused(format!("{url} is not a mirror; omit {flag}"))
 }
 
-fn request(query: &RevertQuery) -> Request {
+fn request(query: &UndoQuery) -> Request {
     let request = request_for_keys(query).timeout(REVERT_TIMEOUT);
     let request = match &query.undone {
         Undone::After(at) => request.query("at", at),
@@ -89,7 +89,7 @@ fn request(query: &RevertQuery) -> Request {
         .query_some("if_index", query.if_index.map(|index| index.0))
 }
 
-fn request_for_keys(query: &RevertQuery) -> Request {
+fn request_for_keys(query: &UndoQuery) -> Request {
     let route = "/v1/undo";
     let keys = &query.keys;
     let request = if let ([key], []) = (&*keys.subtrees, &*keys.patterns) {

@@ -7,7 +7,7 @@ use etcd_base::util::key_pattern::KeyPattern;
 use etcd_base::util::printable::Printable;
 use serde_json::json;
 
-use super::undo::{Plan, UndoCommand};
+use super::command::{Plan, UndoCommand};
 use super::{keys, show_line};
 use crate::certificates::shell_word;
 use crate::keys::error::KeyError;

@@ -6,11 +6,11 @@ use etcd_log::KeyPath;
 use etcd_storage::events::Interest;
 
 use crate::past::error::PastError;
-use crate::past::revert::model::inputs::PlanInputs;
-use crate::past::revert::model::key::Earlier;
+use crate::past::undo::model::inputs::PlanInputs;
+use crate::past::undo::model::key::Earlier;
 
 /// Moves the earlier state of an object back to before its deletion began, if the history has that.
-pub(in crate::past::revert) fn rewind_deletion(
+pub(in crate::past::undo) fn rewind_deletion(
     inputs: PlanInputs<'_>,
     key: &KeyPath,
     earlier: &mut Earlier,

@@ -16,8 +16,8 @@ use etcd_log::{KeyPath, KeyRange, Value};
 use super::addresses::Users;
 use super::owners::Relations;
 use crate::past::diff::NetChange;
-use crate::past::revert::model::key::KeyTarget;
-use crate::past::revert::model::present::Present;
+use crate::past::undo::model::key::KeyTarget;
+use crate::past::undo::model::present::Present;
 
 /// The directory, unless the API server has `--etcd-prefix`.
 const DEFAULT_ROOT: &str = "/registry";
@@ -36,7 +36,7 @@ pub(super) struct ObjectName<'a> {
     pub(super) name: &'a str,
 }
 
-pub(in crate::past::revert) struct Registry<'a> {
+pub(in crate::past::undo) struct Registry<'a> {
     root: &'a KeyPath,
     present: Present<'a>,
     /// In the order of their keys.
@@ -50,7 +50,7 @@ pub(in crate::past::revert) struct Registry<'a> {
 }
 
 /// Returns the registries that have objects among some changes.
-pub(in crate::past::revert) fn registry_roots(
+pub(in crate::past::undo) fn registry_roots(
     present: Present<'_>,
     targets: &[KeyTarget],
 ) -> Vec<KeyPath> {
@@ -82,7 +82,7 @@ impl<'a> ObjectName<'a> {
 }
 
 impl<'a> Registry<'a> {
-    pub(in crate::past::revert) fn new(
+    pub(in crate::past::undo) fn new(
         root: &'a KeyPath,
         present: Present<'a>,
         targets: &'a [KeyTarget],

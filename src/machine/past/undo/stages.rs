@@ -6,7 +6,7 @@ use etcd_log::{
     Command, Index, KeyPath, Restore, RestoreChange, RevertGuard, Stage, StagedRestore, UserName,
 };
 
-use super::RevertTarget;
+use super::UndoTarget;
 use super::selection::KEY_BYTES;
 use crate::past::deadline::Deadline;
 use crate::past::error::PastError;
@@ -16,7 +16,7 @@ const PART_BYTES: usize = 1 << 20;
 
 /// Stages the changes of a revert of a directory. Returns the command that makes them.
 pub(super) async fn stage(
-    target: &impl RevertTarget,
+    target: &impl UndoTarget,
     (scope, revert): (&KeyPath, Restore),
     guard: RevertGuard,
     by: Option<&UserName>,

@@ -63,7 +63,7 @@ pub use model::plan_id::PlanId;
 pub(crate) use model::present::FoundSource;
 use model::present::Present;
 pub(crate) use model::present::SourceKeys;
-pub use model::query::{Basis, KeySelection, RevertQuery, TtlPolicy, Undo, Undone};
+pub use model::query::{Basis, KeySelection, TtlPolicy, Undo, UndoQuery, Undone};
 use plan::Plan;
 pub use plan::Preview;
 pub use review::Review;
@@ -118,7 +118,7 @@ fn command_of(revert: Command, once: Option<&Once>) -> Command {
 }
 
 /// The computed changes of a revert.
-struct ComputedRevert {
+struct ComputedUndo {
     command: Command,
     /// The result if the command succeeds, without its index.
     result: Reverted,
@@ -127,7 +127,7 @@ struct ComputedRevert {
 }
 
 /// What a revert needs of the machine.
-pub trait RevertTarget {
+pub trait UndoTarget {
     /// Waits until this machine has applied every write that was answered.
     fn catch_up(&self, timeout: Duration) -> impl Future<Output = Result<(), Unavailable>> + Send;
 
@@ -147,9 +147,9 @@ impl Past {
     /// # Errors
     ///
     /// As [`Self::revert`].
-    pub async fn preview_revert(
+    pub async fn preview_undo(
         &self,
-        mut query: RevertQuery,
+        mut query: UndoQuery,
         source: Option<Arc<SourceKeys>>,
         limits: Option<&DataLimits>,
         now: LogTime,
@@ -180,8 +180,8 @@ impl Past {
     /// be written within `timeout`.
     pub async fn revert(
         &self,
-        target: &impl RevertTarget,
-        (query, now): (RevertQuery, LogTime),
+        target: &impl UndoTarget,
+        (query, now): (UndoQuery, LogTime),
         id: Option<RequestId>,
         by: Option<UserName>,
         timeout: Duration,
@@ -197,8 +197,8 @@ impl Past {
                     return Ok(before);
                 }
             }
-            let ComputedRevert { command, result, is_empty } =
-                match self.compute_revert(target, (&query, now), by.as_ref(), deadline).await {
+            let ComputedUndo { command, result, is_empty } =
+                match self.compute_undo(target, (&query, now), by.as_ref(), deadline).await {
                     Ok(computed) => computed,
                     // The revert may have succeeded meanwhile, which may have caused the error.
                     Err(error) => {
@@ -248,13 +248,13 @@ impl Past {
     }
 
     /// Computes the command of a revert for the current state, and stages its changes if they are many.
-    async fn compute_revert(
+    async fn compute_undo(
         &self,
-        target: &impl RevertTarget,
-        (query, now): (&RevertQuery, LogTime),
+        target: &impl UndoTarget,
+        (query, now): (&UndoQuery, LogTime),
         by: Option<&UserName>,
         deadline: Deadline,
-    ) -> Result<ComputedRevert, PastError> {
+    ) -> Result<ComputedUndo, PastError> {
         let Plan { command, guard, fits, preview, .. } =
             self.plan(query.clone(), None, now, deadline).await?;
         query.undo.basis.check(preview.id)?;
@@ -279,13 +279,13 @@ impl Past {
             let staged = stage(target, (&key, command), guard, by, (deadline, &hold)).await?;
             Command::RestoreStaged(staged)
         };
-        Ok(ComputedRevert { command, result, is_empty })
+        Ok(ComputedUndo { command, result, is_empty })
     }
 
     /// Computes a revert for the current state, once the events since then are stored.
     async fn plan(
         &self,
-        query: RevertQuery,
+        query: UndoQuery,
         source: Option<Arc<SourceKeys>>,
         now: LogTime,
         deadline: Deadline,
@@ -330,7 +330,7 @@ impl Past {
     fn undone_span(
         &self,
         events: &EventStore,
-        query: &RevertQuery,
+        query: &UndoQuery,
         reached: &Reached,
     ) -> Result<Option<(Position, Position)>, PastError> {
         let (from, to, by, begin) = match &query.undone {

@@ -14,7 +14,7 @@ use crate::past::moment::PointInTime;
 
 /// What to revert.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RevertQuery {
+pub struct UndoQuery {
     /// The keys.
     pub keys: KeySelection,
     /// Their changes that are undone.
@@ -92,7 +92,7 @@ pub enum TtlPolicy {
     Drop,
 }
 
-impl RevertQuery {
+impl UndoQuery {
     /// Returns the query that reverts a key and everything below it to a point in time.
     pub fn of(key: KeyPath, at: PointInTime) -> Self {
         let keys = KeySelection { subtrees: vec![key], patterns: Vec::new(), skipped: Vec::new() };
@@ -245,13 +245,13 @@ mod tests {
     fn hash_covers_the_parameters_of_the_request() {
         let key = KeyPath::clean("/p").unwrap();
         let query = |at, if_index: Option<u64>, ttl| {
-            RevertQuery { if_index: if_index.map(Index), ttl, ..RevertQuery::of(key.clone(), at) }
+            UndoQuery { if_index: if_index.map(Index), ttl, ..UndoQuery::of(key.clone(), at) }
                 .hash()
         };
         let index = PointInTime::Index(Index(4));
-        let mut with_leases = RevertQuery::of(key.clone(), index);
+        let mut with_leases = UndoQuery::of(key.clone(), index);
         with_leases.undo.included.insert(Hazard::Lease);
-        let mut skipping = RevertQuery::of(key.clone(), index);
+        let mut skipping = UndoQuery::of(key.clone(), index);
         skipping.keys.skipped.push("/p/a".parse().unwrap());
         let hashes = [
             query(index, None, TtlPolicy::Rest),

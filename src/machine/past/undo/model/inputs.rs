@@ -4,13 +4,13 @@ use etcd_log::{Index, LogTime};
 use etcd_projections::Position;
 
 use super::present::Present;
-use super::query::RevertQuery;
+use super::query::UndoQuery;
 use crate::past::reader::Reader;
 
 #[derive(Clone, Copy)]
 pub(in crate::past) struct PlanInputs<'a> {
     pub(in crate::past) reader: &'a Reader,
-    pub(in crate::past) query: &'a RevertQuery,
+    pub(in crate::past) query: &'a UndoQuery,
     pub(in crate::past) present: Present<'a>,
     /// The newest position.
     pub(in crate::past) base: Position,
