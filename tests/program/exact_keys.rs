@@ -315,6 +315,10 @@ fn listing_shows_one_state_while_a_client_writes() {
                 assert!(values.len() == 2 && values[0].1 == values[1].1, "{line}: {out}");
             }
         });
-        (1..).take_while(|_| !listing.is_finished()).for_each(write);
+        let mut value = 0;
+        while !listing.is_finished() {
+            value += 1;
+            write(value);
+        }
     });
 }
