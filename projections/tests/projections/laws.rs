@@ -381,7 +381,7 @@ proptest! {
             of_tree.sort();
             let of_index = state.expiry().iter().map(|(deadline, key)| (deadline, key.clone()));
             prop_assert_eq!(&of_tree, &of_index.collect::<Vec<_>>());
-            prop_assert!(of_tree.entries().all(|(deadline, _)| *deadline > state.position().time));
+            prop_assert!(of_tree.iter().all(|(deadline, _)| *deadline > state.position().time));
         }
     }
 

@@ -23,6 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_log::{Command, LogFormat, Machine, NodeId};
+use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
@@ -87,8 +88,8 @@ impl Members {
         deadline: Instant,
     ) -> Result<(), WriteError> {
         if self.published.summary().is_too_old_for(command) {
-            // Boxed: otherwise the future of every write would be larger.
-            Box::pin(self.wait_for_upgrade_of_old_log(deadline)).await?;
+            // Otherwise the future of every write would be larger, and its type too deep for the compiler.
+            self.wait_for_upgrade_of_old_log(deadline).boxed().await?;
         }
         self.wait_for_format(command.format(), deadline).await
     }

@@ -21,7 +21,6 @@ use crate::log::{DiffQuery, HistoryQuery, remote};
 use crate::shared::{warn_of_clock_gap, warn_of_unknown_key};
 
 #[derive(Debug, Args)]
-#[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub(crate) struct HistoryArgs {
     /// Key to show [default: all keys]
     #[arg(value_name = "KEY")]

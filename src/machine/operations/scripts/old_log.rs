@@ -31,7 +31,7 @@ async fn cluster_with(command: Command) -> (Cluster, Node) {
         .extend(cluster.names().into_iter().map(|me| Command::Join(cluster.host(me).machine())));
     commands.push(command);
     let leader = cluster.node(LEADER).unwrap();
-    leader.inner.proposer.propose_group(commands, true).await.unwrap();
+    leader.inner.proposer.propose_group(commands).await.unwrap();
     (cluster, leader)
 }
 
@@ -53,7 +53,7 @@ async fn proposer_refuses_writes_and_keys_still_expire() {
     let proposer = &leader.inner.proposer;
     let own = proposer.propose(set(), (Instant::now(), TIMEOUT), &Proposed::default()).await;
     assert!(matches!(own, Err(WriteError::OldLog { format: LogFormat(8), .. })), "{own:?}");
-    let forwarded = proposer.propose_group(vec![set()], true).await;
+    let forwarded = proposer.propose_group(vec![set()]).await;
     assert_eq!(forwarded, Err(ProposalError::NotLeader));
 
     cluster.until(|_| !has_key()).await.unwrap();
