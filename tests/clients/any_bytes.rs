@@ -16,7 +16,7 @@ use crate::support::{Server, etcd, eventually, timeout};
 
 const VALUE: &[u8] = b"\x00\xffa value that is no text\xfe";
 
-/// In byte order. Earlier versions took only the one that looks like an escape.
+/// In byte order.
 fn keys() -> Vec<Vec<u8>> {
     let (deep, long) = ("/d".repeat(300), format!("/l/{}", "x".repeat(100_000)));
     let keys: [&[u8]; 9] = [

@@ -48,7 +48,7 @@ const OMITTED: [(&str, &[&str]); 9] = [
     ("they count the traffic of all processes", &["process_network_"]),
 ];
 
-/// They never go down. Releases have exported them as counters, and etcd does as gauges.
+/// They never go down. This store exports them as counters, and etcd as gauges.
 const COUNTERS_HERE: [&str; 2] =
     ["etcd_server_proposals_applied_total", "etcd_server_proposals_committed_total"];
 

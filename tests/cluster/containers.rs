@@ -4,7 +4,7 @@
 use crate::support::cluster::Cluster;
 use crate::support::{Server, etcd};
 
-/// From the manifest of 0.6.0, of which users have copies.
+/// The arguments in a manifest that does without the Helm chart.
 const STATEFUL_SET: &str = "
     - --name=$(POD_NAME)
     - --address=0.0.0.0

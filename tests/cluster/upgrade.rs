@@ -1,4 +1,4 @@
-//! Rolling upgrades of three machines from an earlier version, while clients write.
+//! Rolling upgrades of three machines from the log format of the last release, while clients write.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -96,7 +96,7 @@ fn carriage_returns_and_the_deadline_stay() {
     }
 }
 
-/// A user other than root cannot revert, so the page undoes changes in another way.
+/// A user other than root cannot ask for an undo, so the page takes changes back in another way.
 #[test]
 #[ignore = "page: needs Chromium"]
 fn lease_stays_until_a_ttl_is_entered() {

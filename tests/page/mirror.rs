@@ -1,4 +1,4 @@
-//! The page of a mirror: its state, its gaps, and the command that writes a revert to etcd.
+//! The page of a mirror: its state, its gaps, and the command that writes an undo to etcd.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! Finding changes and deleted keys, and reverting them.
+//! Finding changes and deleted keys, and undoing them.
 
 use std::fs;
 

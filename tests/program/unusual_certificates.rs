@@ -396,7 +396,7 @@ fn trusted_certificate_that_is_no_ca_issues_none() {
     }
 }
 
-/// Earlier releases accepted it, so a cluster may depend on it.
+/// Release 0.9.0 accepts it, so a cluster may depend on it.
 #[test]
 fn ca_without_its_mark_still_issues() {
     let ca = Party::authority(NO_CA);

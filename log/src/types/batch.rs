@@ -36,8 +36,8 @@ pub struct Batch {
 /// A machine that applied the same entry and has another position or digest has diverged, and must
 /// stop.
 ///
-/// Checks of earlier versions have no `entry`. They can be compared only at exactly the same
-/// position. Those versions reject a check with an `entry`, like any unknown field.
+/// Checks that earlier releases have logged have no `entry`. They can be compared only at exactly
+/// the same position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Check {

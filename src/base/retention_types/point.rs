@@ -53,6 +53,6 @@ pub struct Offer {
     pub entries: Range<RaftIndex>,
     /// The last command before them.
     pub before: Index,
-    /// The points among them, oldest first. Earlier versions offer none.
+    /// The points among them, oldest first.
     pub points: Vec<Point>,
 }

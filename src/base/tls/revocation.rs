@@ -246,7 +246,7 @@ mod tests {
         verifier.verify_client_cert(&der(client), &[], UnixTime::now()).map(drop)
     }
 
-    /// Earlier versions give all certificate authorities the same name.
+    /// The certificate authorities that earlier releases have stored all have the same name.
     #[test]
     fn list_applies_only_to_its_own_authority() {
         let named = |name| Signed::new(CertificateAuthority::generate_as(name).unwrap());

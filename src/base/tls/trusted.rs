@@ -1,7 +1,7 @@
 //! The file of CAs. webpki takes each certificate in it for a CA, so a client whose own certificate is listed there
 //! could issue one for any user. Here, one that is no CA issues none.
 //!
-//! Earlier releases also worked with a CA that lacks `CA:TRUE`, and refusing that would lock out clients, or split a
+//! Release 0.9.0 also works with a CA that lacks `CA:TRUE`, and refusing that would lock out clients, or split a
 //! cluster during an upgrade. So a certificate still issues if it has signed the port's own, or looks like a root.
 
 use std::path::Path;

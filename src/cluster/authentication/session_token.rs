@@ -9,7 +9,7 @@
 //! password changes.
 //!
 //! It also ends when authentication is disabled. For that, the last nanoseconds of the end are a *stamp* of the last
-//! change of the accounts. Release 0.7.0 accepts any end but no further part, and its own tokens have the stamp 0.
+//! change of the accounts. Release 0.9.0 reads the same form. Only tokens of 0.7.0 or earlier have the stamp 0.
 
 use std::time::Duration;
 

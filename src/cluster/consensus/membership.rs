@@ -9,7 +9,7 @@ use openraft::{BasicNode, ChangeMembers};
 use super::engine::{Consensus, ConsensusError, failed};
 
 impl Consensus {
-    /// Completes a change that a leader of version 0.5 has begun with a joint configuration.
+    /// Completes a change with a joint configuration, in which a log of release 0.5 may end.
     pub(crate) async fn leave_joint_config(&self) -> Result<(), ConsensusError> {
         let change = ChangeMembers::AddVoterIds(BTreeSet::new());
         self.change("leave the joint configuration", change, false).await

@@ -114,8 +114,8 @@ impl Members {
         let _in_time = tokio::time::timeout(timeout, votes).await;
     }
 
-    /// Returns why a learner is not ready for a vote. The leader sends one refusal for all causes, since earlier
-    /// releases can read no other.
+    /// Returns why a learner is not ready for a vote. The leader sends one refusal for all causes, since
+    /// release 0.9.0 can read no other.
     fn why_not_promoted(&self, node: NodeId) -> MemberError {
         match self.data_limits.too_low_for_vote(node) {
             Some(limit) => MemberError::DataLimit(limit),

@@ -153,7 +153,7 @@ pub enum KeyError {
     /// The files for TLS to the source of a mirror cannot be used.
     #[error("cannot set up TLS for --write-to")]
     Tls(#[source] TlsFileError),
-    /// The plan of a revert cannot be kept.
+    /// The plan of an undo cannot be kept.
     #[error("cannot keep the plan in a temporary file")]
     Spool(#[source] io::Error),
     /// The clients of a measurement cannot be started.

@@ -129,7 +129,7 @@ pub(crate) async fn meant_literal(
 }
 
 /// Checks the name in a write, and logs a warning if it omits keys outside `/`. `at` is the point in time
-/// that a revert restores.
+/// that an undo brings back.
 ///
 /// # Errors
 ///

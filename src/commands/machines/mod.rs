@@ -85,7 +85,7 @@ pub(super) struct MachineRow {
     pub(super) client_url: String,
     pub(super) index: Option<u64>,
     pub(super) lag: Option<u64>,
-    /// Only on request, and not of earlier versions.
+    /// Only on request.
     pub(super) status: Option<Details>,
 }
 

@@ -6,7 +6,7 @@
 //!
 //! In one cluster, the second round shows at least what any address has shown in the first. So writes and changes of the
 //! members in between are never taken for two histories. An address without a leader only shows its cluster id, and one
-//! that does not respond shows nothing. Earlier releases respond to the same requests.
+//! that does not respond shows nothing.
 
 use std::time::Duration;
 

@@ -54,7 +54,7 @@ pub enum PastError {
     /// The changes of a user are requested from a mirror.
     #[error("a mirror knows no users")]
     NoUsers,
-    /// The time to revert is before the first command.
+    /// The time to return to is before the first command.
     #[error("{moment} is before the first command")]
     BeforeFirst {
         /// The requested time.
@@ -89,10 +89,10 @@ pub enum PastError {
     /// The request needs more memory than there is at the moment. It is tried again once there is.
     #[error("the request waits for memory")]
     Shortage(Shortage),
-    /// The changes of the revert have no room beside the data.
+    /// The changes of the undo have no room beside the data.
     #[error("the revert is too large for the data limit")]
     NoRoomToStage,
-    /// The revert has more changes than one command may have.
+    /// The undo has more changes than one command may have.
     #[error("{found} {what} exceed the limit of one batch, {max}")]
     TooLarge {
         /// What exceeds its limit: bytes or changes.
@@ -119,13 +119,13 @@ pub enum PastError {
     /// The keys of the source of a mirror cannot be read.
     #[error("cannot read etcd: {0}")]
     Source(String),
-    /// The revert is refused in the current state.
+    /// The undo is refused in the current state.
     #[error("{0}")]
     Refused(Refusal),
     /// No current state is available.
     #[error(transparent)]
     Unavailable(#[from] Unavailable),
-    /// The revert could not be written.
+    /// The undo could not be written.
     #[error(transparent)]
     Write(#[from] WriteError),
 }

@@ -1,5 +1,5 @@
-//! Properties of past states and reverts, checked for random logs: a past state equals that of a
-//! replay, and a revert brings it back.
+//! Properties of past states and undos, checked for random logs: a past state equals that of a
+//! replay, and an undo brings it back.
 
 #[path = "../../../tests/support/arbitrary_logs.rs"]
 mod arbitrary_logs;
@@ -41,12 +41,12 @@ struct World {
     states: Vec<(Position, KeyTree)>,
 }
 
-/// A revert in a random log: after which entry, of which key, to which earlier state, and the time
+/// An undo in a random log: after which entry, of which key, to which earlier state, and the time
 /// to live.
 type Reverting = (Any, KeyPath, Any, TtlPolicy);
 
 impl World {
-    /// Applies a log command by command, with reverts in between.
+    /// Applies a log command by command, with undos in between.
     fn of(log: &[Batch], reverts: &[Reverting]) -> Self {
         let dir = TempDir::new().unwrap();
         let store = fixtures::open(dir.path(), &[]);
@@ -317,7 +317,7 @@ proptest! {
         prop_assert_eq!(found, all);
     }
 
-    /// A revert brings back the past state with one command, and its dry run shows the same
+    /// An undo brings back the past state with one command, and its dry run shows the same
     /// changes.
     #[test]
     fn revert_brings_back_the_past_state(
@@ -340,7 +340,7 @@ proptest! {
         let Plan { command, preview, .. } = plan;
         let steps = command.changes.len();
         let after = shown(world.state.tree(), &key);
-        // The revert is one command, and each change of a key is an event. A directory above the key may stay.
+        // The undo is one command, and each change of a key is an event. A directory above the key may stay.
         let position = world.state.position();
         prop_assert_eq!(position.index, base.index.next());
         let events = position.event.0 - base.event.0;

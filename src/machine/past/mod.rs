@@ -9,7 +9,7 @@
 //!                     └─▶ reader    the current keys, merged with the key index
 //!                          ├─▶ range_view, tree_view   the keys at a revision, or at a point in time
 //!                          ├─▶ diff                    the first and the last value of each key
-//!                          └─▶ revert                  the difference from now to then, as one command
+//!                          └─▶ undo                    the difference from now to then, as one command
 //! ```
 //!
 //! The event store is a projection of the log. The cost of a watch or a history depends on the number of
@@ -19,7 +19,7 @@
 //! The store has gaps after an upgrade, after damage, and on a new machine. A request then waits until they are
 //! filled, and a watch also reads from another machine (`other_machines`).
 //!
-//! A listing or a diff of the past takes longer the more keys it returns. A history, a revert, or a listing of keys
+//! A listing or a diff of the past takes longer the more keys it returns. A history, an undo, or a listing of keys
 //! with a TTL takes longer the more changes there were below its key.
 //!
 //! The watches of v1 (`watch`) and of etcd v3 (`range_watch`) share the ring and the reader of old events, but not

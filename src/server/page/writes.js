@@ -1,4 +1,4 @@
-// Changes of keys: save, create, delete and revert, each with a message that can undo it.
+// Changes of keys: save, create, delete and undo, each with a message that can take it back.
 
 import { ask, curl, inPath, streamed } from "./api.js";
 import { difference } from "./compare.js";
@@ -162,7 +162,7 @@ export class Writes {
     this.go({ key: (await made.json()).key, at: null });
   }
 
-  /** Reverts a subtree to a point in time, after a preview of the changes. */
+  /** Returns a subtree to a point in time, after a preview of the changes. */
   async revert(key, at) {
     const keys = key === ALL ? { all: true } : inPath(key).includes("?") ? { exact: key } : { key };
     const name = key || "all keys";
@@ -176,7 +176,7 @@ export class Writes {
     }
   }
 
-  /** Shows a message with a button that reverts a command, unless the keys have changed since. A hazard leads to a plan. */
+  /** Shows a message with a button that undoes a command, unless the keys have changed since. A hazard leads to a plan. */
   undo(key, index, message, instead = null) {
     const restore = (more = {}) => ask("POST", undoPath(key), { at: index - 1, leases: true, if_index: index, ...more });
     const revert = async () => {
@@ -185,11 +185,11 @@ export class Writes {
       } catch (error) {
         if (!instead || ![403, 410, 503].includes(error.status)) throw error;
       }
-      // Without an index, the history or the permission to revert, the previous value is set again.
+      // Without an index, the history or the permission to undo, the previous value is set again.
       return instead();
     };
     const back = async () => {
-      // Without a preview, the revert itself reports the cause.
+      // Without a preview, the undo itself reports the cause.
       if (index && (await restore({ dry_run: true }).then(hasHazards, () => false))) {
         await this.revert(key, index - 1);
         return;

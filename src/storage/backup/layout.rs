@@ -32,7 +32,7 @@ impl Series {
         Self { node, number: 1 }
     }
 
-    /// Returns the next one. Like earlier releases, it names it after the oldest command of the log if it can.
+    /// Returns the next one, which is named after the oldest command of the log if possible.
     pub(super) fn next(self, oldest: Index) -> Self {
         Self { number: oldest.0.max(self.number.saturating_add(1)), ..self }
     }

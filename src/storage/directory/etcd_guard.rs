@@ -10,7 +10,7 @@
 //! | a directory | an operator expects that data to be served: the start adopts it, or stops | it was ignored so far, and is moved aside |
 //! | missing | an operator may expect the data to be gone: a warning | it is written |
 //!
-//! The record is not in `node.json`, where earlier releases refuse unknown fields.
+//! The record is not in `node.json`, where release 0.9.0 refuses unknown fields.
 
 use std::fs::File;
 use std::io::Write as _;

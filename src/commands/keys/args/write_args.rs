@@ -22,7 +22,7 @@ pub(super) const MIRROR: &str = "Mirror";
 const FLAGS: UrlFlags =
     UrlFlags { urls: "--write-to", authority: "--write-ca-file", login: "--write-user" };
 
-/// Where and how a mirror's revert is written.
+/// Where and how a mirror's undo is written.
 #[derive(Debug, Args)]
 #[expect(clippy::doc_markdown, reason = "the comments are the help")]
 pub(crate) struct WriteArgs {

@@ -10,7 +10,7 @@ use crate::keys::error::KeyError;
 use crate::keys::lookup::never_existed;
 use crate::mirror;
 
-/// Longer than the minute that a machine gives a revert.
+/// Longer than the minute that a machine gives an undo.
 const REVERT_TIMEOUT: Duration = Duration::from_secs(70);
 
 /// How long a mirror may take to read all keys of its source.

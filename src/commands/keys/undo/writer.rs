@@ -122,7 +122,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Counts what the transaction of these writes has done. An error says how far the revert has got.
+    /// Counts what the transaction of these writes has done. An error says how far the undo has got.
     fn record(
         &mut self,
         result: Result<Written, TxnError>,

@@ -18,7 +18,7 @@
 //! With a request id, an undo is idempotent. An earlier result is looked up before the
 //! computation, and again if that fails: the current state says nothing about the earlier result.
 //!
-//! Values, deadlines and the absence of directories are reverted. *Limit*: an empty directory does
+//! Values, deadlines and the absence of directories come back. *Limit*: an empty directory does
 //! not come back.
 //!
 //! *Time to live*: By default a key gets the time that it had left at that point in time. This is
@@ -71,13 +71,13 @@ use room::check_room;
 pub use source::{SourceState, SourceWrite};
 use stages::stage;
 
-/// How many times a revert is computed again because of conflicting commands.
+/// How many times an undo is computed again because of conflicting commands.
 const TRIES: usize = 20;
 
-/// The result of a revert.
+/// The result of an undo.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Reverted {
-    /// The last command before the reverted point in time.
+    /// The last command before the point in time that it returns to.
     pub at: Index,
     /// The number of changed keys.
     pub changed: usize,
@@ -101,7 +101,7 @@ impl Reverted {
     }
 }
 
-/// The request id of a revert, and what belongs to it.
+/// The request id of an undo, and what belongs to it.
 struct Once {
     id: RequestId,
     hash: RequestHash,
@@ -110,14 +110,14 @@ struct Once {
     by: Option<UserName>,
 }
 
-/// Adds the request id to a revert, if it has one.
+/// Adds the request id to an undo, if it has one.
 fn command_of(revert: Command, once: Option<&Once>) -> Command {
     let Some(Once { id, hash, since, .. }) = once else { return revert };
     let (id, hash, since) = (id.clone(), *hash, *since);
     Command::As(IdempotentCommand { id, hash, since, command: Box::new(revert) })
 }
 
-/// The computed changes of a revert.
+/// The computed changes of an undo.
 struct ComputedUndo {
     command: Command,
     /// The result if the command succeeds, without its index.
@@ -126,7 +126,7 @@ struct ComputedUndo {
     is_empty: bool,
 }
 
-/// What a revert needs of the machine.
+/// What an undo needs of the machine.
 pub trait UndoTarget {
     /// Waits until this machine has applied every write that was answered.
     fn catch_up(&self, timeout: Duration) -> impl Future<Output = Result<(), Unavailable>> + Send;
@@ -140,7 +140,7 @@ pub trait UndoTarget {
 }
 
 impl Past {
-    /// Returns what a revert would change, without changing anything. A relative point in time
+    /// Returns what an undo would change, without changing anything. A relative point in time
     /// refers to `now`. The caller checks its [`Basis`]. With `limits`, the preview also says whether
     /// there is room for its changes.
     ///
@@ -170,13 +170,13 @@ impl Past {
         Ok(preview)
     }
 
-    /// Reverts keys; with a request id, only once. A relative point in
+    /// Undoes changes of keys; with a request id, only once. A relative point in
     /// time refers to `now`, however many attempts it takes.
     ///
     /// # Errors
     ///
     /// If the point in time is in the future, or no longer kept; if it is a time before the first
-    /// command; if a key was changed after `if_index`; if the revert is too large; or if it cannot
+    /// command; if a key was changed after `if_index`; if the undo is too large; or if it cannot
     /// be written within `timeout`.
     pub async fn revert(
         &self,
@@ -200,7 +200,7 @@ impl Past {
             let ComputedUndo { command, result, is_empty } =
                 match self.compute_undo(target, (&query, now), by.as_ref(), deadline).await {
                     Ok(computed) => computed,
-                    // The revert may have succeeded meanwhile, which may have caused the error.
+                    // The undo may have succeeded meanwhile, which may have caused the error.
                     Err(error) => {
                         let Some(once) = &once else { return Err(error) };
                         if target.catch_up(deadline.left()).await.is_err() {
@@ -221,7 +221,7 @@ impl Past {
             };
             match &commit.result {
                 Ok(_) => {
-                    // As for a repeated request: some keys may have expired before the revert.
+                    // As for a repeated request: some keys may have expired before the undo.
                     let first = once.and_then(|once| self.done_before(&once).ok()?);
                     let changed = first.map_or(result.changed, |first| first.changed);
                     return Ok(Reverted { changed, ..result });
@@ -234,7 +234,7 @@ impl Past {
         }
     }
 
-    /// Returns the result of an earlier revert with the same request id.
+    /// Returns the result of an earlier undo with the same request id.
     fn done_before(&self, once: &Once) -> Result<Option<Reverted>, PastError> {
         let Once { id, hash, by, .. } = once;
         let now = self.published.now();
@@ -247,7 +247,7 @@ impl Past {
         }
     }
 
-    /// Computes the command of a revert for the current state, and stages its changes if they are many.
+    /// Computes the command of an undo for the current state, and stages its changes if they are many.
     async fn compute_undo(
         &self,
         target: &impl UndoTarget,
@@ -282,7 +282,7 @@ impl Past {
         Ok(ComputedUndo { command, result, is_empty })
     }
 
-    /// Computes a revert for the current state, once the events since then are stored.
+    /// Computes an undo for the current state, once the events since then are stored.
     async fn plan(
         &self,
         query: UndoQuery,
@@ -364,7 +364,7 @@ impl Past {
     }
 }
 
-/// Refuses a revert that selects a user, or begins or ends in a gap. These are the positions before and after what
+/// Refuses an undo that selects a user, or begins or ends in a gap. These are the positions before and after what
 /// it undoes.
 fn check_undone(
     tree: &KeyTree,

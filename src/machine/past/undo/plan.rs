@@ -1,4 +1,4 @@
-//! The plan of a revert: its changes, the keys that it leaves alone, and its command.
+//! The plan of an undo: its changes, the keys that it leaves alone, and its command.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -20,7 +20,7 @@ use super::source::SourcePlan;
 use crate::past::diff::NetChange;
 use crate::past::error::PastError;
 
-/// The command of a revert, and its net changes.
+/// The command of an undo, and its net changes.
 pub(in crate::past) struct Plan {
     pub(in crate::past) command: Restore,
     /// What the log checks before it makes the changes.
@@ -30,10 +30,10 @@ pub(in crate::past) struct Plan {
     pub(in crate::past) preview: Preview,
 }
 
-/// What a revert would do.
+/// What an undo would do.
 #[derive(Debug)]
 pub struct Preview {
-    /// The changes, from the current values to the reverted ones.
+    /// The changes, from the current values to those that come back.
     pub changes: Vec<NetChange>,
     /// The position of the state that it would change.
     pub position: Position,
@@ -55,7 +55,7 @@ pub struct Preview {
     pub refusal: Option<PastError>,
 }
 
-/// Returns whether a revert fits into one command. A larger one is staged.
+/// Returns whether an undo fits into one command. A larger one is staged.
 fn fits(revert: &Restore) -> Result<bool, PastError> {
     let changes = revert.changes.len();
     let max = Command::MAX_CHANGES;
@@ -68,7 +68,7 @@ fn fits(revert: &Restore) -> Result<bool, PastError> {
     Ok(Command::Restore(revert.clone()).written_size() <= Restore::MAX_BYTES)
 }
 
-/// Collects what a revert does to each key.
+/// Collects what an undo does to each key.
 pub(super) struct Planner<'a> {
     inputs: PlanInputs<'a>,
     targets: Vec<KeyTarget>,

@@ -11,7 +11,7 @@ use etcd_projections::State;
 
 use crate::past::error::PastError;
 
-/// Fails as the revert of a directory would, if it is too large for the data limit, the memory of a voter, or a quota.
+/// Fails as the undo of a directory would, if it is too large for the data limit, the memory of a voter, or a quota.
 pub(super) fn check_room(
     state: &State,
     limits: &DataLimits,

@@ -1,4 +1,4 @@
-//! Plans a revert: finds the state of each key before the first of its changes that is undone.
+//! Plans an undo: finds the state of each key before the first of its changes that is undone.
 //!
 //! ```text
 //! /a   bob 1→2   bob 2→3               undoing bob's changes sets it to 1
@@ -27,7 +27,7 @@ use super::plan::{Plan, Planner};
 use crate::past::error::PastError;
 use crate::past::reader::Reader;
 
-/// The approximate memory for a key of a revert, besides its bytes and its value.
+/// The approximate memory for a key of an undo, besides its bytes and its value.
 pub(super) const KEY_BYTES: usize = 576;
 
 /// The number of directories up to which each is read by itself, which skips the blocks of all others.
@@ -69,7 +69,7 @@ struct Search<'a> {
     is_mirror: bool,
 }
 
-/// Computes the revert of the changes in a span.
+/// Computes the undo of the changes in a span.
 pub(in crate::past) fn plan(
     inputs: PlanInputs<'_>,
     span: (Position, Position),
@@ -220,7 +220,7 @@ impl Search<'_> {
         let is_back = earlier.state.as_ref().map(|state| &state.value) == event.change.value()
             && !event.change.value().is_some_and(etcd_log::Value::is_erased);
         (earlier.conflict, *last) = ((!is_back).then_some(reason), Some(event.number));
-        // After a revert, the key may still lack its lease. To a mirror, a revert is a write like any other.
+        // After an undo, the key may still lack its lease. To a mirror, an undo is a write like any other.
         let may_be_revert = record.origin.restored.is_some()
             || (self.is_mirror && change.revisions().lease.is_none());
         if is_back && !(self.query.includes(Hazard::Lease) && may_be_revert) {

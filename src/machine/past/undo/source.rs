@@ -1,4 +1,4 @@
-//! What a mirror adds to the plan of a revert, so that a client can write it to the source.
+//! What a mirror adds to the plan of an undo, so that a client can write it to the source.
 
 use std::collections::HashMap;
 
@@ -13,7 +13,7 @@ use super::model::present::FoundSource;
 use crate::past::error::PastError;
 use crate::past::reader::Reader;
 
-/// The state of the source for which a revert is planned.
+/// The state of the source for which an undo is planned.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SourceState {
     /// Its cluster id.

@@ -1,4 +1,4 @@
-//! Writes the changes of a large revert into the log, in parts that delay no other write for long.
+//! Writes the changes of a large undo into the log, in parts that delay no other write for long.
 
 use etcd_base::memory::Hold;
 use etcd_cluster::reads_and_writes::{Unavailable, WriteError, authored};
@@ -14,7 +14,7 @@ use crate::past::error::PastError;
 /// The size at which a part is complete.
 const PART_BYTES: usize = 1 << 20;
 
-/// Stages the changes of a revert of a directory. Returns the command that makes them.
+/// Stages the changes of an undo of a directory. Returns the command that makes them.
 pub(super) async fn stage(
     target: &impl UndoTarget,
     (scope, revert): (&KeyPath, Restore),

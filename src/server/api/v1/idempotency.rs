@@ -9,7 +9,7 @@
 //! Service meshes and web frameworks send the same `X-Request-Id` with all requests of a trace, so
 //! it cannot distinguish a retry from another write.
 //!
-//! A repeated write makes no event, but takes an index unless it is a revert.
+//! A repeated write makes no event, but takes an index unless it is an undo.
 
 use etcd_log::RequestId;
 use hyper::header::HeaderName;

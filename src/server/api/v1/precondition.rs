@@ -11,7 +11,7 @@
 //! be ignored (13.1.3, 13.1.4). `Range` and `If-Range` may be (14.2).
 //!
 //! With `If-None-Match: *` and an existing key, a read gets 304, and every write 412. Watches ignore these headers,
-//! and a revert refuses them.
+//! and an undo refuses them.
 //!
 //! Not here: how the log decides a precondition (`v1::conditional`).
 

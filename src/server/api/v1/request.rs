@@ -352,7 +352,7 @@ impl Fields {
         Ok(self.number("if_index", "if_index: valid index required")?.map(Index))
     }
 
-    /// Returns how a revert sets the time to live of keys.
+    /// Returns how an undo sets the time to live of keys.
     pub(in crate::api) fn ttl_policy(&self) -> Result<TtlPolicy, Problem> {
         match self.get("ttl") {
             None | Some(b"rest") => Ok(TtlPolicy::Rest),

@@ -30,10 +30,10 @@ use crate::api::transport::connection_state::ConnectionState;
 use crate::api::transport::response::Response;
 use crate::api::transport::slow_readers::{RESPONSE_TIMEOUT, spawn_writer};
 
-/// The default timeout of a revert, which is enough for a million keys.
+/// The default timeout of an undo, which is enough for a million keys.
 const REVERT_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// The number of conflicts that the result of a revert lists. A preview lists all.
+/// The number of conflicts that the result of an undo lists. A preview lists all.
 const MAX_CONFLICTS: usize = 1000;
 
 /// The number of changed keys with each hazard, as `lease=2,orphan=1`.
@@ -42,7 +42,7 @@ const X_ETCD_HAZARDS: HeaderName = HeaderName::from_static("x-etcd-hazards");
 /// What to do first outside the store, for people.
 const X_ETCD_STEPS: HeaderName = HeaderName::from_static("x-etcd-steps");
 
-/// The result of a revert.
+/// The result of an undo.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct ResultLine<'a> {

@@ -1,4 +1,4 @@
-//! What a revert does to one key: the only place where an earlier value becomes a change.
+//! What an undo does to one key: the only place where an earlier value becomes a change.
 
 use etcd_base::util::lock_holder::names_holder;
 use etcd_log::{Index, KeyPath, LeaseId, LogTime, RestoreChange, Revision, Ttl, UserName, Value};
@@ -9,7 +9,7 @@ use super::inputs::PlanInputs;
 use super::query::TtlPolicy;
 use crate::past::diff::NetChange;
 
-/// A key that a revert leaves alone, although it has a change to undo.
+/// A key that an undo leaves alone, although it has a change to undo.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Conflict {
     /// The key.
@@ -25,7 +25,7 @@ impl Conflict {
     }
 }
 
-/// Why a revert leaves a key alone.
+/// Why an undo leaves a key alone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConflictReason {
     /// A later command, which is not undone, has set or deleted it.
@@ -69,7 +69,7 @@ impl Earlier {
 
 /// The change of a key that differs from the past.
 pub(in crate::past) struct KeyTarget {
-    /// The current value, and the reverted one.
+    /// The current value, and the one that comes back.
     pub(in crate::past) net: NetChange,
     /// The revisions that have set these two; 0 for an absent key.
     pub(in crate::past) from_revision: Revision,

@@ -1,4 +1,4 @@
-//! The keys that a revert changes. For a mirror that no longer follows, these are not its own.
+//! The keys that an undo changes. For a mirror that no longer follows, these are not its own.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;

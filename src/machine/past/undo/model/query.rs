@@ -1,4 +1,4 @@
-//! What a revert is asked to undo: which changes, of which keys.
+//! The query of an undo: which changes, of which keys.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use super::plan_id::PlanId;
 use crate::past::error::PastError;
 use crate::past::moment::PointInTime;
 
-/// What to revert.
+/// What to undo.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UndoQuery {
     /// The keys.
@@ -23,7 +23,7 @@ pub struct UndoQuery {
     pub only_deleted: bool,
     /// Fails if a key that it changes has changed after this command.
     pub if_index: Option<Index>,
-    /// The time to live of the reverted keys.
+    /// The time to live of the keys that come back.
     pub ttl: TtlPolicy,
     /// What the user accepts, and has seen.
     pub undo: Undo,
@@ -50,7 +50,7 @@ pub enum Basis {
     Exactly(PlanId),
 }
 
-/// The keys of a revert, without those of the system.
+/// The keys of an undo, without those of the system.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeySelection {
     /// Keys, each with everything below it; [`KeyPath::top`] for all keys.
@@ -61,7 +61,7 @@ pub struct KeySelection {
     pub skipped: Vec<KeyPattern>,
 }
 
-/// The changes that a revert undoes.
+/// The changes to undo.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Undone {
     /// Everything after a point in time, with expiries and refreshes.
@@ -79,7 +79,7 @@ pub enum Undone {
     Lost(Option<Revision>),
 }
 
-/// The time to live of a reverted key that had a deadline.
+/// The time to live of a key that comes back and had a deadline.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum TtlPolicy {
@@ -93,7 +93,7 @@ pub enum TtlPolicy {
 }
 
 impl UndoQuery {
-    /// Returns the query that reverts a key and everything below it to a point in time.
+    /// Returns the query that puts a key and everything below it back to a point in time.
     pub fn of(key: KeyPath, at: PointInTime) -> Self {
         let keys = KeySelection { subtrees: vec![key], patterns: Vec::new(), skipped: Vec::new() };
         let (undone, ttl) = (Undone::After(at), TtlPolicy::default());

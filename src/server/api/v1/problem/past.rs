@@ -12,7 +12,7 @@ use crate::api::v1::gap_text::read_in_gap;
 /// The cause of the gap that hides a point in time.
 const X_ETCD_GAP: HeaderName = HeaderName::from_static("x-etcd-gap");
 
-/// What to do about a revert that is too large.
+/// What to do about an undo that is too large.
 const IN_PARTS: &str = "undo in parts, one directory or pattern after the other, to the same index";
 
 const NO_RESTORE: &str = "lost: the history shows no restore there; name the revision before a gap";

@@ -1,4 +1,4 @@
-//! The keys of a revert or a history, whose fields may be repeated.
+//! The keys of an undo or a history, whose fields may be repeated.
 
 use etcd_base::util::key_pattern::KeyPattern;
 use etcd_log::KeyPath;
