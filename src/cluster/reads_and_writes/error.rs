@@ -73,7 +73,7 @@ pub enum WriteError {
     #[error("the data limit is reached")]
     DataLimit,
     /// It changes more keys than a voter has memory for at once. It was not proposed, and will not be.
-    #[error("too many changes at once: delete or revert in parts")]
+    #[error("too many changes at once: delete or undo in parts")]
     TooManyDeletions,
     /// It is too large for the log, or for the memory of a voter. It was not proposed, and will not be.
     #[error("the request is too large")]

@@ -90,7 +90,7 @@ pub enum PastError {
     #[error("the request waits for memory")]
     Shortage(Shortage),
     /// The changes of the undo have no room beside the data.
-    #[error("the revert is too large for the data limit")]
+    #[error("the undo is too large for the data limit")]
     NoRoomToStage,
     /// The undo has more changes than one command may have.
     #[error("{found} {what} exceed the limit of one batch, {max}")]

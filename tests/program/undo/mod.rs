@@ -213,6 +213,8 @@ fn route_applies_a_plan_once_and_only_for_root() {
     for (field, text) in [
         (("within", id), "is for a dry run"),
         (("plan", "7"), "expected the id"),
+        (("plan", ""), "expected the id"),
+        (("within", ""), "expected the id"),
         (("include", "leases"), "expected one of lease, "),
         (("skip", "/a**"), "not a pattern"),
         (("lost", "true"), "cannot be combined"),
@@ -220,6 +222,8 @@ fn route_applies_a_plan_once_and_only_for_root() {
         let refused = root.ask("POST", &route, &[field]);
         assert!(refused.status == 400 && refused.body.contains(text), "{refused:?}");
     }
+    let other_ttl = root.ask("POST", &route, &[("plan", id), ("ttl", "drop")]);
+    assert_eq!(other_ttl.header("x-etcd-error"), "plan-outdated");
     assert!(root.ask("POST", &route, &[("plan", id)]).body.contains(r#""changed":1"#));
     assert_eq!(root.ask("POST", &route, &[("plan", id)]).header("x-etcd-error"), "plan-outdated");
 }

@@ -15,6 +15,7 @@ use super::kubernetes::rewind_deletion;
 use super::model::inputs::PlanInputs;
 use super::model::key::{Conflict, ConflictReason, Earlier, KeyTarget};
 use super::model::plan_id::PlanId;
+use super::model::query::TtlPolicy;
 use super::review::{Review, review};
 use super::source::SourcePlan;
 use crate::past::diff::NetChange;
@@ -140,7 +141,7 @@ impl<'a> Planner<'a> {
         let PlanInputs { query, base, present, .. } = self.inputs;
         let review = review(self.inputs, &mut self.targets, &mut self.conflicts)?;
         let Self { inputs, targets, conflicts } = self;
-        let hash = hash_of(&targets, &review);
+        let hash = hash_of(&targets, &review, query.ttl);
         let id = match query.earlier_plan() {
             Some(earlier) => PlanId { hash, ..earlier },
             None => {
@@ -185,9 +186,9 @@ fn changes_of(targets: &[KeyTarget], directories: Vec<KeyPath>) -> Vec<RestoreCh
     changes
 }
 
-/// Hashes changes, with their hazards and steps. Revisions stand for the values, whose hash
+/// Hashes changes, with their hazards, steps and deadlines. Revisions stand for the values, whose hash
 /// would confirm a guess at one that is erased later.
-fn hash_of(targets: &[KeyTarget], review: &Review) -> u64 {
+fn hash_of(targets: &[KeyTarget], review: &Review, ttl: TtlPolicy) -> u64 {
     let mut hash = Xxh3::new();
     for target in targets {
         let key = target.net.key.as_bytes();
@@ -202,5 +203,11 @@ fn hash_of(targets: &[KeyTarget], review: &Review) -> u64 {
     for step in &review.steps {
         hash.update(step.before().as_bytes());
     }
+    // A member of release 0.9.0 knows only the default, and must compute the same id for it.
+    hash.update(match ttl {
+        TtlPolicy::Rest => b"",
+        TtlPolicy::Keep => b"keep",
+        TtlPolicy::Drop => b"drop",
+    });
     hash.digest()
 }

@@ -108,10 +108,10 @@ pub(super) async fn undo(
 
 fn query(path: KeyPath, fields: &Fields) -> Result<UndoQuery, Problem> {
     fields.allow_only(&FIELDS)?;
-    let basis = match (fields.text("plan")?, fields.text("within")?) {
+    let basis = match (plan_id(fields, "plan")?, plan_id(fields, "within")?) {
         (None, None) => Basis::Fresh,
-        (Some(id), None) => Basis::Exactly(parse("plan", &id)?),
-        (None, Some(id)) => Basis::Within(parse("within", &id)?),
+        (Some(id), None) => Basis::Exactly(id),
+        (None, Some(id)) => Basis::Within(id),
         (Some(_), Some(_)) => return Err(Problem::invalid("plan and within cannot be combined")),
     };
     let names = fields.text("include")?.unwrap_or_default();
@@ -121,6 +121,14 @@ fn query(path: KeyPath, fields: &Fields) -> Result<UndoQuery, Problem> {
         undo.included.insert(Hazard::Lease);
     }
     Ok(undo_response::query(path, fields, undo)?.based_on(basis))
+}
+
+/// Returns the id in a field. An empty one is refused: it comes from a dry run that has failed.
+fn plan_id(fields: &Fields, name: &'static str) -> Result<Option<PlanId>, Problem> {
+    if !fields.has(name) {
+        return Ok(None);
+    }
+    parse(name, &fields.text(name)?.unwrap_or_default()).map(Some)
 }
 
 fn parse<T: FromStr<Err: Display>>(field: &str, text: &str) -> Result<T, Problem> {
