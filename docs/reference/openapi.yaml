@@ -887,7 +887,7 @@ paths:
                       type: string
                       description: In a dry run, leave alone the keys that have changed since this plan.
       responses:
-        '200': {$ref: '#/components/responses/Reverted'}
+        '200': {$ref: '#/components/responses/UndoOutcome'}
         '404': {$ref: '#/components/responses/NotFound'}
         '409': {$ref: '#/components/responses/Conflict'}
         '410': {$ref: '#/components/responses/Gone'}
@@ -2026,7 +2026,7 @@ components:
         X-Etcd-Replayed: {$ref: '#/components/headers/X-Etcd-Replayed'}
       content:
         application/json: {schema: {$ref: '#/components/schemas/Change'}}
-    Reverted:
+    UndoOutcome:
       description: |
         The result. A dry run responds with JSON lines: the `Plan`, the changes, and then the conflicts.
       headers:

@@ -9,7 +9,8 @@ use std::time::Duration;
 use etcd_cluster::authentication::Principal;
 use etcd_log::{Batch, Command, Entry, Index, KeyPath, RequestId};
 use etcd_machine::operations::{
-    Client, Freshness, HistoryQuery, Node, PastError, PointInTime, Reverted, UndoQuery, WriteError,
+    Client, Freshness, HistoryQuery, Node, PastError, PointInTime, UndoOutcome, UndoQuery,
+    WriteError,
 };
 use etcd_machine::operations::{Traversal, TreeView};
 use etcd_projections::{KeyTree, Refusal, State, TreeEntry, TreeEvent};
@@ -51,11 +52,11 @@ pub(crate) async fn restore_own_directory(world: &World, name: &str, node: &Clie
     let point = PointInTime::Index(at);
     let query = UndoQuery::of(top.clone(), point);
     let id: Option<RequestId> = world.dice().one_in(2).then(|| world.unique().parse().unwrap());
-    let restored = node.revert(query.clone(), id.clone(), TIMEOUT).await;
+    let restored = node.undo(query.clone(), id.clone(), TIMEOUT).await;
     if let (Ok(first), Some(id)) = (&restored, id)
-        && let Ok(again) = node.revert(query, Some(id), TIMEOUT).await
+        && let Ok(again) = node.undo(query, Some(id), TIMEOUT).await
         && again
-            != (Reverted {
+            != (UndoOutcome {
                 is_repeated: true,
                 position: None,
                 review: again.review.clone(),

@@ -34,8 +34,8 @@ use tokio::time::Instant;
 use super::Node;
 use super::reads::Freshness;
 use crate::past::{
-    Diff, HistoryQuery, PastError, PastEvents, PastState, PointInTime, Reverted, Start, StateError,
-    StatePoint, TimelinePart, TreeView, UndoQuery, UndoTarget, Watch,
+    Diff, HistoryQuery, PastError, PastEvents, PastState, PointInTime, Start, StateError,
+    StatePoint, TimelinePart, TreeView, UndoOutcome, UndoQuery, UndoTarget, Watch,
 };
 
 /// A client of the machine. Clones are separate handles for the same principal.
@@ -416,12 +416,12 @@ impl Client {
     /// # Errors
     ///
     /// As there, or if the client is not `root`.
-    pub async fn revert(
+    pub async fn undo(
         &self,
         query: UndoQuery,
         id: Option<RequestId>,
         timeout: Duration,
-    ) -> Result<Reverted, PastError> {
+    ) -> Result<UndoOutcome, PastError> {
         // The log decides on permission. This check avoids an expensive computation for a request
         // that it would refuse.
         let (moments, freshness) = (query.undone.points(), Freshness::Linearizable);
@@ -429,7 +429,7 @@ impl Client {
             self.permit_at(Permission::Everything, &moments, freshness, timeout).await?;
         let (_, now, left) = permitted;
         let by = self.author(&self.node.current().state);
-        self.node.inner.past.revert(self, (query, now), id, by, left).await
+        self.node.inner.past.undo(self, (query, now), id, by, left).await
     }
 
     /// Returns the position of the applied state.

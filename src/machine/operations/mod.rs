@@ -61,8 +61,8 @@ pub use crate::mirror::VerifyError;
 pub use crate::past::{
     Basis, CommitStream, Commits, CommitsError, Conflict, ConflictReason, Diff, Erasable, Hazard,
     HazardCounts, HistoryQuery, Items, KeySelection, NetChange, PastError, PastEvent, PastEvents,
-    PlanId, PointInTime, Preview, RangeLookup, RangeView, RangeWatch, Reverted, Review, Seen,
-    SourceState, SourceWrite, Start, Step, Traversal, TreeView, TtlPolicy, Undo, UndoQuery,
+    PlanId, PointInTime, Preview, RangeLookup, RangeView, RangeWatch, Review, Seen, SourceState,
+    SourceWrite, Start, Step, Traversal, TreeView, TtlPolicy, Undo, UndoOutcome, UndoQuery,
     UndoTarget, Undone, Watch, WatchError,
 };
 pub use etcd_cluster::members::{JoinPolicy, LeaveError, MemberError, MemberStatus, MetricsPolicy};

@@ -84,8 +84,8 @@ pub use tree_view::{Step, Traversal, TreeView};
 pub(crate) use undo::FoundSource;
 pub(crate) use undo::SourceKeys;
 pub use undo::{
-    Basis, Conflict, ConflictReason, Hazard, HazardCounts, KeySelection, PlanId, Preview, Reverted,
-    Review, SourceState, SourceWrite, TtlPolicy, Undo, UndoQuery, UndoTarget, Undone,
+    Basis, Conflict, ConflictReason, Hazard, HazardCounts, KeySelection, PlanId, Preview, Review,
+    SourceState, SourceWrite, TtlPolicy, Undo, UndoOutcome, UndoQuery, UndoTarget, Undone,
 };
 pub use watch::{Seen, Start, Watch};
 pub use watch_error::WatchError;

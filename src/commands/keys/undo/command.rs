@@ -26,7 +26,7 @@ use super::request::{Mode, lacks_destination, not_a_mirror, send};
 use super::spool::Spool;
 use super::stayed::{OverwrittenKey, overwritten_keys_in_etcd, overwritten_keys_in_store};
 use super::writer::{Writer, rehearse};
-use super::{Reverted, hazards_of, keys};
+use super::{UndoOutcome, hazards_of, keys};
 use crate::keys::error::KeyError;
 use crate::log::DiffQuery;
 
@@ -215,7 +215,7 @@ impl UndoCommand {
         }
 
         let response = send(client, &query, Mode::Apply).await?;
-        let Reverted { index, changed } = serde_json::from_slice(&response.body)?;
+        let UndoOutcome { index, changed } = serde_json::from_slice(&response.body)?;
         let back = Self::way_back(&format!("etcd undo --command {index}"), plan, &self.connection);
         out.json(&json!({"action": "UNDO", "changed": changed, "index": index, "undo": [back]}));
         out.text(&format!("undid {} in command {index}", keys(changed)));

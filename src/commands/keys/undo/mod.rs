@@ -26,7 +26,7 @@ pub(crate) use destination::WriteTo;
 
 /// The response to an undo.
 #[derive(Debug, Deserialize)]
-struct Reverted {
+struct UndoOutcome {
     index: u64,
     changed: usize,
 }

@@ -76,7 +76,7 @@ const TRIES: usize = 20;
 
 /// The result of an undo.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Reverted {
+pub struct UndoOutcome {
     /// The last command before the point in time that it returns to.
     pub at: Index,
     /// The number of changed keys.
@@ -93,7 +93,7 @@ pub struct Reverted {
     pub review: Review,
 }
 
-impl Reverted {
+impl UndoOutcome {
     fn again(first: &RequestRecord) -> Self {
         let (at, index) = (first.request.at.unwrap_or_default(), Some(first.index));
         let changed = usize::try_from(first.changed).unwrap_or(usize::MAX);
@@ -121,7 +121,7 @@ fn command_of(revert: Command, once: Option<&Once>) -> Command {
 struct ComputedUndo {
     command: Command,
     /// The result if the command succeeds, without its index.
-    result: Reverted,
+    result: UndoOutcome,
     /// Whether it has no changes.
     is_empty: bool,
 }
@@ -178,14 +178,14 @@ impl Past {
     /// If the point in time is in the future, or no longer kept; if it is a time before the first
     /// command; if a key was changed after `if_index`; if the undo is too large; or if it cannot
     /// be written within `timeout`.
-    pub async fn revert(
+    pub async fn undo(
         &self,
         target: &impl UndoTarget,
         (query, now): (UndoQuery, LogTime),
         id: Option<RequestId>,
         by: Option<UserName>,
         timeout: Duration,
-    ) -> Result<Reverted, PastError> {
+    ) -> Result<UndoOutcome, PastError> {
         let (deadline, mut tried) = (Deadline::after(timeout), 0);
         let since = self.published.index();
         let once = id.map(|id| Once { id, hash: query.hash(), since, by: by.clone() });
@@ -214,7 +214,7 @@ impl Past {
             }
             let command = authored(by.clone(), command_of(command, once.as_ref()));
             let commit = target.propose(command, deadline.left()).await?.commit;
-            let result = Reverted {
+            let result = UndoOutcome {
                 index: Some(commit.position.index),
                 position: Some(commit.position),
                 ..result
@@ -224,24 +224,24 @@ impl Past {
                     // As for a repeated request: some keys may have expired before the undo.
                     let first = once.and_then(|once| self.done_before(&once).ok()?);
                     let changed = first.map_or(result.changed, |first| first.changed);
-                    return Ok(Reverted { changed, ..result });
+                    return Ok(UndoOutcome { changed, ..result });
                 }
-                Err(Refusal::Repeated(first)) => return Ok(Reverted::again(first)),
+                Err(Refusal::Repeated(first)) => return Ok(UndoOutcome::again(first)),
                 Err(Refusal::Overtaken { .. } | Refusal::NotStaged(_)) if tried < TRIES => {}
-                Err(Refusal::NothingToDo) => return Ok(Reverted { changed: 0, ..result }),
+                Err(Refusal::NothingToDo) => return Ok(UndoOutcome { changed: 0, ..result }),
                 Err(refusal) => return Err(PastError::Refused(refusal.clone())),
             }
         }
     }
 
     /// Returns the result of an earlier undo with the same request id.
-    fn done_before(&self, once: &Once) -> Result<Option<Reverted>, PastError> {
+    fn done_before(&self, once: &Once) -> Result<Option<UndoOutcome>, PastError> {
         let Once { id, hash, by, .. } = once;
         let now = self.published.now();
         match now.state.requests().get(by.as_ref(), id, now.state.position().time) {
             None => Ok(None),
             Some(first) if first.request.hash.agrees_with(*hash) => {
-                Ok(Some(Reverted::again(first)))
+                Ok(Some(UndoOutcome::again(first)))
             }
             Some(_) => Err(PastError::Refused(Refusal::RequestIdUsed)),
         }
@@ -261,7 +261,7 @@ impl Past {
         let Preview { changes, position: base, permit, conflicts, review, .. } = preview;
         let hold = permit.map_or_default(ReadPermit::into_hold);
         let (at, changed, key) = (command.at, changes.len(), query.keys.scope());
-        let result = Reverted {
+        let result = UndoOutcome {
             at,
             changed,
             index: None,

@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use etcd_log::{KeyPath, RequestId, UserName};
 use etcd_machine::operations::{
-    Client, Conflict, ConflictReason, NetChange, PastError, PointInTime, Preview, Reverted, Review,
-    SourceWrite, Undo, UndoQuery, UndoTarget as _, Undone,
+    Client, Conflict, ConflictReason, NetChange, PastError, PointInTime, Preview, Review,
+    SourceWrite, Undo, UndoOutcome, UndoQuery, UndoTarget as _, Undone,
 };
 use etcd_projections::{Refusal, is_reserved};
 use hyper::header::{HeaderName, HeaderValue};
@@ -126,15 +126,15 @@ pub(super) async fn apply(
 ) -> Result<Response, Problem> {
     let key = query.keys.scope().to_string();
     let before = client.position();
-    let reverted = match client.revert(query, id, timeout).await {
-        Ok(reverted) => reverted,
+    let outcome = match client.undo(query, id, timeout).await {
+        Ok(outcome) => reverted,
         // Several states may have had a part in these. A watch from before them misses nothing.
         Err(error @ (PastError::Changed { .. } | PastError::Outdated | PastError::Refused(_))) => {
             return Ok(problem(error).into_response().decided_at(before));
         }
         Err(error) => return Err(problem(error)),
     };
-    let Reverted { at, changed, index, position, is_repeated, conflicts, review } = reverted;
+    let UndoOutcome { at, changed, index, position, is_repeated, conflicts, review } = outcome;
     let position = match (position, index) {
         (None, Some(first)) => client.position_of_command(first).await,
         _ => position,
