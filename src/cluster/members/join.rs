@@ -44,7 +44,7 @@ pub enum JoinError {
         format: LogFormat,
     },
     /// The log cannot record a replica yet.
-    #[error("a replica can only join once all machines are upgraded")]
+    #[error("a replica can only join once the log is upgraded; start or remove each absent member")]
     ReplicaBeforeUpgrade,
     /// The machine may be a learner that was added with another URL, and must not get a vote then.
     #[error(

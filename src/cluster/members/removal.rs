@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_base::util::task;
-use etcd_log::{Command, MemberChange, MemberRole, NodeId, UserName};
+use etcd_log::{Command, LogFormat, MemberChange, MemberRole, NodeId, UserName};
 use etcd_projections::{Denied, Permission, Refusal};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _, TryFutureExt as _};
@@ -27,6 +27,9 @@ use super::change::MembershipChange;
 use super::{CHANGE_TIMEOUT, GROUP_INTERVAL, LEADER_RESPONSE_TIMEOUT, Members, RESPONSE_TIMEOUT};
 use crate::peers::{CallError, PeerRefusal, ProposalError, Request, Response};
 use crate::reads_and_writes::{Unavailable, WriteError, authored};
+
+/// An older log, from which a member can still be removed, cannot name the user of a command.
+const FIRST_FORMAT_WITH_USERS: LogFormat = LogFormat(4);
 
 /// How many times a removed machine is notified.
 const MAX_NOTICES: u32 = 60;
@@ -134,6 +137,7 @@ impl Members {
         timeout: Duration,
     ) -> Result<(), LeaveError> {
         let change = self.begin_removal(by.as_ref(), timeout).await?;
+        let by = by.filter(|_| change.format >= FIRST_FORMAT_WITH_USERS);
         let propose =
             async |command| match &change.propose(authored(by, command)).await?.commit.result {
                 Err(Refusal::Denied(denied)) => Err(LeaveError::Denied(denied.clone())),

@@ -111,7 +111,8 @@ impl Node {
         if let Some(name) = members.known_name(incoming.from) {
             self.inner.metrics.received(&name, incoming.bytes);
         }
-        if request.is_of_raft() {
+        // A pre-vote is checked after it has told the address of its sender, who may have been upgraded and moved.
+        if request.is_of_raft() && !matches!(request, Request::PreVote { .. }) {
             self.inner.peers.check_supported(incoming.from)?;
         }
         if request.is_for_non_members() || members.accepts_from(incoming.from) {
@@ -154,6 +155,7 @@ impl Node {
     ) -> Result<Response, PeerRefusal> {
         let Inner { consensus, members, .. } = &*self.inner;
         members.check_candidate(from, address, committed).await?;
+        self.inner.peers.check_supported(from)?;
         // A machine with a suspicious entry counts as one with an empty log.
         let is_suspect = consensus.leader_validation.suspects(from);
         Ok(consensus.pre_vote(from, last.filter(|_| !is_suspect)).await)
