@@ -66,11 +66,11 @@ impl<L: LogStorage> LocalFiles<'_, L> {
         }
     }
 
-    /// Runs the pass, and returns its result with what it cannot redact, which the caller has to delete.
-    pub fn redact(mut self, floor: Index) -> Result<(RaftIndex, Unerasable), EraseError> {
+    /// Runs the pass, and returns what it cannot redact, which the caller has to delete.
+    pub fn redact(mut self, floor: Index) -> Result<Unerasable, EraseError> {
         let pending = self.pending;
-        let first = run_pass(&mut self, pending, floor, BTreeSet::new())?;
-        Ok((first, self.unerasable))
+        run_pass(&mut self, pending, floor, BTreeSet::new())?;
+        Ok(self.unerasable)
     }
 
     /// Returns the entry after a span that ends at a checkpoint, or else after the first span.

@@ -104,21 +104,19 @@ struct Search<C> {
 
 /// Carries out erasures. Nothing before the command `floor` has a covered value that is replaced before it.
 /// The last values of the keys in `replaced` are erased too.
-///
-/// Returns the first entry that may have needed a change: 0 if that may be one that is no longer kept.
 pub(crate) fn run_pass<F: Files>(
     files: &mut F,
     erasures: &Erasures,
     floor: Index,
     replaced: BTreeSet<KeyPath>,
-) -> Result<RaftIndex, F::Error> {
+) -> Result<(), F::Error> {
     let mut redaction = Redaction::new(erasures.clone(), floor).with_replaced(replaced);
     let mut end: Option<SpanEnd<F::Checkpoint>> = None;
     loop {
         let Search { span, start, unusable } = find_span(files, &redaction, end.as_ref())?;
         let Some(mut span) = span else {
             files.discard_oldest(end.as_ref().map(|end| &end.checkpoint), &unusable)?;
-            return Ok(RaftIndex(0));
+            return Ok(());
         };
 
         redaction.enter(span.take_survey());
@@ -130,7 +128,7 @@ pub(crate) fn run_pass<F: Files>(
         let is_complete = redaction.is_complete(span.start.position.index, span.has_staged);
         let checkpoint = match start {
             Some(checkpoint) if !is_complete => checkpoint,
-            _ => return Ok(span.entries.start),
+            _ => return Ok(()),
         };
         // Only the redacted entries can be replayed from a redacted checkpoint, so it comes after them.
         files.rewrite_checkpoint(&checkpoint, &span, &redaction)?;

@@ -11,9 +11,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::checkpoint::CheckpointStore;
 
-/// The number of passes that are remembered.
-const MAX_PASSES: usize = 256;
-
 /// How far a machine is with its erasures.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -22,8 +19,7 @@ pub struct Progress {
     pub done: Index,
     /// The last entry that may be redacted, also by a pass that has only begun.
     pub last: RaftIndex,
-    /// For each recent pass, oldest first: what was done before it, and the first entry that it may have redacted.
-    /// Releases before 0.8.0 clean their backups by it.
+    /// Always written empty. Release 0.9.0 takes a file without it for damaged, and repeats all erasures.
     pub passes: Vec<(Index, RaftIndex)>,
     /// How far later erasures have got.
     #[serde(flatten)]
@@ -97,12 +93,10 @@ impl Progress {
         }
     }
 
-    /// Returns the progress after a pass over these entries, which has carried out all erasures.
-    pub fn after_pass(mut self, all: &Erasures, (first, last): (RaftIndex, RaftIndex)) -> Self {
-        self.passes.push((self.done, first));
-        let passes = self.passes.split_off(self.passes.len().saturating_sub(MAX_PASSES));
+    /// Returns the progress after a pass up to this entry, which has carried out all erasures.
+    pub fn after_pass(all: &Erasures, last: RaftIndex) -> Self {
         let erasures = all.iter().cloned().collect();
-        Self { done: all.last(), last, passes, erasures, ..Self::default() }
+        Self { done: all.last(), last, erasures, ..Self::default() }
     }
 
     /// Writes the file durably.

@@ -54,9 +54,7 @@ struct Work {
     pending: Arc<Erasures>,
     /// The last entry that it redacts.
     last: RaftIndex,
-    /// The first entry that may have needed a change. Known once the log is redacted.
-    first: RaftIndex,
-    /// The first command that may have. Known then, too.
+    /// The first command that may have needed a change. Known once the log is redacted.
     floor: Index,
 }
 
@@ -106,7 +104,7 @@ impl<L: LogStorage> Eraser<L> {
         self.purge(last).await?;
         let files = self.progress.files.with_pass();
         self.record(Progress { last, files, ..self.progress.clone() }).await?;
-        self.work = Some(Work { all, pending, last, first: RaftIndex(0), floor: Index(0) });
+        self.work = Some(Work { all, pending, last, floor: Index(0) });
         Ok(())
     }
 
@@ -183,13 +181,12 @@ impl<L: LogStorage> Eraser<L> {
                 unerasable: Unerasable::default(),
             };
             let floor = files.floor(&done)?;
-            let (first, unerasable) = files.redact(floor)?;
+            let unerasable = files.redact(floor)?;
             log.allow_sealing(applied);
-            Ok((floor, first, unerasable))
+            Ok((floor, unerasable))
         });
-        let (floor, first, unerasable) = redacting.await?;
+        let (floor, unerasable) = redacting.await?;
         work.floor = floor;
-        work.first = first;
         Ok(unerasable)
     }
 
@@ -210,7 +207,7 @@ impl<L: LogStorage> Eraser<L> {
     }
 
     async fn clean_events(&mut self) -> Result<(), EraseError> {
-        let Work { all, pending, last, first, floor } = self.current_work();
+        let Work { all, pending, last, floor } = self.current_work();
         let events = self.context.events.clone().expect("the step before has waited for the store");
         let store = events.clone();
         self.paced(move |stored, pace| {
@@ -218,7 +215,7 @@ impl<L: LogStorage> Eraser<L> {
         })
         .await?;
 
-        self.record(self.progress.clone().after_pass(&all, (first, last))).await?;
+        self.record(Progress::after_pass(&all, last)).await?;
         events.note_erased(self.progress.done);
         self.work = None;
         Ok(())
