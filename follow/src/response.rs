@@ -50,20 +50,14 @@ impl Response {
         self.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
     }
 
-    /// Returns the code of an error, such as `key-exists`. For machines that send no code, it is
-    /// derived from the status. Empty for other errors.
+    /// Returns the code of an error, such as `key-exists`; empty if it has none.
     pub fn code(&self) -> &str {
         let code = self.header("x-etcd-error");
-        if !code.is_empty() || self.is_ok() {
-            return code;
+        // A proxy sends no code.
+        if code.is_empty() && self.status == StatusCode::GATEWAY_TIMEOUT {
+            return "outcome-unknown";
         }
-        match self.status.as_u16() {
-            401 => "unauthenticated",
-            403 => "not-permitted",
-            404 => "key-not-found",
-            504 => "outcome-unknown",
-            _ => "",
-        }
+        code
     }
 
     /// Returns the body of an error as one line of at most 4 KiB, with control characters escaped.

@@ -107,11 +107,6 @@ impl KeyRange {
         self.holds_bytes(key.as_bytes())
     }
 
-    /// Returns whether the range contains the key with this text.
-    pub fn holds_text(&self, key: &str) -> bool {
-        self.holds_bytes(key.as_bytes())
-    }
-
     /// Returns whether the range contains the key with these bytes.
     pub fn holds_bytes(&self, key: &[u8]) -> bool {
         *self.start <= *key && self.end().is_none_or(|end| key < end)

@@ -9,7 +9,7 @@
 //! password changes.
 //!
 //! It also ends when authentication is disabled. For that, the last nanoseconds of the end are a *stamp* of the last
-//! change of the accounts. Release 0.9.0 reads the same form. Only tokens of 0.7.0 or earlier have the stamp 0.
+//! change of the accounts. Release 0.9.0 reads the same form.
 
 use std::time::Duration;
 
@@ -63,7 +63,7 @@ fn stamp(access: &Access) -> u64 {
 /// machine that has applied more changes of the accounts.
 pub(super) fn is_interrupted(token: &str, access: &Access) -> bool {
     let end = token.split(SEPARATOR).nth(1).and_then(|end| end.parse::<u64>().ok());
-    end.map(|end| end % ROUNDING).filter(|then| *then != 0).is_some_and(|then| {
+    end.map(|end| end % ROUNDING).is_some_and(|then| {
         let events_since = (stamp(access) + STAMPS - then) % STAMPS;
         events_since
             > access.changed().0.saturating_sub(access.last_disabled().unwrap_or_default().0)

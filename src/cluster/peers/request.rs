@@ -174,8 +174,7 @@ pub enum Request {
     },
     /// Ask for the number of the process that responds.
     Process,
-    /// Ask for the newest log format that the receiver can read. The first version refuses this
-    /// request.
+    /// Ask for the newest log format that the receiver can read.
     LogFormat,
     /// Ask for the receiver's status.
     #[serde(rename = "standing")]

@@ -367,7 +367,7 @@ mod tests {
             start in "[/0aäå]{0,3}", end in "[/0aäå]{0,3}", key in "[/0aäå]{0,4}",
         ) {
             if let Ok(range) = KeyRange::new(start.as_bytes(), Some(end.as_bytes())) {
-                assert!(!range.holds_text(&key) || key.as_bytes().starts_with(shared_prefix(&range)));
+                assert!(!range.holds_bytes(key.as_bytes()) || key.as_bytes().starts_with(shared_prefix(&range)));
             }
         }
     }

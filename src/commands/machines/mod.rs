@@ -194,9 +194,6 @@ async fn send_change(
         Err(RequestError::Client(ClientError::OutcomeUnknown { url, source })) => {
             Err(MachineError::Unknown { url, name: name.to_owned(), participle, source })
         }
-        Ok(response) if response.status == StatusCode::METHOD_NOT_ALLOWED => {
-            Err(MachineError::Refused(format!("{} runs an earlier version", client.url())))
-        }
         response => Ok(response?),
     }
 }

@@ -271,7 +271,7 @@ impl Proposer {
     }
 
     /// Proposes commands that another machine forwarded. Returns the response to it once they are
-    /// applied here. Unless that machine knows the data limit, it refuses all commands or none.
+    /// applied here.
     ///
     /// Commands that are still queued when this machine does not lead are refused without the task.
     /// That may be forwarding to their sender, whose own task waits for this response.

@@ -44,7 +44,7 @@ pub(crate) struct UndoArgs {
     #[arg(short = 'y', long, conflicts_with = "dry_run")]
     yes: bool,
     #[command(flatten)]
-    revert: UndoSelectionArgs,
+    selection: UndoSelectionArgs,
     /// On a mirror, return the writes that its
     /// etcd has lost in the last restore, or in
     /// the gap after this revision
@@ -73,7 +73,7 @@ pub(crate) struct UndoArgs {
 
 impl UndoArgs {
     pub(crate) fn run(self) -> Result<(), Box<dyn Error>> {
-        let consent = if self.revert.dry_run {
+        let consent = if self.selection.dry_run {
             Consent::DryRun
         } else if self.yes || self.plan.is_some() {
             Consent::Given
@@ -81,7 +81,7 @@ impl UndoArgs {
             Consent::Ask
         };
         let Prepared { names, mut query, shown, mut client, write_to } =
-            self.revert.prepare(self.lost)?;
+            self.selection.prepare(self.lost)?;
         for pattern in self.skip {
             skip(&mut query.keys, pattern)?;
         }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use etcd_base::util::blocking::{LONG_BYTES, busy};
 use etcd_base::util::text_file;
+use etcd_log::json_line;
 use prost::Message;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -190,12 +191,15 @@ pub(in crate::api) fn describe_problem(problem: &Problem) -> Vec<u8> {
 /// Describes a failure in the last line of a stream.
 pub(super) fn last_line(Failure(code, text): Failure) -> Vec<u8> {
     let status = code.http_status();
-    line(&json!({"error": {
+    let error = json!({"error": {
         "grpc_code": code as i32,
         "http_code": status.as_u16(),
         "message": text,
         "http_status": status.canonical_reason(),
-    }}))
+    }});
+    let mut line = Vec::new();
+    json_line::append(&mut line, &error);
+    line
 }
 
 /// Describes a failure, with the fields in etcd's order.

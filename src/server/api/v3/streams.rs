@@ -178,16 +178,11 @@ impl StreamBody for Vec<u8> {
                 StreamPart::Piece { bytes, .. } => Some(bytes),
                 StreamPart::End(status) => {
                     responses = None;
-                    status.err().map(|failure| with_newline(last_line(failure)))
+                    status.err().map(|failure| Bytes::from(last_line(failure)))
                 }
             };
             Poll::Ready(bytes.map(|bytes| Ok(Frame::data(bytes))))
         });
         Ok(Response::gateway_stream(Box::pin(lines)))
     }
-}
-
-fn with_newline(mut line: Vec<u8>) -> Bytes {
-    line.push(b'\n');
-    line.into()
 }
