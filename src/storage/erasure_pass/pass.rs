@@ -19,7 +19,7 @@
 
 use std::collections::BTreeSet;
 
-use etcd_log::{Digest, Entry, Index, KeyPath, RaftIndex, Redact};
+use etcd_log::{Digest, Entry, Index, KeyPath, Redact};
 use etcd_projections::{Bookmark, Erasure, Erasures, Redaction};
 
 use super::entry::redact_entry;

@@ -127,7 +127,7 @@ pub(super) async fn apply(
     let key = query.keys.scope().to_string();
     let before = client.position();
     let outcome = match client.undo(query, id, timeout).await {
-        Ok(outcome) => reverted,
+        Ok(outcome) => outcome,
         // Several states may have had a part in these. A watch from before them misses nothing.
         Err(error @ (PastError::Changed { .. } | PastError::Outdated | PastError::Refused(_))) => {
             return Ok(problem(error).into_response().decided_at(before));
