@@ -348,7 +348,8 @@ fn relative_times_count_from_now() {
     let unchanged =
         "{\"action\":\"RESTORE\",\"key\":\"/cfg\",\"at\":4,\"changed\":0,\"index\":4}\n";
     assert_eq!((restored.status, &*restored.body), (200, unchanged));
-    assert_eq!(restore(&server, "/cfg", &[("at", "-1s"), ("dry_run", "true")]).body, "");
+    let plan = restore(&server, "/cfg", &[("at", "-1s"), ("dry_run", "true")]).body;
+    assert!(plan.starts_with("{\"plan\":") && plan.lines().count() == 1, "{plan}");
     for path in ["history/cfg?from=-1s", "diff/cfg?from=-1s", "diff/cfg?from=-1s&to=-0s"] {
         let reply = server.get(&format!("/v1/{path}"));
         assert_eq!((reply.status, &*reply.body), (200, ""), "{path}");

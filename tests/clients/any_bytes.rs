@@ -94,7 +94,8 @@ fn any_key_is_replicated_watched_leased_and_restored() {
         stored(&reader, &json!({"key": "AA==", "range_end": "AA==", "revision": 10})),
         keys()
     );
-    assert_eq!(first.post("/v1/undo/", &[("all", "true"), ("at", &index)]).status, 200);
+    let undo = [("all", "true"), ("at", &index), ("leases", "true")];
+    assert_eq!(first.post("/v1/undo/", &undo).status, 200);
     assert_eq!(stored(&reader, &all()), keys());
 }
 

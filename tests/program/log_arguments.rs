@@ -123,18 +123,16 @@ fn every_tool_that_copies_takes_its_log_as_an_argument() {
 }
 
 #[test]
-fn point_has_both_of_its_names_in_every_tool() {
+fn point_has_the_same_name_in_every_tool() {
     let home = Home::new();
-    for name in ["at", "to"] {
-        for (tool, expected) in [
-            ("replay", "\nindex: 4\n"),
-            ("export", r#"{"end":{"index":4,"#),
-            (&format!("fork -d forked-{name}"), "forked after index #4,"),
-            (&format!("import -d imported-{name}"), "imported 4 commands;"),
-        ] {
-            let printed = home.run(&format!("log {tool} log.jsonl --{name} 4"));
-            assert!(printed.contains(expected), "{tool} --{name}: {printed}");
-        }
+    for (tool, expected) in [
+        ("replay", "\nindex: 4\n"),
+        ("export", r#"{"end":{"index":4,"#),
+        ("fork -d forked", "forked after index #4,"),
+        ("import -d imported", "imported 4 commands;"),
+    ] {
+        let printed = home.run(&format!("log {tool} log.jsonl --at 4"));
+        assert!(printed.contains(expected), "{tool}: {printed}");
     }
 }
 

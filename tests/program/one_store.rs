@@ -31,7 +31,7 @@ const OF_MACHINE: [&str; 12] = [
 const OF_FILES: [&str; 9] = [
     "backup make place",
     "log export",
-    "log show --json",
+    "log show --json --without-end",
     "log show --without-end",
     "log stats",
     "log replay",

@@ -96,7 +96,7 @@ codes! {
     Conflict = "conflict", CONFLICT;
     /// An undo would not make the changes of its plan.
     PlanOutdated = "plan-outdated", CONFLICT;
-    /// Not every machine can read the command: one needs an upgrade, or has `--compatible-with`.
+    /// Not every machine can read the command: one needs an upgrade, or has `--compatible-with`. Or the log is too old for writes.
     UpgradeNotFinished = "upgrade-not-finished", CONFLICT;
     /// The requested history is no longer kept or is that of another cluster, or the value is erased.
     HistoryExpired = "history-expired", GONE;

@@ -39,7 +39,7 @@ pub(super) const MAX_BODY_BYTES: usize = 1 << 20;
 const MAX_TTL: u64 = 1000 * 365 * 24 * 3600;
 
 /// The names of all fields.
-const NAMES: [&str; 62] = [
+const NAMES: [&str; 61] = [
     "value",
     "raw",
     "prevValue",
@@ -64,7 +64,6 @@ const NAMES: [&str; 62] = [
     "to",
     "reverse",
     "dry_run",
-    "for_source",
     "if_index",
     "enabled",
     "password",
