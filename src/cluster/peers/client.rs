@@ -5,7 +5,7 @@
 //! make no progress. Otherwise, on a long link, no request would succeed on a new connection, and none would ever
 //! reach the pool.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io;
 use std::sync::{Arc, Mutex};
@@ -14,6 +14,7 @@ use std::time::Duration;
 use etcd_base::metrics::Metrics;
 use etcd_base::util::blocking::{LARGE_BYTES, busy};
 use etcd_base::util::lock::lock;
+use etcd_base::util::rate_limit::RateLimit;
 use etcd_base::util::task;
 use etcd_log::{ClusterId, NodeId};
 use futures_util::FutureExt as _;
@@ -32,7 +33,6 @@ use super::refusal::PeerRefusal;
 use super::request::Request;
 use super::response::{LeaderHint, Response};
 use super::transfer::with_timeout;
-use super::unsupported::UnsupportedMachines;
 
 /// How long connecting may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -69,6 +69,14 @@ struct Inner {
     /// Notified when one is added.
     found_unknown: Notify,
     metrics: Metrics,
+}
+
+/// The machines that were found to run a release before 0.9.0 (`unsupported`).
+#[derive(Debug, Default)]
+pub(super) struct UnsupportedMachines {
+    /// Each with the limit for the warning about it.
+    pub(super) found: Mutex<BTreeMap<NodeId, RateLimit>>,
+    pub(super) heartbeat_warning: RateLimit,
 }
 
 type Connected = Result<Box<dyn Stream>, CallError>;

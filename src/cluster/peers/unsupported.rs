@@ -12,12 +12,9 @@
 //!
 //! Not here: when members are asked (`members::probes`).
 
-use std::collections::BTreeMap;
-use std::sync::Mutex;
 use std::time::Duration;
 
 use etcd_base::util::lock::lock;
-use etcd_base::util::rate_limit::RateLimit;
 use etcd_log::NodeId;
 
 use super::{CallError, PeerRefusal, Peers, Request, Response};
@@ -27,14 +24,6 @@ const TOO_OLD: &str = "runs a release before 0.9.0; upgrade all machines to 0.9.
 
 /// The request by which a machine shows its release: 0.9.0 is the first that knows it.
 const OUTLINE: Request = Request::Outline { entry: None, is_linearizable: false };
-
-/// The machines that were found to run such a release.
-#[derive(Debug, Default)]
-pub(super) struct UnsupportedMachines {
-    /// Each with the limit for the warning about it.
-    found: Mutex<BTreeMap<NodeId, RateLimit>>,
-    heartbeat_warning: RateLimit,
-}
 
 impl Peers {
     /// Fails if a machine is known to run a release before 0.9.0.
