@@ -88,6 +88,10 @@ fn past_is_read_as_by_the_last_release() {
             (0..12).flat_map(|_| reads_at(1 + choices.below(last - 1), last)).collect();
         let ask = |server: &Server, (method, path): &(&str, String)| {
             let reply = server.ask(method, path, &[]);
+            if reply.status != 200 {
+                // Only the code of an error is promised.
+                return (reply.status, String::new(), reply.header("x-etcd-error").to_owned());
+            }
             // The id of a plan has the time of the request.
             let lines = reply.body.split_inclusive('\n');
             let body: String = lines.filter(|line| !line.starts_with(r#"{"plan":"#)).collect();

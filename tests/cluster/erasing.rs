@@ -84,7 +84,10 @@ fn leak(server: &Server) -> u64 {
         assert_eq!(reply.status, status, "{}", reply.body);
     }
     fill();
-    assert_eq!(server.post("/v1/undo/db", &[("at", &first.to_string())]).status, 200);
+    // Release 0.9.0 needs a plan.
+    let undo = format!("/v1/undo/db?at={first}");
+    let plan = server.post(&undo, &[("dry_run", "true")]).body;
+    assert_eq!(server.post(&undo, &[("plan", plan.split('"').nth(3).unwrap())]).status, 200);
     // The command sends an idempotency key, so the response is stored, with the previous value.
     run(&["set", "/db/password", "rotated", "-u", &server.url]);
     first
