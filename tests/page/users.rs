@@ -119,7 +119,7 @@ fn logging_out_revokes_the_token_and_removes_the_keys() {
     let server = shop(&dir);
     let window = browser.open(&server.url, WIDE);
     send_login(&window, "bob", "wrong");
-    window.until("document.querySelector('dialog [role=alert]').textContent.includes('Wrong')");
+    window.until("document.querySelector('dialog [role=alert]').textContent.includes('wrong')");
     // The dialog keeps the name.
     send_login(&window, "", "bob");
     window.until(&format!("{TREE}.includes('price')"));
