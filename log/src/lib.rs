@@ -83,9 +83,6 @@ mod storage;
 
 mod notice;
 
-#[doc(hidden)]
-pub mod json_line;
-
 pub mod recording;
 
 mod segments;

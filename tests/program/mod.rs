@@ -23,7 +23,6 @@ mod help;
 mod import;
 mod installing;
 mod joining;
-mod json_lines;
 mod keys;
 mod lock;
 mod log_arguments;

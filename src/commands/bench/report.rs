@@ -5,7 +5,6 @@ use std::io::{self, Write};
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_log::json_line;
 use indicatif::HumanCount;
 use serde::Serialize;
 
@@ -85,7 +84,10 @@ impl Report {
     pub(super) fn write(&self, format: Format, out: &mut dyn Write) -> io::Result<()> {
         match format {
             Format::Text(look) => self.write_text(look, out),
-            Format::Json => json_line::write(out, &self.json()),
+            Format::Json => {
+                serde_json::to_writer(&mut *out, &self.json())?;
+                writeln!(out)
+            }
         }
     }
 

@@ -13,7 +13,6 @@ use etcd_machine::past::{DataReport, Measure, TopQuery, TopReport, WritesReport}
 use serde_json::Number;
 
 use super::keys::KeyError;
-use crate::log::write_json_lines;
 use crate::shared::client::{LONG_TIMEOUT, SERVER_TIMEOUT_SECONDS};
 use crate::shared::table;
 
@@ -31,7 +30,7 @@ pub(crate) async fn show(
         tracing::warn!("{}", gap.text());
     }
     if json {
-        return Ok(write_json_lines(out, &body)?);
+        return Ok(out.write_all(&body)?);
     }
     print_writes(writes, out)?;
     writeln!(out)?;
