@@ -87,7 +87,7 @@ const PARTS: [(&str, Order<'_>); 6] = [
 
 /// The folders and files of `log/src/`.
 const FOLDERS_OF_THE_LOG: Order<'_> = &[
-    &["types"],
+    &["decoded_text", "types"],
     &["files"],
     &["error"],
     &["storage"],

@@ -155,7 +155,7 @@ impl Problem {
     pub(super) fn unknown_route(path: &str) -> Self {
         let hint = if path.starts_with("/v2/") {
             "The API of etcd 2 is not served. Keys are below /v1/keys/, and watches below /v1/watch/"
-        } else if super::below(path, "/v1/restore").is_some() {
+        } else if path == "/v1/restore" || path.starts_with("/v1/restore/") {
             "Use /v1/undo in place of /v1/restore. It leaves keys with a lease alone, unless you add leases=true"
         } else {
             "Keys are below /v1/keys/. All paths are described in /v1/openapi.yaml"
