@@ -234,7 +234,9 @@ fn repeated_restore_is_executed_once() {
     for key in ["/e/a", "/e/b"] {
         server.post(&format!("/v1/keys{key}"), &[("value", "2"), ("ttl", "1")]);
     }
-    eventually("the keys expire", || server.get("/v1/keys/e/a").status == 404);
+    eventually("the keys expire", || {
+        ["/v1/keys/e/a", "/v1/keys/e/b"].iter().all(|path| server.get(path).status == 404)
+    });
     let back = format!("/v1/undo/e?at={at}");
     let first = under(&server, "e", "POST", &back);
     let again = under(&server, "e", "POST", &back);
