@@ -470,7 +470,7 @@ impl Command {
         }
     }
 
-    /// Returns the command itself, as [`Self::wanted`] does, for modification.
+    /// Returns the command itself, as [`Self::inner`] does, for modification.
     pub fn inner_mut(&mut self) -> &mut Self {
         match self {
             Self::By(authored) => authored.command.inner_mut(),

@@ -146,7 +146,7 @@ impl Past {
     ///
     /// # Errors
     ///
-    /// As [`Self::revert`].
+    /// As [`Self::undo`].
     pub async fn preview_undo(
         &self,
         mut query: UndoQuery,
