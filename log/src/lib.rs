@@ -83,6 +83,9 @@ mod storage;
 
 mod notice;
 
+#[doc(hidden)]
+pub mod json_line;
+
 pub mod recording;
 
 mod segments;

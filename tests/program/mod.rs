@@ -23,6 +23,7 @@ mod help;
 mod import;
 mod installing;
 mod joining;
+mod json_lines;
 mod keys;
 mod lock;
 mod log_arguments;

@@ -23,6 +23,7 @@ use std::io::{self, Write};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 
+use crate::json_line;
 use crate::types::{
     Digest, EventNumber, Index, KeyPath, LogTime, RequestHash, RequestId, Revision, SecretHash,
     Stage, UserName, Value,
@@ -150,18 +151,18 @@ pub fn write_state(
     items: &mut dyn Iterator<Item = StateItem>,
 ) -> io::Result<()> {
     let mut hash = LineHash::default();
-    let mut write = |line: Vec<u8>| {
+    let mut line = Vec::new();
+    json_line::append(&mut line, &HeaderLine { state: header });
+    hash.add(&line);
+    out.write_all(&line)?;
+
+    for item in items {
+        line.clear();
+        json_line::append(&mut line, &item);
         hash.add(&line);
         out.write_all(&line)?;
-        writeln!(out)
-    };
-    write(serde_json::to_vec(&HeaderLine { state: header })?)?;
-    for item in items {
-        write(serde_json::to_vec(&item)?)?;
     }
-
-    out.write_all(&serde_json::to_vec(&EndLine::StateEnd { hash: hash.digest() })?)?;
-    writeln!(out)
+    json_line::write(out, &EndLine::StateEnd { hash: hash.digest() })
 }
 
 #[cfg(test)]

@@ -14,6 +14,8 @@
 //! or later, they may have [`Command::MAX_BYTES`] instead. Empty lines are ignored, and so is a byte-order mark
 //! before the first line, with which the text may also be UTF-16. The whole file may be compressed with gzip.
 //!
+//! An export escapes U+0085, U+2028 and U+2029, at which some readers cut a line. These escapes may exceed the 32 MiB.
+//!
 //! | field | meaning |
 //! |---|---|
 //! | `index` | the index of the batch's first command, from 1, without gaps; for a *tick*, which has no commands, the index of the next command |
@@ -131,8 +133,6 @@
 mod error;
 pub mod first_state;
 mod reader;
-#[cfg(test)]
-mod serde_tests;
 mod text;
 
 use std::io::BufRead;
@@ -140,7 +140,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::types::decode::Decoder;
+use crate::json_line;
 use crate::types::{Batch, Check, Command, Digest, Index, LogTime};
 
 #[doc(hidden)]
@@ -226,22 +226,19 @@ impl RecordedBatch {
         Self { index, time, commands, check: check.map(without_entry) }
     }
 
-    /// Appends the line that [`Self::new`] is serialized to, and a line break. This is several times as fast as serde.
+    /// Appends the line of [`Self::new`] and a newline, without a copy of the batch.
     pub fn write_line(out: &mut Vec<u8>, index: Index, batch: &Batch) {
-        out.extend_from_slice(format!(r#"{{"index":{},"#, index.0).as_bytes());
-        batch.write_fields(out, batch.check.map(without_entry));
-        out.extend_from_slice(b"}\n");
-    }
-
-    /// Reads a line quickly; `None` if that takes serde.
-    fn decode(line: &[u8]) -> Option<Self> {
-        let mut json = Decoder::new(line)?;
-        json.take(r#"{"index":"#)?;
-        let index = json.part()?;
-        json.take(",")?;
-        let Batch { time, commands, check } = json.batch()?;
-        json.end("}")?;
-        Some(Self { index, time, commands, check })
+        #[derive(Serialize)]
+        struct Borrowed<'b> {
+            index: Index,
+            time: LogTime,
+            commands: &'b [Command],
+            #[serde(skip_serializing_if = "Option::is_none")]
+            check: Option<Check>,
+        }
+        let Batch { time, commands, check } = batch;
+        let check = check.map(without_entry);
+        json_line::append(out, &Borrowed { index, time: *time, commands, check });
     }
 
     fn into_batch(self) -> Batch {
@@ -286,6 +283,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::types::{EventNumber, KeyPath, RaftIndex};
 
     const FIRST: &str = r#"{"index":1,"time":"1970-01-01T00:00:01Z","commands":[{"delete":{"key":"/a"}},{"delete":{"key":"/b"}}]}"#;
     const TICK: &str = r#"{"index":3,"time":"1970-01-01T00:00:02Z","commands":[]}"#;
@@ -293,6 +291,36 @@ mod tests {
 
     fn read(lines: &[&str]) -> Result<Recording, String> {
         Recording::read(lines.join("\n").as_bytes()).map_err(|error| error.to_string())
+    }
+
+    fn set_of(value: String) -> Batch {
+        let key = KeyPath::exact("/a").unwrap();
+        Batch::new(LogTime(1), vec![Command::Set { key, value: value.into(), ttl: None }])
+    }
+
+    #[test]
+    fn written_line_has_the_fields_of_a_recorded_batch() {
+        let (time, digest) = (LogTime(1), Digest(5));
+        let entry = Some(RaftIndex(2));
+        let check = Check { entry, index: Index(3), event: EventNumber(4), time, digest };
+        for check in [None, Some(check)] {
+            let batch = Batch { check, ..set_of("b".to_owned()) };
+            let mut line = Vec::new();
+            RecordedBatch::write_line(&mut line, Index(7), &batch);
+            let expected = serde_json::to_string(&RecordedBatch::new(Index(7), &batch)).unwrap();
+            assert_eq!(String::from_utf8(line).unwrap(), expected + "\n");
+        }
+    }
+
+    /// U+0085 has two bytes in the log, and six in a line.
+    #[test]
+    fn largest_command_of_line_breaks_is_read_back() {
+        let batch = set_of("\u{85}".repeat(Command::MAX_JSON_BYTES / 2 - 1024));
+        let mut line = Vec::new();
+        RecordedBatch::write_line(&mut line, Index(1), &batch);
+        assert!(line.len() > UNPACKED_LINE_BYTES);
+        let read = RecordedBatch::read_all(&line[..]).unwrap();
+        assert!(read == [batch], "another batch was read");
     }
 
     #[test]

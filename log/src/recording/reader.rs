@@ -17,7 +17,9 @@ use super::{
     End, LINE_BYTES, Part, RecordedBatch, RecordedEnd, RecordedPart, RecordingError,
     UNPACKED_LINE_BYTES,
 };
-use crate::types::{Batch, Command, Index, IndexedBatch, LaterWord, LogFormat, SkipLengths};
+use crate::types::{
+    Batch, Command, Index, IndexedBatch, LaterWord, LogFormat, SkipLengths, from_json,
+};
 
 /// The numbers that all skips of a recording may take. It is far above what any cluster has.
 const MAX_SKIPPED: u64 = 1 << 62;
@@ -239,7 +241,7 @@ impl<R: BufRead> RecordingReader<R> {
                     batch.check = None;
                 }
                 let batch = Arc::new(batch.into_batch());
-                if text.len() > UNPACKED_LINE_BYTES && !fits_packed(&batch) {
+                if is_too_long_unpacked(text) && !fits_packed(&batch) {
                     return Err(RecordingError::TooLong { line, length: text.len() });
                 }
                 self.count_skip(&batch)?;
@@ -314,19 +316,29 @@ fn later_word(text: &[u8], error: &serde_json::Error) -> Option<LaterWord> {
     }
 }
 
+/// Returns whether a line is too long for a batch that is not packed. The log does not escape the line
+/// breaks of [`crate::json_line`], so each counts as its bytes in UTF-8.
+fn is_too_long_unpacked(text: &[u8]) -> bool {
+    if text.len() <= UNPACKED_LINE_BYTES {
+        return false;
+    }
+    let count = |escape: &str| memmem::find_iter(text, escape).count();
+    let added = 4 * count(r"\u0085") + 3 * (count(r"\u2028") + count(r"\u2029"));
+    text.len() - added > UNPACKED_LINE_BYTES
+}
+
 impl Line {
     fn read(text: &[u8]) -> Result<Self, serde_json::Error> {
-        if let Some(batch) = RecordedBatch::decode(text) {
-            return Ok(Self::Batch(batch));
+        let error = match from_json(text) {
+            Ok(batch) => return Ok(Self::Batch(batch)),
+            Err(error) => error,
+        };
+        if let Ok(RecordedEnd { end }) = serde_json::from_slice(text) {
+            return Ok(Self::End(end));
         }
-        // Parsing as an end marker fails at the first field of a batch, so trying it first is
-        // cheap.
-        match serde_json::from_slice::<RecordedEnd>(text) {
-            Ok(RecordedEnd { end }) => Ok(Self::End(end)),
-            Err(_) => serde_json::from_slice(text).map(Self::Batch).or_else(|error| {
-                let part = serde_json::from_slice(text);
-                part.map_or(Err(error), |RecordedPart { part }| Ok(Self::Part(part)))
-            }),
+        match serde_json::from_slice(text) {
+            Ok(RecordedPart { part }) => Ok(Self::Part(part)),
+            Err(_) => Err(error),
         }
     }
 }

@@ -37,7 +37,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::{Damage, LogError};
 use crate::types::{
-    Command, Entry, Index, LaterWord, LogFormat, LogId, NodeId, Payload, RaftIndex, Term, Vote,
+    Command, Entry, Index, LaterWord, LogFormat, LogId, NodeId, RaftIndex, Term, Vote, from_json,
     is_packed, unpack,
 };
 
@@ -408,8 +408,7 @@ impl Entry {
 pub(crate) fn decode_entry(payload: &[u8]) -> Result<Entry, Undecodable> {
     let header = EntryHeader::read(payload).map_err(Undecodable::Damaged)?;
     let id = header.id;
-    let sets = payload.get(ENTRY_HEADER..).and_then(Payload::decode_sets);
-    let entry = Entry { id, payload: sets.map_or_else(|| decode_body(id, payload), Ok)? };
+    let entry = Entry { id, payload: decode_body(id, payload)? };
     if EntryHeader::of(&entry) != header {
         let (found, expected) = (entry.commands(), header.commands);
         let what = format!("entry {id} has {found} commands, expected {expected}");
@@ -434,8 +433,7 @@ pub(crate) fn decode_body<T: DeserializeOwned>(
             None => Undecodable::Damaged(format!("cannot read entry {id}: {error}")),
         });
     }
-    serde_json::from_slice(body)
-        .map_err(|error| Undecodable::json(&format!("entry {id}"), body, &error))
+    from_json(body).map_err(|error| Undecodable::json(&format!("entry {id}"), body, &error))
 }
 
 /// Returns the field `format` of a record in JSON, even if a later version wrote the other fields.

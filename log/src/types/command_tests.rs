@@ -64,7 +64,6 @@ fn batch_round_trips_through_json() {
     );
     let batch: Batch = serde_json::from_str(text).unwrap();
     assert_eq!(serde_json::to_string(&batch).unwrap(), text);
-    // The log does not use serde for each of them.
     let (payload, mut encoded) = (Payload::Batch(Arc::new(batch)), Vec::new());
     payload.encode(&mut encoded);
     assert_eq!(serde_json::from_slice::<Payload>(&encoded).unwrap(), payload);

@@ -7,7 +7,9 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::batch::Batch;
+use super::format::LogFormat;
 use super::numbers::{Index, NodeId, RaftIndex, Term};
+use super::packed::pack;
 
 /// The identity of an entry.
 ///
@@ -70,6 +72,16 @@ pub enum Payload {
     Membership(Membership),
     /// The leader's time, and commands.
     Batch(Arc<Batch>),
+}
+
+impl Payload {
+    /// Appends the payload: packed if it needs log format 9, or else as JSON.
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+        match self {
+            Self::Batch(batch) if batch.format() >= LogFormat::BYTES => pack(out, self),
+            _ => serde_json::to_writer(out, self).expect("serialization to memory cannot fail"),
+        }
+    }
 }
 
 /// An entry of the Raft log.

@@ -1,4 +1,15 @@
-//! Texts as JSON strings: whether they need escapes, and how long they become.
+//! The text of JSON: how it is parsed, and how long a string becomes in it.
+
+use serde::Deserialize;
+
+/// Parses JSON as [`serde_json::from_slice`] does. It is faster to validate UTF-8 once than in each string.
+pub(crate) fn from_json<'j, T: Deserialize<'j>>(json: &'j [u8]) -> serde_json::Result<T> {
+    match str::from_utf8(json) {
+        Ok(text) => serde_json::from_str(text),
+        // The parser's error names the position.
+        Err(_) => serde_json::from_slice(json),
+    }
+}
 
 /// Returns the maximum length of a text as JSON, in bytes. The result is part of the log format: see
 /// `RestoreChange::written_size`.
@@ -21,7 +32,7 @@ pub(super) fn written_for_html(text: &str) -> usize {
 
 /// Returns whether JSON needs no escapes for a text. Reads all of it, so that the compiler can
 /// vectorize the loop.
-pub(super) fn needs_no_escape(text: &str) -> bool {
+fn needs_no_escape(text: &str) -> bool {
     // Without full optimisation, `Ord::min` is a call for each byte.
     let lower = |one: u8, other: u8| if one < other { one } else { other };
     // Zero for the bytes to escape. Flipping one bit puts `"` directly after the control characters.

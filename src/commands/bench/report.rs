@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_log::json_line;
 use indicatif::HumanCount;
 use serde::Serialize;
 
@@ -84,10 +85,7 @@ impl Report {
     pub(super) fn write(&self, format: Format, out: &mut dyn Write) -> io::Result<()> {
         match format {
             Format::Text(look) => self.write_text(look, out),
-            Format::Json => {
-                serde_json::to_writer(&mut *out, &self.json())?;
-                writeln!(out)
-            }
+            Format::Json => json_line::write(out, &self.json()),
         }
     }
 

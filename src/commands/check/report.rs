@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 use bytesize::ByteSize;
 use etcd_base::util::lock::lock;
 use etcd_base::util::printable::Printable;
+use etcd_log::json_line;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 use tracing::field::Field;
@@ -173,7 +174,8 @@ impl Report {
             |(level, subject, message)| json!({"level": level, "subject": subject, "message": message}),
         );
         let (facts, findings) = (facts.collect::<Map<_, _>>(), findings.collect::<Value>());
-        writeln!(out, "{}", json!({"result": self.result(), "facts": facts, "findings": findings}))
+        let report = json!({"result": self.result(), "facts": facts, "findings": findings});
+        json_line::write(out, &report)
     }
 
     fn result(&self) -> &'static str {

@@ -17,7 +17,7 @@ use etcd_base::util::point_in_time::{Bound, PointInTime};
 use etcd_log::recording::first_state::{StateItem, write_state};
 use etcd_log::{
     Batch, Digest, End, Index, LogTime, Part, Payload, RecordedBatch, RecordedEnd, RecordedPart,
-    SecretHash,
+    SecretHash, json_line,
 };
 use etcd_projections::{Position, State};
 use serde::Serialize;
@@ -323,7 +323,6 @@ impl<'a> LineWriter<'a> {
     }
 
     fn write(&mut self, line: &impl Serialize) -> Result<(), ToolError> {
-        serde_json::to_writer(&mut *self.out, line).map_err(std::io::Error::from)?;
-        Ok(writeln!(self.out)?)
+        Ok(json_line::write(&mut *self.out, line)?)
     }
 }

@@ -17,6 +17,7 @@ use etcd_base::health::{self, Code, Condition, Facts, Member, MemberFault, Sever
 use etcd_base::util::printable::Printable;
 use etcd_cluster::peers::MirrorStatus;
 use etcd_follow::{Client, Method, Request, Response};
+use etcd_log::json_line;
 use serde::Serialize;
 
 use super::keys::KeyError;
@@ -219,8 +220,7 @@ impl ClusterStatus {
     ///
     /// If the output cannot be written.
     pub(crate) fn write_json(&self, out: &mut dyn Write) -> io::Result<()> {
-        serde_json::to_writer(&mut *out, self)?;
-        writeln!(out)
+        json_line::write(out, self)
     }
 
     /// Writes the status for people.

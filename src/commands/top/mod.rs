@@ -13,6 +13,7 @@ use etcd_machine::past::{DataReport, Measure, TopQuery, TopReport, WritesReport}
 use serde_json::Number;
 
 use super::keys::KeyError;
+use crate::log::write_json_lines;
 use crate::shared::client::{LONG_TIMEOUT, SERVER_TIMEOUT_SECONDS};
 use crate::shared::table;
 
@@ -30,7 +31,7 @@ pub(crate) async fn show(
         tracing::warn!("{}", gap.text());
     }
     if json {
-        return Ok(out.write_all(&body)?);
+        return Ok(write_json_lines(out, &body)?);
     }
     print_writes(writes, out)?;
     writeln!(out)?;

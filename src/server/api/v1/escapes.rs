@@ -4,10 +4,13 @@
 //! which browsers could take for markup, and U+2028 and U+2029, which end a line in JavaScript, as
 //! `\uXXXX`. Of the control characters, only `\n` and `\r` have short forms, where serde has more.
 //! Any JSON parser reads the same text from both.
+//!
+//! Go leaves U+0085 as it is, at which some readers cut a line. All responses but those of 2013 escape it too.
 
 use std::io::{self, Write};
-use std::sync::LazyLock;
 
+use etcd_log::json_line::OneLine;
+use memchr::{memchr, memchr3};
 use serde::Serialize;
 use serde_json::ser::{CharEscape, Formatter, Serializer};
 
@@ -18,15 +21,26 @@ use serde_json::ser::{CharEscape, Formatter, Serializer};
 /// If the value cannot be represented in JSON. Plain data always can.
 pub(in crate::api) fn to_vec(value: &impl Serialize) -> Vec<u8> {
     let mut line = Vec::with_capacity(128);
-    let mut serializer = Serializer::with_formatter(&mut line, GoFormatter);
-    value.serialize(&mut serializer).expect("a line is plain data");
+    append(&mut line, value);
     line
 }
 
-pub(super) const HEX: [u8; 16] = *b"0123456789abcdef";
+/// Appends what [`to_vec`] returns.
+pub(super) fn append(out: &mut Vec<u8>, value: &impl Serialize) {
+    let mut serializer = Serializer::with_formatter(out, OneLine(GoFormatter));
+    value.serialize(&mut serializer).expect("a line is plain data");
+}
+
+/// Appends a value with exactly the escapes of the etcd of 2013.
+pub(super) fn append_as_in_2013(out: &mut Vec<u8>, value: &impl Serialize) {
+    let mut serializer = Serializer::with_formatter(out, GoFormatter);
+    value.serialize(&mut serializer).expect("a body is plain data");
+}
+
+const HEX: [u8; 16] = *b"0123456789abcdef";
 
 /// Escapes text as Go did.
-pub(super) struct GoFormatter;
+struct GoFormatter;
 
 impl Formatter for GoFormatter {
     fn write_string_fragment<W: ?Sized + Write>(
@@ -70,35 +84,10 @@ impl Formatter for GoFormatter {
     }
 }
 
-/// Returns whether a text certainly has no character to escape. The loop has no early exit, so that
-/// the compiler vectorizes it.
-pub(super) fn needs_no_escape(bytes: &[u8]) -> bool {
-    // Most keys are too short for that.
-    if bytes.len() < 32 {
-        let is_plain = &*IS_PLAIN;
-        return bytes.iter().all(|byte| is_plain[usize::from(*byte)]);
-    }
-    bytes.iter().fold(0, |found, byte| found | u8::from(may_need_escape(*byte))) == 0
-}
-
-/// Whether each byte certainly needs no escape.
-static IS_PLAIN: LazyLock<[bool; 256]> = LazyLock::new(|| {
-    let mut is_plain = [false; 256];
-    (0..=u8::MAX).for_each(|byte| is_plain[usize::from(byte)] = !may_need_escape(byte));
-    is_plain
-});
-
-/// Returns whether a byte is a control character, `"` or `&`, `<` or `>`, `\`, or the first one of U+2028.
-#[expect(clippy::needless_bitwise_bool, reason = "without an early exit, loops are vectorized")]
-fn may_need_escape(byte: u8) -> bool {
-    (byte < b' ') | (byte | 4 == b'&') | (byte | 2 == b'>') | (byte == b'\\') | (byte == 0xE2)
-}
-
 /// Returns whether there may be characters to escape, besides those that every JSON writer escapes.
-/// The loop has no early exit, either.
 fn needs_check(bytes: &[u8]) -> bool {
     // U+2028 and U+2029 begin with E2 in UTF-8, which is rare in European text.
-    bytes.iter().fold(false, |found, byte| found | matches!(byte, b'<' | b'>' | b'&' | 0xE2))
+    memchr3(b'<', b'>', b'&', bytes).is_some() || memchr(0xE2, bytes).is_some()
 }
 
 #[cfg(test)]
@@ -130,14 +119,12 @@ mod tests {
     }
 
     #[test]
-    fn text_needs_no_escape_if_it_is_written_unchanged() {
-        let texts = ('\0'..'\u{3000}').flat_map(|it| [it.to_string(), format!("{it:x<40}")]);
-        for text in texts {
-            let is_unchanged = json(&text) == format!("\"{text}\"");
-            assert!(is_unchanged || !needs_no_escape(text.as_bytes()), "{text:?}");
-            // Of the others, only those that share a byte with the line separators are examined.
-            assert!(!is_unchanged || needs_no_escape(text.as_bytes()) || &*text >= "\u{2000}");
-        }
+    fn next_line_is_escaped_except_in_bodies_of_2013() {
+        let text = "<\u{85}\t\u{2028}";
+        assert_eq!(json(text), r#""\u003c\u0085\u0009\u2028""#);
+        let mut body = Vec::new();
+        append_as_in_2013(&mut body, &text);
+        assert_eq!(String::from_utf8(body).unwrap(), "\"\\u003c\u{85}\\u0009\\u2028\"");
     }
 
     #[test]

@@ -14,10 +14,10 @@ use etcd_projections::{Position, Quota, TreeChange, TreeEntry, TreeEvent, unknow
 use etcd_storage::events::Origin;
 use serde::Serialize;
 
-use super::escapes::to_vec;
+use super::escapes::{append_as_in_2013, to_vec};
 
 pub use super::event_line::EventDetail;
-use super::event_line::{EventLine, text_of};
+use super::event_line::{EventLine, is_zero, text_of};
 use super::pulse::Summary;
 
 /// A machine of the cluster with its status.
@@ -80,7 +80,7 @@ pub(crate) fn unstarted_machine(member: &Member) -> Vec<u8> {
 /// Serializes an event in the format of the first etcd, where an expiry is a delete. The same event
 /// always gives the same bytes.
 pub(crate) fn event(event: &TreeEvent) -> Vec<u8> {
-    busy(event.size() > LONG_BYTES, || event_line(event, local).to_vec())
+    busy(event.size() > LONG_BYTES, || event_line(event, local).to_body_of_2013())
 }
 
 /// Serializes an event for streams: with its number and time, and with expiry as an action of its
@@ -93,13 +93,16 @@ pub fn streamed_event(event: &TreeEvent) -> Vec<u8> {
 pub fn past_event(event: &TreeEvent, origin: &Origin, detail: Option<&EventDetail>) -> Vec<u8> {
     let Origin { client, restored, machine } = origin;
     let (restored, machine) = (restored.map(|index| index.0), machine.as_deref());
-    EventLine { client: *client, restored, machine, detail, ..streamed_line(event) }.to_vec()
+    let revision = detail.and_then(|detail| detail.revision);
+    let manager = detail.and_then(|detail| detail.manager.as_deref());
+    EventLine { client: *client, restored, machine, revision, manager, ..streamed_line(event) }
+        .to_vec()
 }
 
 pub(super) fn streamed_line(event: &TreeEvent) -> EventLine<'_> {
     let mut line = event_line(event, utc);
     line.event = Some(event.number.0);
-    line.time = Some(event.time);
+    line.time = Some(utc(event.time));
     line.by = event.by.as_ref().map(UserName::as_str);
     if matches!(event.change, TreeChange::Expire { .. }) {
         line.action = "EXPIRE";
@@ -113,18 +116,17 @@ fn event_line(event: &TreeEvent, written: fn(LogTime) -> String) -> EventLine<'_
     let expiration = deadline.map(written);
     match &event.change {
         TreeChange::Set { value, prev, .. } => EventLine {
-            value: Some(value),
-            prev_value: prev.as_ref().and_then(shown),
             new_key: prev.is_none(),
             expiration,
             ttl: deadline.map_or(0, |deadline| remaining(deadline, event.time)),
             ..EventLine::new("SET", &event.key, event.index)
-        },
-        TreeChange::Delete { prev, .. } | TreeChange::Expire { prev, .. } => EventLine {
-            prev_value: shown(prev),
-            expiration,
-            ..EventLine::new("DELETE", &event.key, event.index)
-        },
+        }
+        .with_value(value)
+        .with_previous(prev.as_ref().and_then(shown)),
+        TreeChange::Delete { prev, .. } | TreeChange::Expire { prev, .. } => {
+            EventLine { expiration, ..EventLine::new("DELETE", &event.key, event.index) }
+                .with_previous(shown(prev))
+        }
         TreeChange::DeleteDir => {
             EventLine { dir: true, ..EventLine::new("DELETE", &event.key, event.index) }
         }
@@ -149,7 +151,7 @@ fn shown(previous: &Value) -> Option<&Value> {
 
 /// Serializes a node at an index and a time, in the format of the first etcd.
 pub(crate) fn node(key: &KeyPath, node: &TreeEntry, index: Index, now: LogTime) -> Vec<u8> {
-    node_line(key, node, (index, now), local).to_vec()
+    node_line(key, node, (index, now), local).to_body_of_2013()
 }
 
 /// Serializes a node at an index and a time, as a line of a listing.
@@ -168,10 +170,9 @@ fn node_line<'a>(
         TreeEntry::File { value, deadline } => {
             let deadline = shown_deadline(key, *deadline);
             EventLine {
-                value: Some(value),
                 expiration: deadline.map(written),
                 ttl: deadline.map_or(0, |deadline| remaining(deadline, now)),
-                ..line
+                ..line.with_value(value)
             }
         }
         TreeEntry::Directory => EventLine { dir: true, ..line },
@@ -194,7 +195,10 @@ pub(crate) fn child(name: &str, node: &TreeEntry) -> Vec<u8> {
         TreeEntry::File { value, .. } => (text_of(value), "f"),
         TreeEntry::Directory => (Some(".".into()), "d"),
     };
-    to_vec(&Child { key: name, value, r#type, erased: node.value().and_then(Value::erased) })
+    let erased = node.value().and_then(Value::erased);
+    let mut body = Vec::with_capacity(128);
+    append_as_in_2013(&mut body, &Child { key: name, value, r#type, erased });
+    body
 }
 
 /// A position in a stream, from which a client can continue.
@@ -375,11 +379,6 @@ fn local(time: LogTime) -> String {
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes references")]
 fn is_false(flag: &bool) -> bool {
     !flag
-}
-
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes references")]
-fn is_zero(number: &u64) -> bool {
-    *number == 0
 }
 
 #[cfg(test)]

@@ -3,7 +3,6 @@
 mod accounts;
 mod admin;
 pub(super) mod api_request;
-mod commit_line;
 mod commits;
 mod commits_body;
 mod commits_format;
@@ -20,7 +19,6 @@ mod health;
 pub(super) mod idempotency;
 mod ignored;
 pub mod json;
-mod json_object;
 mod keys;
 mod listing;
 mod log;

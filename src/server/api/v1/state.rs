@@ -2,12 +2,12 @@
 //!
 //! The lines of JSON are a header, and then the items of a checkpoint.
 
-use std::io::{self, Write};
+use std::io;
 use std::sync::Arc;
 
 use etcd_base::util::error_chain::ErrorChain;
+use etcd_log::json_line;
 use etcd_machine::operations::{Client, StateError};
-use serde::Serialize;
 
 use super::api_request::ApiRequest;
 use super::problem::Problem;
@@ -24,18 +24,13 @@ pub(super) async fn state(client: &Client, request: &ApiRequest) -> Result<Respo
     let state = state.await.map_err(problem)?;
     let (connection, hold) = (Arc::clone(&request.connection), state.hold());
     let pieces = written_by(connection, hold, move |out| {
-        write_line(out, &state.header)?;
+        json_line::write(&mut *out, &state.header)?;
         for item in state.items() {
-            write_line(out, &item.map_err(io::Error::other)?)?;
+            json_line::write(&mut *out, &item.map_err(io::Error::other)?)?;
         }
         Ok(())
     });
     Ok(Response::pieces(pieces).of_json_lines())
-}
-
-fn write_line(out: &mut dyn Write, line: &impl Serialize) -> io::Result<()> {
-    serde_json::to_writer(&mut *out, line)?;
-    out.write_all(b"\n")
 }
 
 fn problem(error: StateError) -> Problem {

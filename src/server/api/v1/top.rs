@@ -10,6 +10,7 @@ use etcd_log::KeyPath;
 use etcd_machine::operations::{Client, Measure, Top, TopQuery};
 
 use super::api_request::ApiRequest;
+use super::escapes::to_vec;
 use super::past::field_of;
 use super::problem::Problem;
 use super::request::{Fields, REQUEST_TIMEOUT};
@@ -37,11 +38,10 @@ pub(super) async fn top(
     let counted = client.top(query, fields.freshness()?, timeout).await;
     let Top { report, position, applied, hold } =
         counted.map_err(|error| Problem::past(field_of(from, &error), error))?;
-    let body = busy(report.name_bytes() > LONG_BYTES, || serde_json::to_vec(&report));
+    let body = busy(report.name_bytes() > LONG_BYTES, || to_vec(&report));
     // From here on, the connection counts the body.
     drop(hold);
-    Ok(Response::json(body.expect("a report has only texts and numbers"))
-        .read_at(position, applied))
+    Ok(Response::json(body).read_at(position, applied))
 }
 
 /// Returns the selected keys. Without a key, these are all, also those without a leading slash.

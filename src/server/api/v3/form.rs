@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use etcd_base::util::blocking::{LONG_BYTES, busy};
 use etcd_base::util::text_file;
+use etcd_log::json_line;
 use prost::Message;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -190,17 +191,26 @@ pub(in crate::api) fn describe_problem(problem: &Problem) -> Vec<u8> {
 /// Describes a failure in the last line of a stream.
 pub(super) fn last_line(Failure(code, text): Failure) -> Vec<u8> {
     let status = code.http_status();
-    line(&json!({"error": {
+    let error = json!({"error": {
         "grpc_code": code as i32,
         "http_code": status.as_u16(),
         "message": text,
         "http_status": status.canonical_reason(),
-    }}))
+    }});
+    let mut line = Vec::new();
+    json_line::append(&mut line, &error);
+    line
 }
 
 /// Describes a failure, with the fields in etcd's order.
 fn described(code: Code, text: &str) -> Vec<u8> {
-    format!(r#"{{"error":{0},"message":{0},"code":{1}}}"#, json!(text), code as i32).into_bytes()
+    #[derive(Serialize)]
+    struct Described<'t> {
+        error: &'t str,
+        message: &'t str,
+        code: i32,
+    }
+    line(&Described { error: text, message: text, code: code as i32 })
 }
 
 /// Converts the names of fields to snake case. Clients may use either. `null` stands for a missing field.

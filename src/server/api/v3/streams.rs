@@ -14,6 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use etcd_base::metrics::CountedCall;
 use etcd_base::util::blocking::{LARGE_BYTES, busy};
+use etcd_log::json_line;
 use etcd_machine::operations::Client;
 use futures_util::{TryStreamExt as _, stream};
 use hyper::body::Frame;
@@ -166,9 +167,7 @@ impl StreamBody for Vec<u8> {
             response.to_mut().merge(further).expect("this machine has encoded them");
         }
         let is_long = response.encoded_len() > LARGE_BYTES;
-        let write = || serde_json::to_writer(&mut *out, &json!({"result": response}));
-        busy(is_long, write).expect("a message is plain data");
-        out.push(b'\n');
+        busy(is_long, || json_line::append(out, &json!({"result": response})));
     }
 
     fn respond(responses: MessageStream) -> Self::Response {
@@ -179,16 +178,11 @@ impl StreamBody for Vec<u8> {
                 StreamPart::Piece { bytes, .. } => Some(bytes),
                 StreamPart::End(status) => {
                     responses = None;
-                    status.err().map(|failure| with_newline(last_line(failure)))
+                    status.err().map(|failure| Bytes::from(last_line(failure)))
                 }
             };
             Poll::Ready(bytes.map(|bytes| Ok(Frame::data(bytes))))
         });
         Ok(Response::gateway_stream(Box::pin(lines)))
     }
-}
-
-fn with_newline(mut line: Vec<u8>) -> Bytes {
-    line.push(b'\n');
-    line.into()
 }
