@@ -19,7 +19,7 @@ const LINE_BREAKS: [char; 3] = ['\u{85}', '\u{2028}', '\u{2029}'];
 ///
 /// If the output fails, or JSON cannot represent the value.
 pub fn write(mut out: impl Write, value: &impl Serialize) -> io::Result<()> {
-    value.serialize(&mut Serializer::with_formatter(&mut out, OneLine(CompactFormatter)))?;
+    write_without_newline(&mut out, value)?;
     out.write_all(b"\n")
 }
 
@@ -30,6 +30,21 @@ pub fn write(mut out: impl Write, value: &impl Serialize) -> io::Result<()> {
 /// If JSON cannot represent the value. It can represent all plain data.
 pub fn append(out: &mut Vec<u8>, value: &impl Serialize) {
     write(out, value).expect("a line is plain data");
+}
+
+/// Returns a value as a line, without its newline.
+///
+/// # Panics
+///
+/// As [`append`].
+pub fn to_vec(value: &impl Serialize) -> Vec<u8> {
+    let mut line = Vec::new();
+    write_without_newline(&mut line, value).expect("a line is plain data");
+    line
+}
+
+fn write_without_newline(out: impl Write, value: &impl Serialize) -> io::Result<()> {
+    Ok(value.serialize(&mut Serializer::with_formatter(out, OneLine(CompactFormatter)))?)
 }
 
 /// A compact formatter that escapes all line breaks. It leaves the rest of each string to another formatter.

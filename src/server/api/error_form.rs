@@ -1,5 +1,6 @@
 //! The form of an error response, which depends on the path: clients of etcd parse some as JSON.
 
+use etcd_log::json_line;
 use serde_json::json;
 
 use super::transport::response::Response;
@@ -31,7 +32,9 @@ impl ErrorForm {
         let json = match self {
             Self::Text => return problem.into_response(),
             Self::Gateway => v3::describe_problem(&problem),
-            Self::Health => json!({"health": "false", "reason": problem.text()}).to_string().into(),
+            Self::Health => {
+                json_line::to_vec(&json!({"health": "false", "reason": problem.text()}))
+            }
         };
         problem.into_response().with_json(json)
     }

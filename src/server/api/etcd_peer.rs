@@ -8,6 +8,7 @@ use std::sync::{Arc, LazyLock};
 use etcd_base::util::rate_limit::RateLimit;
 use etcd_cluster::authentication::Principal;
 use etcd_cluster::peers::FrameError;
+use etcd_log::json_line;
 use etcd_machine::operations::{Member, Node};
 use serde::Serialize;
 use tokio::net::TcpStream;
@@ -82,5 +83,5 @@ pub(super) fn list_members(node: &Node) -> Response {
         let (id, name, is_learner) = (node.0, name.as_deref(), *is_learner);
         MemberLine { id, peer_urls, is_learner, name, client_urls }
     });
-    Response::json(serde_json::to_vec(&lines.collect::<Vec<_>>()).expect("any text can be written"))
+    Response::json(json_line::to_vec(&lines.collect::<Vec<_>>()))
 }

@@ -111,19 +111,14 @@ impl Encoding for Json {
     ) -> Self::Response {
         let Reply { message, permit, .. } = response?;
         let Some(permit) = permit else {
-            return Ok(Response::json(busy(message.encoded_len() > LONG_BYTES, || line(&message))));
+            let is_long = message.encoded_len() > LONG_BYTES;
+            return Ok(Response::json(busy(is_long, || json_line::to_vec(&message))));
         };
         Ok(Response::pieces(written_by(self.connection, permit.hold.clone(), move |out| {
             let _permit = permit;
-            serde_json::to_writer(&mut *out, &message)?;
-            out.write_all(b"\n")
+            json_line::write(out, &message)
         })))
     }
-}
-
-/// Encodes a message as JSON.
-pub(super) fn line(message: &impl Serialize) -> Vec<u8> {
-    serde_json::to_vec(message).expect("a message is plain data")
 }
 
 /// Checks the text of a request, before it is read as JSON.
@@ -210,7 +205,7 @@ fn described(code: Code, text: &str) -> Vec<u8> {
         message: &'t str,
         code: i32,
     }
-    line(&Described { error: text, message: text, code: code as i32 })
+    json_line::to_vec(&Described { error: text, message: text, code: code as i32 })
 }
 
 /// Converts the names of fields to snake case. Clients may use either. `null` stands for a missing field.

@@ -6,12 +6,13 @@ use etcd_base::v3_messages::{
     AuthenticateRequest, GrantRequest, ProclaimRequest, TxnRequest, UserAddRequest, WatchRequest,
     WatchRequestUnion,
 };
+use etcd_log::json_line;
 use hyper::header::{self, HeaderMap, HeaderValue};
 use prost::Message;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::form::{Encoding as _, Json, check, line};
+use super::form::{Encoding as _, Json, check};
 use super::range::range_of;
 use super::txn_size::operations_in_protobuf;
 use super::{Metadata, RequestLimits, gateway_method, txn};
@@ -34,7 +35,7 @@ where
     fuzz(&[valid.as_bytes(), &protobuf], &WORDS, |bytes| {
         for request in [decode(bytes.to_vec(), 0).ok(), from_json(bytes)].into_iter().flatten() {
             next(&request);
-            assert!(from_json(&line(&request)).is_none_or(|again| again == request));
+            assert!(from_json(&json_line::to_vec(&request)).is_none_or(|again| again == request));
             assert!(M::decode(&*request.encode_to_vec()).ok().is_none_or(|again| again == request));
         }
     });
@@ -50,7 +51,7 @@ fn transactions() {
         assert_eq!(operations_in_protobuf(&request.encode_to_vec()), txn::operations(request));
         // Every machine must be able to read the command from its log.
         if let Ok(command) = txn::convert(request, LIMITS) {
-            assert_eq!(serde_json::from_slice(&line(&command)).ok(), Some(command));
+            assert_eq!(serde_json::from_slice(&json_line::to_vec(&command)).ok(), Some(command));
         }
         let _directories: Vec<_> =
             txn::reads(request).iter().map(etcd_log::KeyRange::directory).collect();

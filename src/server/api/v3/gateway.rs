@@ -11,11 +11,12 @@ use std::time::Duration;
 
 use etcd_base::metrics::CountedCall;
 use etcd_base::util::blocking::{LARGE_BYTES, busy};
+use etcd_log::json_line;
 use etcd_machine::operations::Client;
 use hyper::{Method, header};
 use serde_json::json;
 
-use super::form::{GatewayError, Json, check, line};
+use super::form::{GatewayError, Json, check};
 use super::streams::{Stream, StreamSettings, until_late};
 use super::{
     Call, ETCD_VERSION, Metadata, RequestLimits, error, may_wait, methods, route, route_stream,
@@ -45,7 +46,8 @@ pub(in crate::api) fn gateway_method(path: &str) -> Option<&'static str> {
 
 /// Returns the version of etcd whose API this is, in the form in which its clients ask for it.
 pub(in crate::api) fn version() -> Response {
-    Response::json(line(&json!({"etcdserver": ETCD_VERSION, "etcdcluster": ETCD_VERSION})))
+    let versions = json!({"etcdserver": ETCD_VERSION, "etcdcluster": ETCD_VERSION});
+    Response::json(json_line::to_vec(&versions))
 }
 
 /// Returns the maximum size of a body: the largest request in Base64, and the JSON around it.
