@@ -177,12 +177,8 @@ async fn list_top(
     let mut of_top = respond(&mut second, &query.scope, query.at, false).await?;
     let mut query = query.clone();
     if POSITION_HEADERS.iter().any(|name| of_top.header(name) != of_root.header(name)) {
-        let at = of_root.header("x-etcd-time").parse().ok();
-        // A machine that is still reading its history can only list the present.
-        if let Ok(earlier) = respond(&mut second, &query.scope, at, false).await {
-            of_top = earlier;
-            query.at = at;
-        }
+        query.at = of_root.header("x-etcd-time").parse().ok();
+        of_top = respond(&mut second, &query.scope, query.at, false).await?;
     }
     list_directory(client, (&root, of_root.into_lines()), &query, out).await?;
     list_directory(&mut second, (query.scope.key(), of_top.into_lines()), &query, out).await

@@ -86,8 +86,7 @@ export async function children(directory, { at, limit, start = "" }, signal = un
     // The first entry is `/` itself.
     const rest = Math.max(limit - root.found.length, 0) + 1;
     let others = await part(ALL, { at, limit: rest }, signal);
-    // A machine that is still reading its history can only list the present.
-    if (others.logged !== root.logged) others = await part(ALL, { at: root.logged, limit: rest }, signal).catch(() => others);
+    if (others.logged !== root.logged) others = await part(ALL, { at: root.logged, limit: rest }, signal);
     return { ...root, found: root.found.concat(others.found), next: others.next };
   } catch (error) {
     if (error.status === 403) return root;
