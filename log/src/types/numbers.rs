@@ -53,6 +53,11 @@ counter! {
     Revision, "revision {}"
 }
 
+impl Revision {
+    /// The revision before the first change.
+    pub const FIRST: Self = Self(1);
+}
+
 counter! {
     /// The position of an entry in the Raft log, from 0, without gaps.
     RaftIndex, "r{}"

@@ -14,7 +14,7 @@ use crate::model::event::TreeChange;
 use crate::model::mirror::{Gap, GapBound, Mirror, Verified};
 use crate::model::position::Position;
 use crate::model::refusal::Refusal;
-use crate::model::revisions::{FIRST, KeyRevisions};
+use crate::model::revisions::KeyRevisions;
 use crate::model::system_keys::is_reserved;
 
 /// The last revision and version that a source may have: those of etcd are signed.
@@ -72,7 +72,9 @@ impl MirrorPlan<'_> {
 impl KeyTree {
     /// Returns whether the cluster has never had keys of clients, and so can become a mirror.
     pub fn is_unused(&self) -> bool {
-        self.revision() == FIRST && self.count(&KeyRange::all()) == 0 && self.leases().is_empty()
+        self.revision() == Revision::FIRST
+            && self.count(&KeyRange::all()) == 0
+            && self.leases().is_empty()
     }
 
     /// Refuses a command that changes keys or leases, if only the source of a mirror may.

@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::model::cluster_value::ClusterValue;
 use crate::model::event::{TreeChange, TreeEvent};
-use crate::model::revisions::{EventRevisions, FIRST};
+use crate::model::revisions::EventRevisions;
 use crate::model::skipped::Skipped;
 use crate::model::system_keys::{CLUSTER_KEY, is_reserved};
 
@@ -48,7 +48,12 @@ pub struct RevisionCounter {
 
 impl Default for RevisionCounter {
     fn default() -> Self {
-        Self { current: FIRST, command: Index(0), restored: Revision(0), is_active: false }
+        Self {
+            current: Revision::FIRST,
+            command: Index(0),
+            restored: Revision(0),
+            is_active: false,
+        }
     }
 }
 
@@ -70,7 +75,7 @@ impl RevisionCounter {
 
     /// Returns whether nothing has been counted.
     pub(crate) fn is_first(&self) -> bool {
-        self.current == FIRST
+        self.current == Revision::FIRST
     }
 
     /// Gives the changes of a command the revision that they had in another store.
@@ -113,7 +118,7 @@ impl RevisionCounter {
         let Revision(revision) = revisions.revision;
         let undone = match gap {
             Some(gap) if revision > gap => gap,
-            Some(_) | None => u64::from(is_counted(event) && revision > FIRST.0),
+            Some(_) | None => u64::from(is_counted(event) && revision > Revision::FIRST.0),
         };
         (self.current, self.command) = (Revision(revision - undone), Index(0));
     }

@@ -3,9 +3,6 @@
 use etcd_log::{LeaseId, Revision};
 use serde::{Deserialize, Serialize};
 
-/// The revision before the first change.
-pub(crate) const FIRST: Revision = Revision(1);
-
 /// The revisions of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "(u64, u64, u64)", into = "(u64, u64, u64)")]
@@ -21,7 +18,7 @@ pub struct KeyRevisions {
 impl Default for KeyRevisions {
     /// Returns those of a key from before log format 7.
     fn default() -> Self {
-        Self { created: FIRST, modified: FIRST, version: 1 }
+        Self { created: Revision::FIRST, modified: Revision::FIRST, version: 1 }
     }
 }
 
@@ -73,7 +70,12 @@ pub struct EventRevisions {
 impl Default for EventRevisions {
     /// Returns those of an event from before log format 7.
     fn default() -> Self {
-        Self { revision: FIRST, replaced: KeyRevisions::default(), released: None, lease: None }
+        Self {
+            revision: Revision::FIRST,
+            replaced: KeyRevisions::default(),
+            released: None,
+            lease: None,
+        }
     }
 }
 

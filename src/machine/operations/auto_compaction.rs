@@ -72,7 +72,7 @@ impl Node {
         let mut horizon = Horizon { policy, seen };
         loop {
             let first = horizon.advance(Instant::now(), client.revision());
-            let compacted = client.compacted().unwrap_or(Revision(1));
+            let compacted = client.compacted().unwrap_or(Revision::FIRST);
             if let Some(revision) = first.filter(|it| *it > compacted)
                 && self.inner.consensus.leads()
                 && let Err(error) = client.commit(Command::Compact { revision }, TIMEOUT).await

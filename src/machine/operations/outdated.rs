@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use etcd_cluster::consensus::Timing;
 use etcd_cluster::members::ListedElsewhere;
 use etcd_log::Revision;
 use etcd_storage::backup::{BackupTask, LaterBackup};
@@ -15,15 +16,8 @@ use super::Node;
 /// How long a start waits for the backup and for the addresses of `-C`. A later response still stops the machine.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long a start waits for a notice from the leader of a cluster: three heartbeats of the default length.
-const LEADER_NOTICE_WAIT: Duration = Duration::from_millis(300);
-
-/// How long it waits if it may have lost its directory: a heartbeat more than the longest default election timeout.
-/// The cluster may have lost its leader with it, and then calls only for an election.
-const CANDIDATE_NOTICE_WAIT: Duration = Duration::from_millis(1300);
-
-/// The revision of a store in which no key was ever written.
-const UNUSED_REVISION: Revision = Revision(1);
+/// The heartbeats for which a start waits for a notice from the leader of a cluster.
+const NOTICE_HEARTBEATS: u32 = 3;
 
 /// Why a sole member must not serve its store.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -50,9 +44,7 @@ impl Node {
         let members = &self.inner.members;
         // Without `-C`, it learns whom to ask only from a notice.
         let awaits_notice = may_be_expected && members.hints.is_empty();
-        let is_unused = self.inner.published.now().state.tree().revision() == UNUSED_REVISION;
-        let notice_wait = if is_unused { CANDIDATE_NOTICE_WAIT } else { LEADER_NOTICE_WAIT };
-        let notice = awaits_notice.then(|| tokio::time::sleep(notice_wait));
+        let notice = awaits_notice.then(|| tokio::time::sleep(self.notice_wait()));
         let backup = self.continuous_backup().map(BackupTask::until_compared);
         let checks = join3(
             members.ask_listed_addresses(),
@@ -66,6 +58,18 @@ impl Node {
         }
         // The last check may have found it.
         self.until_outdated().now_or_never().map_or(Ok(()), Err)
+    }
+
+    /// Returns how long another cluster may take to call this machine, if that has the same timing.
+    fn notice_wait(&self) -> Duration {
+        let Timing { heartbeat, election: (_, longest_election), .. } = self.inner.consensus.timing;
+        if self.inner.published.now().state.tree().revision() == Revision::FIRST {
+            // It may have lost its directory. The cluster may have lost its leader with it, and then calls only for
+            // an election.
+            longest_election + heartbeat
+        } else {
+            NOTICE_HEARTBEATS * heartbeat
+        }
     }
 
     /// Waits until this machine is found to be an outdated sole member.

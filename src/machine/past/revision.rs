@@ -107,7 +107,7 @@ impl Past {
             events.position_at_time(first.stored.first()?.position.time)
         };
         // No change has made the first revision: it covers all before log format 7.
-        let end_of_batch = if revision > Revision(1) { end_of_batch() } else { None };
+        let end_of_batch = if revision > Revision::FIRST { end_of_batch() } else { None };
         Ok(end_of_batch.map_or(last, |end| end.min(last)))
     }
 

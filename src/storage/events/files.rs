@@ -240,7 +240,7 @@ impl Files {
     /// Returns whether one kept file has all values of a revision.
     pub(super) fn keeps_revision(&self, revision: Revision) -> bool {
         let run = self.runs.values().find(|run| revision < run.revision());
-        run.is_some_and(|run| (Revision(1)..revision).contains(&run.blocks[0].revisions.after))
+        run.is_some_and(|run| (Revision::FIRST..revision).contains(&run.blocks[0].revisions.after))
     }
 
     /// Notes that a value of a revision is not in the store.

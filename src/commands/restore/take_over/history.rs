@@ -139,7 +139,7 @@ pub(super) fn convert(
     let summary = Summary {
         keys: tree.count(&KeyRange::all()),
         revision: tree.revision(),
-        compacted: compacted(tree).unwrap_or(Revision(1)),
+        compacted: compacted(tree).unwrap_or(Revision::FIRST),
         leases: tree.leases().len(),
         users: log.state.access().users().count(),
         has_skip,
