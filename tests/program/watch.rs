@@ -85,8 +85,6 @@ fn command_runs_through_each_machine_of_a_cluster() {
         let dir = TempDir::new().unwrap();
         let _watch = Watch::exec(dir.path(), &["/a", "-u", &server.url], "cat > last");
         eventually("the command has run", || text(&dir.path().join("last")) == "1");
-        // As the command of 0.6.0 asks.
-        assert_eq!(server.get("/v1/keys/a?recursive=true&stream=true&timeout=0").status, 200);
     }
 }
 

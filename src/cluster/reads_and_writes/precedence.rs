@@ -9,25 +9,9 @@
 use etcd_log::{Command, LeaseChange, Txn, TxnStep};
 use etcd_storage::directory::disk_space::DiskSpace;
 
-/// The precedence of a command, the lowest first. One that has any may use half of the reserve.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Precedence {
-    None,
-    /// A leader of an earlier release refuses it on a full disk, together with the rest of its batch.
-    Removal,
-    Renewal,
-}
-
-impl Precedence {
-    pub(crate) fn of(command: &Command) -> Self {
-        if is_renewal(command) {
-            Self::Renewal
-        } else if only_removes(command) {
-            Self::Removal
-        } else {
-            Self::None
-        }
-    }
+/// Returns whether a command may use half of the reserve.
+pub(crate) fn has_precedence(command: &Command) -> bool {
+    is_renewal(command) || only_removes(command)
 }
 
 /// Returns whether a command extends a lease.
@@ -37,7 +21,7 @@ pub fn keeps_alive(command: &Command) -> bool {
 
 /// Returns whether the disk of a leader has space for a command.
 pub fn has_space(disk: &DiskSpace, command: &Command) -> bool {
-    !disk.is_low() || (Precedence::of(command) > Precedence::None && disk.has_half_reserve())
+    !disk.is_low() || (has_precedence(command) && disk.has_half_reserve())
 }
 
 /// Returns whether a command extends a lease or the TTL of a key.

@@ -247,7 +247,6 @@ impl<'d> SealedWriter<'d> {
         let end = [&*text, &length.to_le_bytes(), &hash.to_le_bytes(), END].concat();
         let bytes = self.offset + end.len() as u64;
         self.file.write_at(&end, self.offset).map_err(IoError::at("write", &self.draft))?;
-        self.file.set_len(bytes).map_err(IoError::at("write", &self.draft))?;
         Ok(Sealed::new(path, bytes, Digest(hash), self.footer.clone()))
     }
 }

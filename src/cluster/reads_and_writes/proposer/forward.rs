@@ -7,7 +7,7 @@
 //! The responses are sent once this machine has applied the commands: a client can read here what
 //! it has written here.
 //!
-//! A leader with a full disk refuses a message as a whole. Its commands with a higher [`Precedence`] are then sent again
+//! A leader with a full disk refuses a message as a whole. Its commands that have precedence are then sent again
 //! without the others.
 //!
 //! Commands that another machine has forwarded must not wait for the proposer of a machine that does not lead. After
@@ -31,7 +31,7 @@ use crate::peers::{
 use crate::publishing::published::StateReader;
 use crate::publishing::recent_commits::Ticket;
 use crate::reads_and_writes::error::WriteError;
-use crate::reads_and_writes::precedence::Precedence;
+use crate::reads_and_writes::precedence::has_precedence;
 
 /// How long a leader may take to respond after it has received the commands. Later commands wait as
 /// long. A dead connection is only detected by its silence.
@@ -83,7 +83,7 @@ impl Task {
                 if error == ProposalError::DiskFull
                     && let Request::Propose { commands } = request
                 {
-                    again = refuse_lowest_precedence(commands, waiting);
+                    again = refuse_for_full_disk(commands, waiting);
                 } else {
                     refuse_all(waiting, error);
                 }
@@ -130,14 +130,14 @@ fn refuse_over_data_limit(waiting: Vec<Recipient>, refused: &[usize]) -> Vec<Rec
     others
 }
 
-/// Responds to the recipients of the commands with the lowest precedence that the disk is full. Returns the others.
-fn refuse_lowest_precedence(commands: Vec<Command>, waiting: Vec<Recipient>) -> Packed {
+/// Responds that the disk is full. Returns the commands with precedence instead, if others may have caused the refusal.
+fn refuse_for_full_disk(commands: Vec<Command>, waiting: Vec<Recipient>) -> Packed {
     assert_eq!(commands.len(), waiting.len(), "each forwarded command has its own recipient");
-    let lowest = commands.iter().map(Precedence::of).min();
+    let all_have_precedence = commands.iter().all(has_precedence);
     let mut refused = Vec::new();
     let mut others = Packed::default();
     for (command, recipient) in commands.into_iter().zip(waiting) {
-        if Some(Precedence::of(&command)) == lowest {
+        if all_have_precedence || !has_precedence(&command) {
             refused.push(recipient);
         } else {
             others.commands.push(command);
@@ -206,7 +206,7 @@ mod tests {
     use crate::reads_and_writes::proposer::ticket::share;
 
     #[test]
-    fn full_disk_of_the_leader_refuses_one_precedence_at_a_time() {
+    fn full_disk_of_the_leader_refuses_commands_with_precedence_last() {
         let commands = vec![
             Command::Compact { revision: Revision(1) },
             Command::Skip {},
@@ -221,10 +221,12 @@ mod tests {
             tickets.push(ticket);
         }
 
-        for (refused, left) in [(1, 2), (0, 1), (2, 0)] {
-            packed = refuse_lowest_precedence(packed.commands, packed.waiting);
-            let response = tickets[refused].response().now_or_never().unwrap();
-            assert_eq!(response.err(), Some(WriteError::DiskFull));
+        for (refused, left) in [([1].as_slice(), 2), (&[0, 2], 0)] {
+            packed = refuse_for_full_disk(packed.commands, packed.waiting);
+            for ticket in refused {
+                let response = tickets[*ticket].response().now_or_never().unwrap();
+                assert_eq!(response.err(), Some(WriteError::DiskFull));
+            }
             assert_eq!(packed.commands.len(), left);
         }
     }

@@ -6,8 +6,8 @@
 //! ```
 //!
 //! The holder of the key also takes a place, so that these clients wait for it. It does not wait in
-//! the queue: a place makes `/x` a directory, on which `etcd lock` up to 0.5.4 fails instead of
-//! waiting. For the same reason, the place is removed before the key, and renewed before it.
+//! the queue: a place makes `/x` a directory, so that nobody could create
+//! the key. For the same reason, the place is removed before the key, and renewed before it.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ use super::Holder;
 use crate::keys::error::KeyError;
 use crate::keys::gateway::{call, request};
 
-/// Creates a lease. Returns `false` if the cluster is too old to have clients of etcd v3.
+/// Creates a lease. Returns `false` if the gateway is disabled.
 pub(super) async fn grant(
     client: &mut Client,
     lease: LeaseId,
@@ -33,7 +33,6 @@ pub(super) async fn grant(
     let Err(refusal) = call(client, grant).await? else { return Ok(true) };
     match &*refusal.message() {
         _ if refusal.status == StatusCode::NOT_FOUND => Ok(false),
-        "etcdserver: not capable" => Ok(false),
         // An earlier attempt, whose response was lost, has created it.
         "etcdserver: lease already exists" => Ok(true),
         _ => Err(KeyError::of_response(&refusal, key)),

@@ -36,7 +36,7 @@ impl Upkeep {
     pub(super) fn add_bases(&mut self, current: &mut Current) -> Result<(), BackupError> {
         let Some(run) = self.checker.newest_run(&current.listing) else { return Ok(()) };
         let mut own = self.task.source.usable_checkpoints()?;
-        // Earlier releases need a command after each base.
+        // Only the part with the next command shows whether the backup has the log that continues a base.
         own.retain(|file| (run.before.max(current.expected_reach)..run.last).contains(&file.index));
 
         let extends_reach =
