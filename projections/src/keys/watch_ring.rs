@@ -188,7 +188,8 @@ impl WatchRing {
 
     /// Adds the next change.
     pub(crate) fn apply(&mut self, change: KeyChange) {
-        let (next, event) = (self.last.next(), change.event());
+        let next = self.last.next();
+        let event = change.event();
         self.last = event.number;
         if event.number == next {
             return self.push(change);

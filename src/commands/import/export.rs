@@ -80,7 +80,8 @@ pub(super) fn read(
     rest.by_ref().take(START_BYTES).read_to_end(&mut start)?;
     let input = start.as_slice().chain(rest);
 
-    let (is_json, is_listing) = (is_json(&start), is_listing(&start));
+    let is_json = is_json(&start);
+    let is_listing = is_listing(&start);
     let is_array = start.trim_ascii_start().starts_with(b"[");
     match format {
         Some(Format::Lines) => lines::read(input, each),

@@ -271,7 +271,8 @@ pub(super) async fn diff(
 ) -> Result<Response, Problem> {
     let fields = Fields::of_query(request);
     let from = fields.point_in_time("from")?.ok_or(Problem::invalid("diff: from required"))?;
-    let (to, timeout) = (fields.point_in_time("to")?, fields.timeout()?.unwrap_or(REQUEST_TIMEOUT));
+    let to = fields.point_in_time("to")?;
+    let timeout = fields.timeout()?.unwrap_or(REQUEST_TIMEOUT);
     let scope = fields.scope(key)?;
     let compared = client.diff(&scope, (from, to), fields.freshness()?, timeout).await;
     let diff = compared.map_err(|error| Problem::past(field_of(Some(from), &error), error))?;

@@ -19,9 +19,9 @@ use crate::api::transport::slow_readers::written_by;
 /// Streams the state at `at`, or the newest one.
 pub(super) async fn state(client: &Client, request: &ApiRequest) -> Result<Response, Problem> {
     let fields = Fields::of_query(request);
-    let (at, timeout) = (fields.point_in_time("at")?, fields.timeout()?);
-    let state = client.state_at(at, fields.freshness()?, timeout.unwrap_or(REQUEST_TIMEOUT));
-    let state = state.await.map_err(problem)?;
+    let at = fields.point_in_time("at")?;
+    let timeout = fields.timeout()?.unwrap_or(REQUEST_TIMEOUT);
+    let state = client.state_at(at, fields.freshness()?, timeout).await.map_err(problem)?;
     let (connection, hold) = (Arc::clone(&request.connection), state.hold());
     let pieces = written_by(connection, hold, move |out| {
         json_line::write(&mut *out, &state.header)?;

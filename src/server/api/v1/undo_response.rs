@@ -167,7 +167,8 @@ pub(super) fn query(path: KeyPath, fields: &Fields, undo: Undo) -> Result<UndoQu
     if let Some(key) = keys.roots().into_iter().find(is_reserved) {
         return Err(Refusal::Reserved(key).into());
     }
-    let (at, from) = (fields.point_in_time("at")?, fields.point_in_time("from")?);
+    let at = fields.point_in_time("at")?;
+    let from = fields.point_in_time("from")?;
     let is_lost = fields.flag("lost")?;
     let undone = match (at, from, fields.point_in_time("to")?, fields.by()?) {
         _ if is_lost && fields.has("if_index") => {

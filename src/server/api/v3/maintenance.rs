@@ -172,7 +172,8 @@ fn hash_of(view: &RangeView) -> Result<u32, PastError> {
     for found in view.keys(usize::MAX, true) {
         let found = found?;
         let KeyRevisions { created, modified, version } = found.revisions;
-        let (key, value) = (found.key.as_bytes(), found.value.as_bytes());
+        let key = found.key.as_bytes();
+        let value = found.value.as_bytes();
         for number in [key.len() as u64, value.len() as u64, created.0, modified.0, version] {
             hasher.update(&number.to_le_bytes());
         }
