@@ -241,7 +241,10 @@ impl<R: BufRead> RecordingReader<R> {
                     batch.check = None;
                 }
                 let batch = Arc::new(batch.into_batch());
-                if is_too_long_unpacked(text) && !fits_packed(&batch) {
+                if text.len() > UNPACKED_LINE_BYTES
+                    && !fits_packed(&batch)
+                    && !fits_unpacked(&batch)
+                {
                     return Err(RecordingError::TooLong { line, length: text.len() });
                 }
                 self.count_skip(&batch)?;
@@ -295,6 +298,12 @@ fn fits_packed(batch: &Batch) -> bool {
         && batch.commands.iter().map(Command::size).sum::<usize>() <= Command::MAX_BYTES
 }
 
+/// Returns whether the log can store a batch as JSON. It lacks the escapes of [`crate::json_line`], so that may be shorter
+/// than the line.
+fn fits_unpacked(batch: &Batch) -> bool {
+    serde_json::to_vec(batch).is_ok_and(|json| json.len() <= UNPACKED_LINE_BYTES)
+}
+
 /// Returns the unknown word of a later version that made a line unreadable; `None` if the text is
 /// not a line of a recorded log.
 fn later_word(text: &[u8], error: &serde_json::Error) -> Option<LaterWord> {
@@ -314,17 +323,6 @@ fn later_word(text: &[u8], error: &serde_json::Error) -> Option<LaterWord> {
         }
         Outline { .. } => None,
     }
-}
-
-/// Returns whether a line is too long for a batch that is not packed. The log does not escape the line
-/// breaks of [`crate::json_line`], so each counts as its bytes in UTF-8.
-fn is_too_long_unpacked(text: &[u8]) -> bool {
-    if text.len() <= UNPACKED_LINE_BYTES {
-        return false;
-    }
-    let count = |escape: &str| memmem::find_iter(text, escape).count();
-    let added = 4 * count(r"\u0085") + 3 * (count(r"\u2028") + count(r"\u2029"));
-    text.len() - added > UNPACKED_LINE_BYTES
 }
 
 impl Line {
