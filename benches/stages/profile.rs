@@ -10,7 +10,7 @@ use crate::loaded::Loaded;
 /// The stages, each with parts of the names of its functions or its thread: in this store, and last in etcd.
 pub(crate) const STAGES: [(&str, &[&str]); 4] = [
     ("applying", &["sm::worker", "StateMachine", "Publisher::apply", "(*EtcdServer).applyAll"]),
-    ("proposing, and Raft's core", &["proposer::Task", "RaftCore", "(*node).run"]),
+    ("proposing, and Raft's core", &["proposer::batch_loop::Task", "RaftCore", "(*node).run"]),
     ("writing the log", &["log-writer", "(*raftNode).start"]),
     (
         "sending to both followers",
