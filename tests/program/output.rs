@@ -10,7 +10,7 @@ use crate::support::{etcd, eventually};
 #[test]
 fn every_json_log_line_is_an_object() {
     let dir = TempDir::new().unwrap();
-    let data = dir.path().join("node1");
+    let data = dir.path().join("node\u{2028}1");
     let start = |ports: [&str; 2]| {
         let mut machine = etcd(&["--log-format", "json", "-c", ports[0], "-s", ports[1], "-d"]);
         machine.arg(&data).stderr(fs::File::create(dir.path().join("log")).unwrap());
@@ -27,6 +27,7 @@ fn every_json_log_line_is_an_object() {
     let [.., why, advice] = &messages[..] else { panic!("{messages:?}") };
     assert!(why.contains("node.json: not a valid machine identity"), "{messages:?}");
     assert!(advice.starts_with("what to do: restore "), "{messages:?}");
+    assert!(!log().contains('\u{2028}'), "some readers cut a line there: {}", log());
 }
 
 /// The message of a log event.

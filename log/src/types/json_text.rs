@@ -2,7 +2,7 @@
 
 use serde::Deserialize;
 
-/// Parses JSON as [`serde_json::from_slice`] does. It is faster to validate UTF-8 once than in each string.
+/// Parses JSON as [`serde_json::from_slice`] does, but validates UTF-8 once instead of in each string.
 pub(crate) fn from_json<'j, T: Deserialize<'j>>(json: &'j [u8]) -> serde_json::Result<T> {
     match str::from_utf8(json) {
         Ok(text) => serde_json::from_str(text),

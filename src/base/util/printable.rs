@@ -37,6 +37,7 @@ impl<W: Write> Write for Escaping<W> {
 }
 
 /// Returns whether a character is printed as it is.
+#[inline]
 pub fn is_printable(character: char) -> bool {
     match character {
         ' '..='~' => true,

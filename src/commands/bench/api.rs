@@ -142,6 +142,7 @@ impl Requests {
         let txn = |compare: Value, then: Value| json!({"compare": [compare], "success": [then]});
         let (call, json) = match operation {
             Operation::Put(number, mark) => {
+                // Base64 needs no escapes. Scanning a large value for them would slow the load.
                 let before = format!(r#"{{"key":"{}","value":""#, numbered(number));
                 return ("kv/put", self.with_value(&before, mark, r#""}"#));
             }

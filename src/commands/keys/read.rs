@@ -15,8 +15,9 @@ use serde::Deserialize;
 
 use super::error::KeyError;
 use super::lookup::check_unused_prefix;
-use crate::log::{HistoryQuery, remote, write_json_lines};
+use crate::log::{HistoryQuery, remote};
 use crate::shared::client::{lines, read_request, streamed};
+use crate::shared::printable_json::write_json_lines;
 
 /// The headers that are equal for responses of one state.
 const POSITION_HEADERS: [&str; 2] = ["x-etcd-index", "x-etcd-event"];

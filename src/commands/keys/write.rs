@@ -11,7 +11,7 @@ use serde::Deserialize;
 use super::error::KeyError;
 use super::gateway;
 use super::lookup::check_unused_prefix;
-use crate::log::write_json_lines;
+use crate::shared::printable_json::{write_json, write_json_lines};
 
 /// The maximum size of a form. Percent-encoding makes a value up to three times as long.
 const FORM_BYTES: usize = 1 << 20;
@@ -182,7 +182,7 @@ pub(crate) async fn delete_prefix(
     }
     match report {
         Report::Nothing => {}
-        Report::Json => write_json_lines(out, response.to_string().as_bytes())?,
+        Report::Json => write_json(out, &response)?,
         Report::Text => {
             let keys = if count == "1" { "key" } else { "keys" };
             writeln!(out, "deleted {count} {keys} with the prefix {}", Printable(prefix))?;

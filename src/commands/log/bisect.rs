@@ -22,8 +22,8 @@ use super::progress::Progress;
 use super::show::{CommitLine, commit_lines};
 use super::source::OpenedLog;
 use super::style::OutputStyle;
-use super::text::write_json;
 use super::walk::Walk;
+use crate::shared::printable_json::write_json;
 
 /// The condition to search for.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -87,7 +87,7 @@ pub(crate) fn bisect(
                 let position = shown.position;
                 let found = BisectResult { position, replayed, checkpoints: search.checkpoints };
                 return if json {
-                    write_json(out, &found)
+                    Ok(write_json(out, &found)?)
                 } else {
                     found.write(&shown, style, out)
                 };

@@ -26,9 +26,9 @@ use super::progress::Progress;
 use super::source::OpenedLog;
 use super::span;
 use super::style::OutputStyle;
-use super::text::write_lines;
 use super::value_change::ValueChange;
 use super::walk::Walk;
+use crate::shared::printable_json::write_json_lines;
 
 /// The arguments of `diff`.
 #[derive(Clone, Debug)]
@@ -110,7 +110,7 @@ pub(super) fn write_change(
     out: &mut dyn Write,
 ) -> Result<(), ToolError> {
     if query.json {
-        return write_lines(out, &json::net_change(key, from.as_ref(), to.as_ref()));
+        return Ok(write_json_lines(out, &json::net_change(key, from.as_ref(), to.as_ref()))?);
     }
     let (sign, style) = match (from, to) {
         (None, _) => ('+', query.style.added()),

@@ -27,8 +27,8 @@ use super::progress::Progress;
 use super::show::commit_lines;
 use super::source::OpenedLog;
 use super::style::OutputStyle;
-use super::text::write_json;
 use super::walk::Walk;
+use crate::shared::printable_json::write_json;
 
 /// The point at which two histories diverge.
 #[derive(Debug, Serialize)]
@@ -66,7 +66,7 @@ pub(crate) fn first_difference(
     let mut search = DivergenceSearch::of(&sources)?;
     let first_difference = search.search()?;
     if json {
-        return write_json(out, &first_difference);
+        return Ok(write_json(out, &first_difference)?);
     }
     let Divergence { index, or_before, last, replayed, checkpoints, .. } = first_difference;
     match index {

@@ -190,6 +190,8 @@ fn part(
 #[expect(clippy::struct_excessive_bools, reason = "they are independent facts about the lines")]
 struct LineWriter<'a> {
     out: &'a mut dyn Write,
+    /// The buffer for the line of a batch.
+    line: Vec<u8>,
     /// The last command.
     last: Index,
     /// The logged time.
@@ -208,6 +210,7 @@ impl<'a> LineWriter<'a> {
     fn new(out: &'a mut dyn Write, with_secrets: bool) -> Self {
         Self {
             out,
+            line: Vec::new(),
             last: Index(0),
             time: LogTime(0),
             is_empty: true,
@@ -307,9 +310,9 @@ impl<'a> LineWriter<'a> {
             self.has_omitted = true;
         }
 
-        let mut line = Vec::with_capacity(batch.size());
-        RecordedBatch::write_line(&mut line, self.last.next(), &batch);
-        self.out.write_all(&line)?;
+        self.line.clear();
+        RecordedBatch::write_line(&mut self.line, self.last.next(), &batch);
+        self.out.write_all(&self.line)?;
         self.last = Index(self.last.0 + batch.indexes());
         self.time = self.time.max(batch.time);
         self.is_empty &= batch.commands.is_empty();

@@ -18,7 +18,8 @@ use super::progress::Progress;
 use super::source::OpenedLog;
 use super::span::Span;
 use super::style::OutputStyle;
-use super::text::{write_decoded_event, write_event, write_lines};
+use super::text::{write_decoded_event, write_event};
+use crate::shared::printable_json::write_json_lines;
 
 /// The arguments of `history`.
 #[derive(Clone, Debug)]
@@ -64,7 +65,7 @@ impl HistoryQuery {
         out: &mut dyn Write,
     ) -> Result<(), ToolError> {
         if self.json {
-            return write_lines(out, &json::past_event(event, origin, Some(detail)));
+            return Ok(write_json_lines(out, &json::past_event(event, origin, Some(detail)))?);
         }
         write_decoded_event(out, event, origin, detail, self.style, *self.scope.key() == event.key)
     }
@@ -77,7 +78,7 @@ impl HistoryQuery {
         out: &mut dyn Write,
     ) -> Result<(), ToolError> {
         if self.json {
-            return write_lines(out, &json::past_event(event, origin, None));
+            return Ok(write_json_lines(out, &json::past_event(event, origin, None))?);
         }
         write_event(out, event, origin, self.style)
     }

@@ -77,7 +77,6 @@ pub(crate) use serve::serve;
 pub(crate) use show::{Selection, show};
 pub(crate) use stats::stats;
 pub(crate) use style::OutputStyle;
-pub(super) use text::write_lines as write_json_lines;
 pub(crate) use verify::verify;
 pub(super) use verify::{CheckpointCount, Verification, compare_checkpoint};
 pub(super) use walk::{Read, Walk};

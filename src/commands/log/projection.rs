@@ -12,6 +12,7 @@ use serde::Serialize;
 use super::ToolError;
 use super::style::OutputStyle;
 use super::text;
+use crate::shared::printable_json::{write_json, write_json_lines};
 
 /// A projection of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -67,17 +68,17 @@ impl Projection {
                 let position = state.position();
                 for (key, node) in state.tree().files_below(&KeyPath::top()) {
                     let line = json::listed_node(key, node, position.index, position.time);
-                    text::write_lines(out, &line)?;
+                    write_json_lines(out, &line)?;
                 }
             }
             Self::Ring => {
                 for event in state.ring().events() {
-                    text::write_lines(out, &json::streamed_event(event))?;
+                    write_json_lines(out, &json::streamed_event(event))?;
                 }
             }
             Self::Expiry => {
                 for (expiration, key) in state.expiry().iter() {
-                    text::write_json(out, &Deadline { key: key.as_str(), expiration })?;
+                    write_json(out, &Deadline { key: key.as_str(), expiration })?;
                 }
             }
         }

@@ -30,8 +30,8 @@ use super::ToolError;
 use super::diff::{DiffQuery, write_change};
 use super::history::HistoryQuery;
 use super::show::Selection;
-use super::text::write_lines;
 use crate::shared::client::{SERVER_TIMEOUT_SECONDS, ask, follower, lines, read_request, streamed};
+use crate::shared::printable_json::write_json_lines;
 use etcd_machine::command_text::Action;
 
 /// Whether to follow new events.
@@ -231,7 +231,7 @@ pub(crate) fn write_net_change(
 /// Writes the line of a gap of a mirror; as text, in the columns of the events.
 fn write_gap(line: &[u8], query: &HistoryQuery, out: &mut dyn Write) -> Result<(), ToolError> {
     if query.json {
-        return write_lines(out, line);
+        return Ok(write_json_lines(out, line)?);
     }
     let gap: GapStatus = serde_json::from_slice(line).map_err(|_| broken(line))?;
     let since = gap.since.map_or_default(|since| since.to_string());

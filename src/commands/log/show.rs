@@ -20,8 +20,9 @@ use super::proposers::Proposers;
 use super::source::OpenedLog;
 use super::span::{Span, report_last};
 use super::style::OutputStyle;
-use super::text::{ResultText, write_json};
+use super::text::ResultText;
 use super::walk::{AppliedEntry, Walk};
+use crate::shared::printable_json::write_json;
 
 /// The arguments of `show`.
 #[derive(Clone, Debug, Default)]
@@ -215,7 +216,7 @@ impl CommitLine<'_> {
         out: &mut dyn Write,
     ) -> Result<(), ToolError> {
         if selection.json {
-            return write_json(out, &EntryLine::new(id, self));
+            return Ok(write_json(out, &EntryLine::new(id, self))?);
         }
         self.write_text(selection.style, out)
     }

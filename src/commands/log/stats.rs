@@ -24,7 +24,7 @@ use super::progress::Progress;
 use super::show::{CommitLine, commit_lines};
 use super::source::OpenedLog;
 use super::style::OutputStyle;
-use super::text::write_json;
+use crate::shared::printable_json::write_json;
 use etcd_machine::command_text::Action;
 
 /// The number of busiest keys and directories to list.
@@ -101,7 +101,7 @@ pub(crate) fn stats(
     }
     stats.busiest_keys = busiest(&stats.by_key);
     stats.busiest_directories = busiest(&stats.by_directory);
-    if json { write_json(out, &stats) } else { stats.print(style, out) }
+    if json { Ok(write_json(out, &stats)?) } else { stats.print(style, out) }
 }
 
 impl Stats {

@@ -1,40 +1,17 @@
-//! Results and events as text, and JSON that is safe to print on a terminal.
+//! Results and events as text.
 
 use std::fmt;
 use std::io::Write;
 
-use etcd_base::util::printable::{Printable, is_printable};
+use etcd_base::util::printable::Printable;
 use etcd_machine::command_text::{AddressText, EventText};
 use etcd_projections::{Refusal, Success, TreeChange, TreeEvent, unknown_variant};
 use etcd_server::api::v1::json::EventDetail;
 use etcd_storage::events::Origin;
-use serde::Serialize;
-use serde_json::Serializer;
-use serde_json::ser::Formatter;
 
 use super::ToolError;
 use super::style::OutputStyle;
 use super::value_change::ValueChange;
-
-/// A JSON formatter that also escapes what terminals interpret. JSON itself requires less.
-pub(super) struct PrintableJson;
-
-impl Formatter for PrintableJson {
-    fn write_string_fragment<W>(&mut self, out: &mut W, fragment: &str) -> std::io::Result<()>
-    where
-        W: ?Sized + Write,
-    {
-        let mut rest = fragment;
-        while let Some((at, found)) = rest.char_indices().find(|(_, found)| !is_printable(*found)) {
-            out.write_all(&rest.as_bytes()[..at])?;
-            for unit in found.encode_utf16(&mut [0; 2]) {
-                write!(out, "\\u{unit:04x}")?;
-            }
-            rest = &rest[at + found.len_utf8()..];
-        }
-        out.write_all(rest.as_bytes())
-    }
-}
 
 /// The text of a command's result or of one of its events, to append to the command.
 pub(super) struct ResultText<'a>(
@@ -89,13 +66,6 @@ impl fmt::Display for OriginText<'_> {
     }
 }
 
-/// Writes a value as a line of JSON.
-pub(super) fn write_json(out: &mut dyn Write, line: &impl Serialize) -> Result<(), ToolError> {
-    let mut json = Serializer::with_formatter(&mut *out, PrintableJson);
-    line.serialize(&mut json).map_err(std::io::Error::from)?;
-    Ok(writeln!(out)?)
-}
-
 /// Writes an event whose command is unknown.
 pub(super) fn write_event(
     out: &mut dyn Write,
@@ -144,15 +114,4 @@ fn write_event_line(
     let origin = OriginText(origin);
     let text = format_args!("{what}{by}{origin}{previous}");
     Ok(style.line(out, index, event.time, &text)?)
-}
-
-/// Writes JSON lines of the API, with terminal control characters escaped. They can occur only in
-/// strings, where `\u` escapes are valid.
-pub(crate) fn write_lines(out: &mut dyn Write, json: &[u8]) -> Result<(), ToolError> {
-    let text = String::from_utf8_lossy(json);
-    for line in text.lines() {
-        PrintableJson.write_string_fragment(out, line)?;
-        writeln!(out)?;
-    }
-    Ok(())
 }

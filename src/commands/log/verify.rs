@@ -19,8 +19,8 @@ use super::log_path::LogPath;
 use super::opened::{Opened, id_of_entry};
 use super::progress::Progress;
 use super::source::OpenedLog;
-use super::text::write_json;
 use super::walk::Walk;
+use crate::shared::printable_json::write_json;
 
 /// The result of a successful verification.
 #[derive(Debug, Default, Serialize)]
@@ -79,7 +79,7 @@ pub(crate) fn verify(
     if report.index == Index(0) && report.checkpoints.behind == 0 {
         return Err(ToolError::Nothing(from.path.clone()));
     }
-    if json { write_json(out, &report) } else { report.write(out) }
+    if json { Ok(write_json(out, &report)?) } else { report.write(out) }
 }
 
 fn verify_source(source: &OpenedLog) -> Result<Verification, ToolError> {

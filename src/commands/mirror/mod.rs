@@ -15,7 +15,7 @@ use etcd_machine::mirror::{Comparison, Difference};
 use etcd_server::api::v1::VERIFY_TIMEOUT;
 
 use super::keys::KeyError;
-use super::log::write_json_lines;
+use super::shared::printable_json::{write_json, write_json_lines};
 use crate::shared::client::{LONG_TIMEOUT, ask};
 
 const RETURN_LOST: &str = "etcd undo --lost returns the writes that it has lost";
@@ -42,7 +42,7 @@ pub(crate) async fn status(
 ) -> Result<bool, KeyError> {
     let status = read(client).await?;
     if json {
-        write_json_lines(out, &serde_json::to_vec(&status)?)?;
+        write_json(out, &status)?;
         return Ok(status.problem.is_none());
     }
     write_summary(&status, "", out)?;

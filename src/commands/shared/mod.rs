@@ -6,6 +6,7 @@ pub(super) mod clock_gap;
 pub(super) mod key_name;
 pub(super) mod new_cluster;
 pub(super) mod output;
+pub(super) mod printable_json;
 pub(super) mod starting;
 pub(super) mod table;
 

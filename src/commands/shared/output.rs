@@ -1,7 +1,7 @@
 //! Standard output of commands, and logging to standard error.
 
 use std::error::Error;
-use std::io::{self, Write as _};
+use std::io::{self, Write};
 
 use clap::ValueEnum;
 use etcd_base::util::error_chain::report_as_json;
@@ -15,6 +15,8 @@ use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::format::debug_fn;
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
+
+use super::printable_json::write_json_lines;
 
 /// Returns whether the reader of the output has closed it, as `head` does. This is no failure.
 pub(crate) fn is_closed_pipe(error: &io::Error) -> bool {
@@ -61,8 +63,24 @@ pub(crate) fn start_logging(level: LevelFilter, format: LineFormat) {
         LineFormat::Text => lines.fmt_fields(fields.delimited(" ")).boxed(),
         LineFormat::Json => {
             report_as_json();
-            lines.json().flatten_event(true).boxed()
+            lines.with_writer(|| JsonStderr).json().flatten_event(true).boxed()
         }
     };
     tracing_subscriber::registry().with(lines).with(targets).init();
+}
+
+/// Writes lines of JSON to standard error. Each write is whole lines.
+struct JsonStderr;
+
+impl Write for JsonStderr {
+    fn write(&mut self, lines: &[u8]) -> io::Result<usize> {
+        let mut printable = Vec::new();
+        write_json_lines(&mut printable, lines)?;
+        Stderr.write_all(&printable)?;
+        Ok(lines.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Stderr.flush()
+    }
 }

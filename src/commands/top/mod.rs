@@ -13,8 +13,8 @@ use etcd_machine::past::{DataReport, Measure, TopQuery, TopReport, WritesReport}
 use serde_json::Number;
 
 use super::keys::KeyError;
-use crate::log::write_json_lines;
 use crate::shared::client::{LONG_TIMEOUT, SERVER_TIMEOUT_SECONDS};
+use crate::shared::printable_json::write_json_lines;
 use crate::shared::table;
 
 /// Prints the report of a machine: as tables, or as its JSON.

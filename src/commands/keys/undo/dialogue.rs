@@ -11,7 +11,7 @@ use super::command::{Plan, UndoCommand};
 use super::{keys, show_line};
 use crate::certificates::shell_word;
 use crate::keys::error::KeyError;
-use crate::log::write_json_lines;
+use crate::shared::printable_json::write_json;
 
 /// The output of an undo. Only a plan must get through: once keys are written, a closed pipe must not hide the
 /// exit status.
@@ -73,8 +73,8 @@ impl Dialogue<'_> {
     /// Prints a line, if it is.
     pub(super) fn json(&mut self, line: &serde_json::Value) {
         if self.command.shown.json {
-            let written = write_json_lines(self.out, line.to_string().as_bytes());
-            let _may_be_closed = written.map(|()| self.out.flush());
+            let written = write_json(self.out, line);
+            let _may_be_closed = written.and_then(|()| self.out.flush());
         }
     }
 }

@@ -19,7 +19,8 @@ use etcd_machine::operations::HazardCounts;
 use serde::Deserialize;
 
 use super::error::KeyError;
-use crate::log::{DiffQuery, write_json_lines, write_net_change};
+use crate::log::{DiffQuery, write_net_change};
+use crate::shared::printable_json::write_json_lines;
 
 pub(crate) use command::{Consent, UndoCommand};
 pub(crate) use destination::WriteTo;

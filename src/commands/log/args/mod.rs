@@ -20,6 +20,9 @@ use log_arg::LogArg;
 use replay::{ForkArgs, ImportArgs, ReplayArgs};
 use search::{BisectArgs, DiffArgs, HistoryArgs, ShowArgs, TailArgs};
 
+/// The buffer of the output: as much as a pipe of Linux takes at once.
+const OUTPUT_BYTES: usize = 64 << 10;
+
 #[derive(Debug, Subcommand)]
 pub(crate) enum LogCommand {
     /// Show the commands in a log, and their results
@@ -106,7 +109,7 @@ impl LogCommand {
         self.check()?;
         let stdout = io::stdout();
         let style = OutputStyle::new(AutoStream::choice(&stdout) != ColorChoice::Never);
-        let mut out = io::BufWriter::new(stdout.lock());
+        let mut out = io::BufWriter::with_capacity(OUTPUT_BYTES, stdout.lock());
         let done = self.write(style, &mut out);
         let flushed = out.flush();
         let is_closed =

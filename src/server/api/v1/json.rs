@@ -321,7 +321,7 @@ pub(super) fn summary(client: &Client, summary: &Summary) -> Vec<u8> {
         leader: Option<&'a str>,
         events: u64,
         keys: Vec<Cow<'a, str>>,
-        #[serde(skip_serializing_if = "is_false")]
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
         more: bool,
     }
     let Position { index, event, time } = client.position();
@@ -374,11 +374,6 @@ fn utc(time: LogTime) -> String {
 /// Formats a time as RFC 3339 with nanoseconds, in the local time zone.
 fn local(time: LogTime) -> String {
     time.to_utc().with_timezone(&Local).to_rfc3339_opts(SecondsFormat::Nanos, false)
-}
-
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes references")]
-fn is_false(flag: &bool) -> bool {
-    !flag
 }
 
 #[cfg(test)]
