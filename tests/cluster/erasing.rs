@@ -287,7 +287,7 @@ fn leader_that_has_lost_its_newest_checkpoint_sends_no_redacted_one() {
 }
 
 /// Starts a machine that has deleted the history of [`leak`], which its backup has.
-fn with_longer_backup(dir: &TempDir, place: &TempDir) -> Server {
+pub(super) fn with_longer_backup(dir: &TempDir, place: &TempDir) -> Server {
     let server = start(dir.path(), &SMALL);
     leak(&server);
     let later: Vec<_> = (0..100).map(|_| set(&server, "/other", &"x".repeat(2000))).collect();

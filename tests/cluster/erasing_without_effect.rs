@@ -1,10 +1,14 @@
 //! An erasure or a retention that would leave the values does not report success.
 
+use std::fs;
 use std::path::Path;
 
+use etcd_storage::erasure_pass::RetentionNotes;
 use tempfile::TempDir;
 
-use super::erasing::{MARKER, run, set};
+use super::erasing::{
+    MARKER, assert_clean, compact_nothing, run, set, until_status, v3, with_longer_backup,
+};
 use crate::support::conditions::{until_condition, until_healthy};
 use crate::support::require::{STRACE, require};
 use crate::support::{Server, etcd, eventually, program};
@@ -89,8 +93,44 @@ fn retention_for_which_nothing_compacts_is_a_condition() {
     let server = Server::start(dir.path());
     until_condition(&server, "one", "retention-stalled");
     assert!(has_marker(&server, "/s/a"));
+    let earlier: String = v3(&server, "kv/range", r#"{"key":"YQ==","revision":1}"#).collect();
+    assert!(!earlier.contains("error"), "the setting has compacted by itself: {earlier}");
     run(&["retain", "/s/", "forever", "-u", &server.url]);
     until_healthy(&server);
+}
+
+/// No position of that age can be looked up, and no process runs for so long.
+#[test]
+#[ignore = "slow_cluster"]
+fn retention_beyond_the_kept_history_cleans_a_backup_after_a_restart() {
+    const DAY_NANOS: u64 = 24 * 3600 * 1_000_000_000;
+    let dir = TempDir::new().unwrap();
+    let place = TempDir::new().unwrap();
+    let server = with_longer_backup(&dir, &place);
+    compact_nothing(&server);
+    run(&["retain", "/db/", "3650d", "-u", &server.url]);
+    let file = dir.path().join("checkpoints/retention.json");
+    eventually("a position is noted", || file.exists());
+
+    let later = set(&server, "/other", "x");
+    eventually("the setting holds no history back", || {
+        set(&server, "/other", &"x".repeat(20_000));
+        server.get(&format!("/v1/keys/other?at={later}")).status == 410
+    });
+    server.stop("-TERM");
+
+    // Ten years pass.
+    let mut notes: RetentionNotes = serde_json::from_slice(&fs::read(&file).unwrap()).unwrap();
+    for note in notes.0.values_mut() {
+        note.position.time.0 -= 3651 * DAY_NANOS;
+    }
+    fs::write(&file, serde_json::to_vec(&notes).unwrap()).unwrap();
+
+    let backup = ["--backup-to", place.path().to_str().unwrap(), "--backup-interval", "200ms"];
+    let history = ["--retain", "0B", "--auto-compaction-retention", "1s"];
+    let server = Server::start_with(dir.path(), &[&PORTS[..], &backup, &history].concat());
+    until_status(&server, "done, backup clean", 1);
+    assert_clean(place.path());
 }
 
 /// A start truncates a torn file of events. Until that is synced, a power loss can bring its end back.
@@ -112,9 +152,9 @@ fn erasure_is_done_only_when_the_files_of_events_are_synced() {
     run(&["erase", "/pw", "-u", &server.url]);
     eventually("it is done", || run(&["status", "-u", &server.url]).contains(": done"));
 
-    let trace = std::fs::read_to_string(trace).unwrap();
+    let trace = fs::read_to_string(trace).unwrap();
     let mut truncated = 0;
-    for entry in std::fs::read_dir(dir.join("events")).unwrap() {
+    for entry in fs::read_dir(dir.join("events")).unwrap() {
         let name = entry.unwrap().file_name().into_string().unwrap();
         let mut calls = trace.lines().filter(|line| line.contains(&name));
         if calls.clone().any(|line| line.contains("ftruncate(")) {

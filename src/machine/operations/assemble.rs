@@ -176,6 +176,7 @@ fn start_tasks<L: LogStorage>(
         log_clock: log_clock.clone(),
         is_replay: false,
     };
+    let checkpoints = parts.stored.checkpoints.clone();
     let node = Node::on(foundation, |shutdown| {
         Upkeep::start(UpkeepOptions {
             events: parts.events,
@@ -192,7 +193,7 @@ fn start_tasks<L: LogStorage>(
     });
     task::spawn(node.clone().log_cluster_events());
     task::spawn(node.clone().guard_watches());
-    task::spawn(node.clone().enforce_retention());
+    task::spawn(node.clone().enforce_retention(checkpoints));
     task::spawn(node.clone().measure_leader_lag());
     node
 }

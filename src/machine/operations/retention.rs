@@ -6,11 +6,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use etcd_base::util::blocking::blocking;
+use etcd_base::util::error_chain::ErrorChain;
 use etcd_base::util::lock::lock;
 use etcd_cluster::authentication::Principal;
 use etcd_log::{Command, Erase, EraseBound, KeyRange, RaftIndex, Revision};
 use etcd_projections::{KeyTree, Position, Retention, compacted, compacted_by_command};
 use etcd_storage::backup::BackupTask;
+use etcd_storage::checkpoint::CheckpointStore;
+use etcd_storage::erasure_pass::{RetentionNote, RetentionNotes};
 use tokio::time::{Instant, sleep};
 
 use super::handle::Node;
@@ -32,8 +36,6 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Default)]
 struct Enforced {
     upto: Position,
-    /// A position that it has yet to reach, and its revision.
-    noted: (Position, Revision),
     erased_at: Option<Instant>,
 }
 
@@ -49,17 +51,18 @@ impl Enforced {
 
 impl Node {
     /// Enforces the settings whenever this machine leads, until it shuts down.
-    pub(super) async fn enforce_retention(self) {
+    pub(super) async fn enforce_retention(self, checkpoints: CheckpointStore) {
         let mut shutdown = self.shutdown();
         tokio::select! {
             // Timers must not be polled while the runtime shuts down.
             biased;
             () = shutdown.begun() => {}
-            () = self.enforce_all() => {}
+            () = self.enforce_all(&checkpoints) => {}
         }
     }
 
-    async fn enforce_all(&self) {
+    async fn enforce_all(&self, checkpoints: &CheckpointStore) {
+        let mut notes = RetentionNotes::read(checkpoints);
         let mut enforced = BTreeMap::<KeyRange, Enforced>::new();
         let mut changes = self.inner.published.system_changes();
         let (mut applied, mut undisturbed_at) = (RaftIndex(0), Instant::now());
@@ -67,6 +70,12 @@ impl Node {
             let settings = self.current().state.tree().retention();
             enforced.retain(|range, _| settings.iter().any(|setting| setting.range == *range));
             self.note_compactions();
+            let renewed = self.renew_notes(&notes, &settings, &enforced);
+            if renewed != notes {
+                notes = renewed;
+                store(notes.clone(), checkpoints.clone()).await;
+            }
+
             if settings.is_empty() {
                 lock(&self.inner.compactions).forget();
                 let Ok(()) = changes.changed().await else { return };
@@ -76,9 +85,12 @@ impl Node {
                 undisturbed_at = if must_wait { undisturbed_at } else { Instant::now() };
                 for setting in settings {
                     let enforced = enforced.entry(setting.range.clone()).or_default();
+                    let note = notes.0[&setting.range.to_string()];
                     if is_erasing {
                         enforced.delay_pause();
-                    } else if !must_wait && let Err(error) = self.enforce(setting, enforced).await {
+                    } else if !must_wait
+                        && let Err(error) = self.enforce(setting, note, enforced).await
+                    {
                         tracing::debug!("cannot enforce a retention setting yet: {error}");
                     }
                 }
@@ -86,6 +98,31 @@ impl Node {
             applied = self.current().applied.unwrap_or_default().index;
             sleep(INTERVAL).await;
         }
+    }
+
+    /// Returns a note for each setting: the current position, unless it has yet to reach the one that is noted.
+    fn renew_notes(
+        &self,
+        notes: &RetentionNotes,
+        settings: &[Retention],
+        enforced: &BTreeMap<KeyRange, Enforced>,
+    ) -> RetentionNotes {
+        let now = self.current();
+        let tree = now.state.tree();
+        let current = RetentionNote { position: now.state.position(), revision: tree.revision() };
+        let erasures = tree.erasures();
+
+        let mut renewed = RetentionNotes::default();
+        for setting in settings {
+            let searched = enforced.get(&setting.range).map_or_default(|it| it.upto);
+            let erased = setting.erased_upto(&erasures).unwrap_or_default();
+            let is_ahead =
+                |note: &&RetentionNote| note.position > searched && note.position.index > erased;
+            let range = setting.range.to_string();
+            let note = *notes.0.get(&range).filter(is_ahead).unwrap_or(&current);
+            renewed.0.insert(range, note);
+        }
+        renewed
     }
 
     /// Returns whether an erasure would make other work start again: the cleaning of the backup,
@@ -97,21 +134,19 @@ impl Node {
             || inner.consensus.has_follower_before(entry)
     }
 
-    async fn enforce(&self, setting: Retention, enforced: &mut Enforced) -> Result<(), PastError> {
+    async fn enforce(
+        &self,
+        setting: Retention,
+        note: RetentionNote,
+        enforced: &mut Enforced,
+    ) -> Result<(), PastError> {
         let pause = Duration::from_secs(setting.seconds / 4).clamp(PAUSE.0, PAUSE.1);
         if enforced.erased_at.is_some_and(|last| last.elapsed() < pause) {
             return Ok(());
         }
-        if enforced.noted.0 <= enforced.upto {
-            let now = self.current();
-            enforced.noted = (now.state.position(), now.state.tree().revision());
-        }
         let now = self.time(&self.current());
-        let outlived = self
-            .inner
-            .past
-            .outlived(setting.clone(), enforced.upto, enforced.noted, now, TIMEOUT)
-            .await?;
+        let outlived =
+            self.inner.past.outlived(setting.clone(), enforced.upto, note, now, TIMEOUT).await?;
         let is_current = self.current().state.tree().retention().contains(&setting);
         let Some((upto, has_values)) = outlived.filter(|_| is_current) else { return Ok(()) };
         if has_values {
@@ -154,5 +189,12 @@ impl Node {
         // A mirror waits for no compaction.
         tree.mirror().is_none()
             && lock(&self.inner.compactions).are_missing(last_compaction(tree), age, Instant::now())
+    }
+}
+
+/// Writes the notes. If that fails, they hold until this process ends.
+async fn store(notes: RetentionNotes, checkpoints: CheckpointStore) {
+    if let Err(error) = blocking(move || notes.write(&checkpoints)).await {
+        tracing::warn!("a restart may delay erasures by retention: {}", ErrorChain(&error));
     }
 }

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use etcd_cluster::reads_and_writes::View;
-use etcd_log::{EraseBound, Index, KeyPath, KeyRange, LogTime, Revision};
+use etcd_log::{EraseBound, Index, KeyPath, KeyRange, LogTime};
 use etcd_projections::{KeyChange, Position, Retention, compacted};
+use etcd_storage::erasure_pass::RetentionNote;
 use etcd_storage::events::Interest;
 
 use super::deadline::Deadline;
@@ -96,12 +97,12 @@ impl Past {
     /// Returns the position up to which changes are compacted and older than a retention, and whether they may
     /// have replaced a value after `since`. Returns `None` if nothing is compacted.
     ///
-    /// If the history is shorter than the retention or the lag of compaction, an earlier position that was `noted` has to do.
+    /// If the history is shorter than the retention or the lag of compaction, the position of the `note` has to do.
     pub async fn outlived(
         &self,
         retention: Retention,
         since: Position,
-        (noted, noted_revision): (Position, Revision),
+        note: RetentionNote,
         now: LogTime,
         timeout: Duration,
     ) -> Result<Option<(Position, bool)>, PastError> {
@@ -115,12 +116,12 @@ impl Past {
             };
             let reached = &Reached::of(&view, now);
             let old = match past.bound_at(events, PointInTime::Time(then), reached) {
-                Err(PastError::Gone { .. }) if noted.time <= then => noted,
+                Err(PastError::Gone { .. }) if note.position.time <= then => note.position,
                 found => found?,
             };
             let newest = end_of(&view);
             let end = old.min(match past.last_event_of(events, revision, newest, |_| false) {
-                Err(PastError::Gone { .. }) if noted_revision <= revision => noted,
+                Err(PastError::Gone { .. }) if note.revision <= revision => note.position,
                 found => found?,
             });
             let erased = retention.erased_upto(&view.tree.erasures()).unwrap_or_default();

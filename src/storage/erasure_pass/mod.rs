@@ -35,6 +35,7 @@ mod local;
 mod pace;
 mod pass;
 mod progress;
+mod retention_notes;
 mod span;
 
 use etcd_log::{IoError, LogError, RaftIndex};
@@ -47,6 +48,7 @@ pub use local::Unerasable;
 pub use pace::Pace;
 pub(crate) use pass::{Files, Replayed, SpanEnd, erased_upto, run_pass};
 pub use progress::{LogFiles, Progress};
+pub use retention_notes::{RetentionNote, RetentionNotes};
 pub(crate) use span::{Span, SpanReplay};
 
 /// Why erased values are still in some files.
