@@ -84,12 +84,14 @@ fn check_past(server: &Server) {
         assert_eq!(fields(server, &format!("/v1/keys/app/a?at={at}"), "value"), [value], "{at}");
     }
     // The lost cluster has had another value there.
-    for path in ["/v1/keys/app/a?at=5", "/v1/diff/app?from=5"] {
+    for path in ["/v1/keys/app/a?at=5", "/v1/diff/app?from=5", "/v1/history/app/a?from=77"] {
         assert_eq!(server.get(path).status, 410, "{path}");
     }
-    assert_eq!(server.post("/v1/undo/app", &[("at", "5"), ("dry_run", "true")]).status, 410);
+    for point in [("at", "5"), ("from", "77")] {
+        assert_eq!(server.post("/v1/undo/app", &[point, ("dry_run", "true")]).status, 410);
+    }
     assert_eq!(fields(server, "/v1/history/app/a", "value"), ["first", "saved", "new"]);
-    assert_eq!(fields(server, "/v1/history/app/a?from=77", "value"), ["new"]);
+    assert_eq!(fields(server, "/v1/history/app/a?from=5", "value"), ["new"]);
     assert_eq!(fields(server, "/v1/history/app/a?to=77", "value"), ["first", "saved"]);
     assert_eq!(fields(server, "/v1/diff/app?from=3", "from"), ["first"]);
     assert_eq!(fields(server, "/v1/timeline", "index")[0], first);

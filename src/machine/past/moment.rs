@@ -180,7 +180,13 @@ impl Past {
             Fixed::Time(time) => events.position_at_time(LogTime(time.0 - 1)),
             Fixed::Revision(revision) => Some(self.start_of_revision(events, revision)?),
         };
-        self.known(events, moment, found.map(|found| found.min(reached.newest)), true)
+        let before =
+            self.known(events, moment, found.map(|found| found.min(reached.newest)), true)?;
+        // The first skipped index only means: after the state that was restored.
+        if matches!(moment, PointInTime::Index(index) if index > before.index.next()) {
+            check_not_skipped(moment, self.bound_at(events, moment, reached)?)?;
+        }
+        Ok(before)
     }
 
     /// Returns the position if it is known and kept, or else the reason. The states from the oldest
