@@ -56,7 +56,7 @@ pub(crate) fn with_keys(dir: &Path, keys: usize, time: SystemTime) {
     let file = dir.join("recorded.jsonl");
     std::fs::write(&file, lines).unwrap();
     let from = LogPath::new(file).without_end(true);
-    let import = Import { from, name: Some("one".to_owned()), at: None };
+    let import = Import { from, name: Some("one".to_owned()), at: None, allows_open: false };
     log::import(&import, &dir.join("one"), &mut Vec::new()).unwrap();
 }
 

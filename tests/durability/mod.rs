@@ -9,6 +9,7 @@ mod clock;
 mod crash;
 mod disk_faults;
 mod divergence;
+mod earlier_protection;
 mod events;
 mod full_disk;
 mod imported;

@@ -320,7 +320,7 @@ fn truncated_recording_is_refused() {
     let import = |text: &[u8], without_end| {
         fs::write(&file, text).unwrap();
         let from = LogPath::new(&file).without_end(without_end);
-        let import = Import { from, name: None, at: None };
+        let import = Import { from, name: None, at: None, allows_open: false };
         log::import(&import, empty.path(), &mut Vec::new())
     };
     let without_end = exported.trim_end().len();

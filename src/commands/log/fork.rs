@@ -20,6 +20,7 @@ use super::ToolError;
 use super::log_path::LogPath;
 use super::mirror_gaps::MirrorGaps;
 use super::progress::Progress;
+use super::protection::check_not_opened;
 use super::secrets;
 use super::source::OpenedLog;
 use super::walk::{Read, Walk};
@@ -39,6 +40,8 @@ pub(crate) struct Fork {
     pub into: PathBuf,
     /// The name of the new machine. The default is the name of the first machine in the log.
     pub name: Option<String>,
+    /// Whether the new cluster may be open, although the end of the log needs credentials.
+    pub allows_open: bool,
 }
 
 /// Creates a machine, as the only member of a new cluster, with the history up to a point in time.
@@ -77,6 +80,9 @@ fn fork_into(mut machine: NewMachine, fork: &Fork) -> Result<(Identity, State), 
     }
     walk.check_end(Some(fork.at), bound)?;
     MirrorGaps::of(source, walk.state()).check("at", Some(fork.at), walk.position())?;
+    if !fork.allows_open {
+        check_not_opened(source, walk.state(), fork.at)?;
+    }
     log.close(NewCluster::Copy.batches(walk.state(), &machine.identity))?;
     Ok((machine.finish_after(walk.state(), NewCluster::Copy)?, walk.into_state()))
 }

@@ -21,6 +21,7 @@ use etcd_projections::{Position, State};
 use super::ToolError;
 use super::fork::{Fork, copy, fork};
 use super::log_path::LogPath;
+use super::protection::check_not_opened;
 use super::recorded;
 use super::secrets;
 use super::source::{OpenedLog, Start};
@@ -36,6 +37,8 @@ pub struct Import {
     pub name: Option<String>,
     /// The point in time at which to stop; `None` for the end.
     pub at: Option<PointInTime>,
+    /// Whether the new cluster may be open, although the end of the log needs credentials.
+    pub allows_open: bool,
 }
 
 /// Creates a data directory from a log.
@@ -60,6 +63,11 @@ pub fn import(import: &Import, dir: &Path, out: &mut dyn Write) -> Result<(), To
     // Only the end marker proves that the file is complete.
     walk.skip_rest()?;
     walk.check_end(import.at, bound)?;
+    if !import.allows_open
+        && let Some(at) = import.at
+    {
+        check_not_opened(&OpenedLog::open(&import.from)?, walk.state(), at)?;
+    }
     if let Some(name) = import.name.as_deref().map(Arc::from).or(first_name) {
         machine.identity.name = name;
     }
@@ -73,9 +81,9 @@ pub fn import(import: &Import, dir: &Path, out: &mut dyn Write) -> Result<(), To
 
 /// A directory has no end marker to check, so its import is a fork.
 fn import_directory(import: &Import, dir: &Path, out: &mut dyn Write) -> Result<(), ToolError> {
-    let Import { from, name, at } = import.clone();
+    let Import { from, name, at, allows_open } = import.clone();
     let at = at.unwrap_or(PointInTime::Ago(0));
-    fork(&Fork { from, at, into: dir.to_owned(), name }, out)
+    fork(&Fork { from, at, into: dir.to_owned(), name, allows_open }, out)
 }
 
 /// Starts the replay of an exported log, for a new directory. Also returns where it has to stop.
@@ -134,8 +142,8 @@ mod tests {
 
     fn last_imported(file: &NamedTempFile, to: Option<PointInTime>) -> Result<Index, ToolError> {
         let from = LogPath::new(file.path()).without_end(true);
-        let (mut walk, bound) =
-            walk_to_import(&Import { from, name: None, at: to }, &std::env::temp_dir())?;
+        let import = Import { from, name: None, at: to, allows_open: false };
+        let (mut walk, bound) = walk_to_import(&import, &std::env::temp_dir())?;
         walk.go(bound)?;
         walk.check_end(to, bound)?;
         Ok(walk.position().index)

@@ -25,6 +25,7 @@ mod opened;
 mod progress;
 mod projection;
 mod proposers;
+mod protection;
 mod recorded;
 pub(crate) mod remote;
 mod replay;
@@ -68,6 +69,7 @@ pub(crate) use lookup::{key_to_read, never_existed};
 pub(super) use mirror_gaps::MirrorGaps;
 pub(super) use opened::Opened;
 pub(crate) use projection::{Projection, print};
+pub(super) use protection::needs_credentials;
 pub(crate) use remote::Following;
 pub(super) use remote::write_net_change;
 pub use replay::replay;
@@ -184,6 +186,11 @@ pub enum ToolError {
     /// There was no command before the point in time at which to fork.
     #[error("{0} is before the first command")]
     BeforeAll(PointInTime),
+    /// Authentication was enabled only after the point in time at which a new cluster would begin.
+    #[error(
+        "these keys need credentials now, but not at {0}; choose a later point, or add --allow-open to let any client read and write"
+    )]
+    WouldBeOpen(PointInTime),
     /// An import or a fork needs the complete history, and the log lacks its beginning.
     #[error(
         "history before command {oldest} is no longer kept, and a new cluster needs all of it; use etcd restore with a backup instead"

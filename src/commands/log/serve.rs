@@ -16,6 +16,7 @@ use etcd_server::process::serve_replay;
 use super::ToolError;
 use super::log_path::LogPath;
 use super::mirror_gaps::MirrorGaps;
+use super::protection::needs_credentials;
 use super::replay::replay_with;
 use super::source::OpenedLog;
 
@@ -50,10 +51,6 @@ pub(crate) fn serve(
 /// Returns whether the keys need credentials in the served state, or at the end of the log. If that end cannot be
 /// read, they may.
 fn is_protected(source: &OpenedLog, served: &State, to: Option<PointInTime>) -> bool {
-    let needs_credentials = |state: &State| {
-        let mirror = state.tree().mirror();
-        state.access().is_enabled() || mirror.is_some_and(|mirror| mirror.source.is_protected)
-    };
     if needs_credentials(served) {
         return true;
     }

@@ -49,6 +49,10 @@ pub(crate) struct RestoreArgs {
     /// date and time, or a duration before the end (-1h30m)
     #[arg(long, value_name = "WHEN", allow_hyphen_values = true, value_parser = WhenParser, verbatim_doc_comment)]
     at: Option<PointInTime>,
+    /// Accept a point in time before authentication
+    /// was enabled: any client can read and write
+    #[arg(long, requires = "at", verbatim_doc_comment)]
+    allow_open: bool,
     /// If the newest state is damaged, restore the last
     /// intact one, and lose all later writes
     #[arg(long, conflicts_with = "at", verbatim_doc_comment)]
@@ -112,6 +116,7 @@ impl RestoreArgs {
             from,
             others,
             at,
+            allow_open,
             intact_part,
             history,
             into,
@@ -167,6 +172,7 @@ impl RestoreArgs {
                     name,
                     identities: identity.read()?,
                     compatible_with: compatible.release,
+                    allows_open: allow_open,
                 };
                 wait(async |out| restore::restore(&what, out))
             }

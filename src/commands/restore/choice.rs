@@ -12,7 +12,7 @@ use itertools::Itertools as _;
 
 use super::RestoreError;
 use crate::backup::{Found, History, IntactPart, Replay, is_damage};
-use crate::log::{MirrorGaps, ToolError};
+use crate::log::{MirrorGaps, ToolError, needs_credentials};
 
 /// How far a logged time may be ahead of another clock.
 const MAX_CLOCK_DIFFERENCE: Duration = Duration::from_mins(1);
@@ -36,6 +36,8 @@ pub(super) struct Earlier {
     /// The members and the erasures of that state.
     pub(super) machines: Machines,
     pub(super) erasures: Erasures,
+    /// Whether that state needs credentials.
+    is_protected: bool,
     /// The series that has that state.
     pub(super) longest: Found,
     newest: Index,
@@ -118,6 +120,7 @@ impl Backups {
             knows_end: intact.damage.is_none(),
             machines: intact.state.machines().clone(),
             erasures: intact.state.tree().erasures(),
+            is_protected: needs_credentials(&intact.state),
             longest: longest.clone(),
             later: MirrorGaps::at_end(intact.state),
             newest: self.newest,
@@ -206,6 +209,14 @@ impl Earlier {
             return self;
         }
         Self { later: MirrorGaps::at_end(State::new(1)), ..self }
+    }
+
+    /// Refuses the state at the point as that of a new cluster, if only the later one needs credentials.
+    pub(super) fn check_not_opened(&self, state: &State) -> Result<(), ToolError> {
+        if self.is_protected && !needs_credentials(state) {
+            return Err(ToolError::WouldBeOpen(self.asked));
+        }
+        Ok(())
     }
 
     /// Replays a series up to the point.

@@ -60,6 +60,8 @@ pub struct Restore {
     pub identities: Identities,
     /// The release that must be able to read the new log, if it can read the backup.
     pub compatible_with: Option<Release>,
+    /// Whether the new cluster may be open, although the end of the backups needs credentials.
+    pub allows_open: bool,
 }
 
 /// A state in the backups.
@@ -113,6 +115,11 @@ pub fn restore(restore: &Restore, out: &mut impl Write) -> Result<(), RestoreErr
     };
 
     let (log, state) = begin_log(&machine, contents)?;
+    if !restore.allows_open
+        && let Some(earlier) = &earlier
+    {
+        earlier.check_not_opened(&state)?;
+    }
     // A restore of an earlier time must keep the TLS that was enabled after it.
     let machines = earlier.as_ref().map_or(state.machines(), |earlier| &earlier.machines);
     let tls = PreviousTls::of(machines.iter());

@@ -132,6 +132,7 @@ impl Year {
             name: Some(name.to_owned()),
             identities: identities(),
             compatible_with: None,
+            allows_open: false,
         };
         match restore(&arguments, &mut io::stderr()) {
             Err(RestoreError::Diverged(choices)) if self.model.is_rolled_back => {

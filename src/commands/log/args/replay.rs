@@ -76,13 +76,17 @@ pub(crate) struct ImportArgs {
     /// Import the log only up to this point in time
     #[arg(long, value_name = "WHEN", allow_hyphen_values = true, value_parser = WhenParser)]
     at: Option<PointInTime>,
+    /// Accept a point in time before authentication
+    /// was enabled: any client can read and write
+    #[arg(long, requires = "at", verbatim_doc_comment)]
+    allow_open: bool,
 }
 
 impl ImportArgs {
     pub(crate) fn run(self, out: &mut dyn io::Write) -> Result<(), ToolError> {
-        let Self { log, data_dir, name, without_end, at } = self;
+        let Self { log, data_dir, name, without_end, at, allow_open } = self;
         let from = LogPath::new(log).without_end(without_end);
-        log::import(&Import { from, name, at }, &data_dir, out)
+        log::import(&Import { from, name, at, allows_open: allow_open }, &data_dir, out)
     }
 }
 
@@ -107,12 +111,16 @@ pub(crate) struct ForkArgs {
     /// Accept an exported log that has no end marker
     #[arg(long)]
     without_end: bool,
+    /// Accept a point in time before authentication
+    /// was enabled: any client can read and write
+    #[arg(long, verbatim_doc_comment)]
+    allow_open: bool,
 }
 
 impl ForkArgs {
     pub(crate) fn fork(self) -> Result<Fork, StoreError> {
-        let Self { log, at, into, name, without_end } = self;
+        let Self { log, at, into, name, without_end, allow_open } = self;
         let from = LogPath::new(store::directory(log)?).without_end(without_end);
-        Ok(Fork { from, at, into, name })
+        Ok(Fork { from, at, into, name, allows_open: allow_open })
     }
 }
