@@ -103,6 +103,39 @@ fn rolling_upgrade_from_the_last_release_under_load() {
     assert!(last.body.contains("/end"));
 }
 
+/// Its commands keep working, and a bookmark that it has issued resumes.
+#[test]
+#[ignore = "last_release: builds that release"]
+fn clients_of_the_last_release_work_after_the_upgrade() {
+    let released = require(&LAST_RELEASE).as_path();
+    let mut cluster = Cluster::start_programs(&[Some(released)], &[]);
+    set(cluster.server(0), "app/a", "before");
+    let mut first_state = cluster.server(0).lines("/v1/feed?start=now", &[]);
+    let line = first_state.find(|line| line.contains("BOOKMARK")).unwrap();
+    let line: serde_json::Value = serde_json::from_str(&line).unwrap();
+    drop(first_state);
+
+    restart(&mut cluster, 0, None);
+    let server = cluster.server(0);
+    eventually("the upgrade", || format(server) == NEWEST);
+    let run = |line: &str| {
+        let args: Vec<_> = line.split(' ').chain(["-u", &server.url]).collect();
+        let output = program(released, &args).output().unwrap();
+        assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
+        String::from_utf8(output.stdout).unwrap()
+    };
+    run("set /app/a after");
+    assert_eq!(run("get /ap --prefix"), "/app/a\nafter\n");
+    assert!(run("history /app/a").contains("before"));
+    assert!(run("status").contains("leader"));
+    run("undo /app --at 3 --yes --settle 0ms");
+    assert_eq!(run("get /app/a"), "before\n");
+
+    let resumed = format!("/v1/feed?prefix=/app&after={}", line["bookmark"].as_str().unwrap());
+    let change = server.lines(&resumed, &[]).find(|line| line.contains("/app/a")).unwrap();
+    assert!(change.contains(r#""value":"after""#), "{change}");
+}
+
 /// Until all machines run this version, each can return to the last release.
 #[test]
 #[ignore = "last_release: builds that release"]
