@@ -2040,7 +2040,7 @@ components:
         X-Etcd-Hazards: {schema: {type: string}, description: 'The changed keys with each hazard: `lease=2,orphan=1`.'}
         X-Etcd-Steps: {schema: {type: string}, description: 'What to do first outside the store, for people.'}
       content:
-        application/json: {schema: {$ref: '#/components/schemas/Revert'}}
+        application/json: {schema: {$ref: '#/components/schemas/UndoResult'}}
         application/x-ndjson:
           schema: {$ref: '#/components/schemas/JsonLines'}
           x-itemSchema:
@@ -2664,7 +2664,7 @@ components:
         if_index: {type: integer, format: int64, minimum: 0, description: Refuse if a key has changed after this command.}
         dry_run: {type: boolean, description: Only list the changes and the conflicts.}
         timeout: {type: number, minimum: 0, default: 60, description: Seconds to wait.}
-    Revert:
+    UndoResult:
       type: object
       required: [action, key, at, changed, index]
       properties:

@@ -1,9 +1,10 @@
-//! The writer of JSON lines: recordings, streams, and the output of commands.
+//! The writer of JSON lines: recordings, and the responses and streams of the API.
 //!
 //! JSON requires escapes only for the characters below U+0020. Common readers, such as Python's `splitlines()`, also
 //! cut a line at U+0085, U+2028 and U+2029. So these are written as `\uXXXX`, which any parser reads as the same text.
 //!
-//! Not here: entries and checkpoints. Nothing splits them into lines, and their bytes must not change.
+//! Not here: entries and checkpoints. Nothing splits them into lines, and their bytes must not change. For
+//! terminals, the commands escape further characters.
 
 use std::io::{self, Write};
 

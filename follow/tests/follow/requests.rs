@@ -143,7 +143,7 @@ async fn other_write_is_repeated_only_if_it_has_not_happened() {
 #[tokio::test]
 async fn missing_key_is_no_error() {
     timeout::begin();
-    let missing = || response("404 Not Found", "Key Not Found\n");
+    let missing = || response("404 Not Found", "key not found\n");
     let found = || response("200 OK", "80");
     let mut client = Client::new([machine([found(), missing(), found(), missing()]).url]);
     let key = KeyPath::clean("/a").unwrap();

@@ -11,7 +11,7 @@ use crate::keys::lookup::never_existed;
 use crate::mirror;
 
 /// Longer than the minute that a machine gives an undo.
-const REVERT_TIMEOUT: Duration = Duration::from_secs(70);
+const UNDO_TIMEOUT: Duration = Duration::from_secs(70);
 
 /// How long a mirror may take to read all keys of its source.
 const LOST_TIMEOUT: Duration = Duration::from_mins(30);
@@ -66,7 +66,7 @@ pub(super) fn not_a_mirror(url: &str, flag: &str) -> KeyError {
 }
 
 fn request(query: &UndoQuery) -> Request {
-    let request = request_for_keys(query).timeout(REVERT_TIMEOUT);
+    let request = request_for_keys(query).timeout(UNDO_TIMEOUT);
     let request = match &query.undone {
         Undone::After(at) => request.query("at", at),
         Undone::Commands { from, to, by } => {
@@ -76,7 +76,7 @@ fn request(query: &UndoQuery) -> Request {
             .query("lost", true)
             .query_some("at", after.map(PointInTime::Revision))
             .query("timeout", LOST_TIMEOUT.as_secs())
-            .timeout(LOST_TIMEOUT + REVERT_TIMEOUT),
+            .timeout(LOST_TIMEOUT + UNDO_TIMEOUT),
     };
     let request = match query.undo.basis {
         Basis::Fresh => request,

@@ -31,7 +31,7 @@ use crate::api::transport::response::Response;
 use crate::api::transport::slow_readers::{RESPONSE_TIMEOUT, spawn_writer};
 
 /// The default timeout of an undo, which is enough for a million keys.
-const REVERT_TIMEOUT: Duration = Duration::from_mins(1);
+const UNDO_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The number of conflicts that the result of an undo lists. A preview lists all.
 const MAX_CONFLICTS: usize = 1000;
@@ -114,7 +114,7 @@ pub(super) async fn timeout(client: &Client, fields: &Fields) -> Result<Duration
     }
     // Without a majority, it fails as soon as any other request.
     client.catch_up(REQUEST_TIMEOUT).await?;
-    Ok(REVERT_TIMEOUT)
+    Ok(UNDO_TIMEOUT)
 }
 
 /// Changes the keys. `problem` describes an error.
