@@ -87,7 +87,7 @@ const PARTS: [(&str, Order<'_>); 6] = [
 
 /// The folders and files of `log/src/`.
 const FOLDERS_OF_THE_LOG: Order<'_> = &[
-    &["decoded_text", "types"],
+    &["decoded_text", "json_line", "types"],
     &["files"],
     &["error"],
     &["storage"],
