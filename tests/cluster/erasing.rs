@@ -16,7 +16,7 @@ use crate::support::{Server, WAIT_TIMEOUT, agent, etcd, eventually};
 pub(crate) const MARKER: &str = "hunter2-hunter2";
 
 /// Small files, so that a few writes fill, seal and reuse segments, between several checkpoints.
-const SMALL: [&str; 4] = ["--segment-bytes", "16KiB", "--checkpoint-bytes", "24KiB"];
+pub(super) const SMALL: [&str; 4] = ["--segment-bytes", "16KiB", "--checkpoint-bytes", "24KiB"];
 
 /// Runs a command. Returns whether it has succeeded, and all its output.
 fn try_run(args: &[&str]) -> (bool, String) {

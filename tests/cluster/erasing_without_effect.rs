@@ -7,7 +7,7 @@ use etcd_storage::erasure_pass::RetentionNotes;
 use tempfile::TempDir;
 
 use super::erasing::{
-    MARKER, assert_clean, compact_nothing, run, set, until_status, v3, with_longer_backup,
+    MARKER, SMALL, assert_clean, compact_nothing, run, set, until_status, v3, with_longer_backup,
 };
 use crate::support::conditions::{until_condition, until_healthy};
 use crate::support::require::{STRACE, require};
@@ -111,7 +111,13 @@ fn retention_beyond_the_kept_history_cleans_a_backup_after_a_restart() {
     run(&["retain", "/db/", "3650d", "-u", &server.url]);
     let file = dir.path().join("checkpoints/retention.json");
     eventually("a position is noted", || file.exists());
+    server.stop("-TERM");
 
+    let backup = ["--backup-to", place.path().to_str().unwrap(), "--backup-interval", "200ms"];
+    let history = ["--retain", "0B", "--auto-compaction-retention", "1s"];
+    let start =
+        || Server::start_with(dir.path(), &[&PORTS[..], &SMALL, &backup, &history].concat());
+    let server = start();
     let later = set(&server, "/other", "x");
     eventually("the setting holds no history back", || {
         set(&server, "/other", &"x".repeat(20_000));
@@ -126,9 +132,7 @@ fn retention_beyond_the_kept_history_cleans_a_backup_after_a_restart() {
     }
     fs::write(&file, serde_json::to_vec(&notes).unwrap()).unwrap();
 
-    let backup = ["--backup-to", place.path().to_str().unwrap(), "--backup-interval", "200ms"];
-    let history = ["--retain", "0B", "--auto-compaction-retention", "1s"];
-    let server = Server::start_with(dir.path(), &[&PORTS[..], &backup, &history].concat());
+    let server = start();
     until_status(&server, "done, backup clean", 1);
     assert_clean(place.path());
 }
