@@ -99,7 +99,7 @@ fn new_cluster_from_an_old_log_has_a_format_that_takes_writes() {
     fs::write(home.path().join("log.jsonl"), run(&home, "log export -d data --with-secrets"))
         .unwrap();
     run(&home, "log import log.jsonl -d imported");
-    run(&home, "log fork data --at 6 -d forked");
+    run(&home, "log fork data --at 6 --allow-open -d forked");
     run(&home, "restore backup -d restored --compatible-with 0.9.0");
     run(&home, "recover --force-new-cluster -d data --compatible-with 0.9.0");
 
