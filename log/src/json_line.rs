@@ -9,10 +9,13 @@
 use std::io::{self, Write};
 
 use serde::Serialize;
-use serde_json::ser::{CharEscape, CompactFormatter, Formatter, Serializer};
+use serde_json::ser::{Formatter, Serializer};
 
 /// The characters that end a line for some readers, and that JSON does not escape.
 const LINE_BREAKS: [char; 3] = ['\u{85}', '\u{2028}', '\u{2029}'];
+
+/// The characters that the API escapes too, since browsers could take them for markup.
+const MARKUP: [char; 3] = ['<', '>', '&'];
 
 /// Writes a value as a line, with its newline.
 ///
@@ -45,50 +48,72 @@ pub fn to_vec(value: &impl Serialize) -> Vec<u8> {
 }
 
 fn write_without_newline(out: impl Write, value: &impl Serialize) -> io::Result<()> {
-    Ok(value.serialize(&mut Serializer::with_formatter(out, OneLine(CompactFormatter)))?)
+    Ok(value.serialize(&mut Serializer::with_formatter(out, OneLine))?)
 }
 
-/// A compact formatter that escapes all line breaks. It leaves the rest of each string to another formatter.
-#[derive(Debug)]
-pub struct OneLine<F>(pub F);
+/// Which characters are escaped beyond those that JSON requires.
+#[derive(Clone, Copy, Debug)]
+pub enum Escapes {
+    /// The line breaks.
+    LineBreaks,
+    /// The line breaks, and markup.
+    LineBreaksAndMarkup,
+    /// As Go did in 2013: the same, but not U+0085.
+    OfGo,
+}
 
-impl<F: Formatter> Formatter for OneLine<F> {
+impl Escapes {
+    /// Writes a part of a string in which JSON itself requires no escape.
+    ///
+    /// # Errors
+    ///
+    /// If the output fails.
+    #[inline]
+    pub fn write<W: ?Sized + Write>(self, out: &mut W, text: &str) -> io::Result<()> {
+        let is_plain = matches!(self, Self::LineBreaks) && text.is_ascii();
+        if is_plain || !may_need_escape(text) {
+            return out.write_all(text.as_bytes());
+        }
+        let mut written = 0;
+        for (at, character) in text.char_indices().filter(|(_, it)| self.includes(*it)) {
+            out.write_all(&text.as_bytes()[written..at])?;
+            write!(out, "\\u{:04x}", u32::from(character))?;
+            written = at + character.len_utf8();
+        }
+        out.write_all(&text.as_bytes()[written..])
+    }
+
+    fn includes(self, character: char) -> bool {
+        let is_line_break = LINE_BREAKS.contains(&character);
+        let is_markup = MARKUP.contains(&character);
+        match self {
+            Self::LineBreaks => is_line_break,
+            Self::LineBreaksAndMarkup => is_line_break || is_markup,
+            Self::OfGo => (is_line_break || is_markup) && character != '\u{85}',
+        }
+    }
+}
+
+/// Returns whether a text has markup, or the first byte of a line break. Without an early exit, the loop is vectorized.
+#[expect(clippy::needless_bitwise_bool, reason = "a branch would prevent that")]
+fn may_need_escape(text: &str) -> bool {
+    // One bit tells `<` from `>`, and another the first byte of U+0085 from that of U+2028.
+    let is_special = |byte: u8| (byte | 2 == b'>') | (byte == b'&') | (byte | 0x20 == 0xE2);
+    text.bytes().fold(0, |found, byte| found | u8::from(is_special(byte))) != 0
+}
+
+/// A compact formatter that escapes all line breaks.
+struct OneLine;
+
+impl Formatter for OneLine {
     #[inline]
     fn write_string_fragment<W: ?Sized + Write>(
         &mut self,
         out: &mut W,
         fragment: &str,
     ) -> io::Result<()> {
-        if !may_have_line_break(fragment) {
-            return self.0.write_string_fragment(out, fragment);
-        }
-        self.write_with_escapes(out, fragment)
+        Escapes::LineBreaks.write(out, fragment)
     }
-
-    fn write_char_escape<W: ?Sized + Write>(
-        &mut self,
-        out: &mut W,
-        escape: CharEscape,
-    ) -> io::Result<()> {
-        self.0.write_char_escape(out, escape)
-    }
-}
-
-impl<F: Formatter> OneLine<F> {
-    fn write_with_escapes<W: ?Sized + Write>(&mut self, out: &mut W, text: &str) -> io::Result<()> {
-        let mut written = 0;
-        for (at, line_break) in text.char_indices().filter(|(_, it)| LINE_BREAKS.contains(it)) {
-            self.0.write_string_fragment(out, &text[written..at])?;
-            write!(out, "\\u{:04x}", u32::from(line_break))?;
-            written = at + line_break.len_utf8();
-        }
-        self.0.write_string_fragment(out, &text[written..])
-    }
-}
-
-/// Returns whether a text has the first byte of one of the [`LINE_BREAKS`].
-fn may_have_line_break(text: &str) -> bool {
-    !text.is_ascii() && memchr::memchr2(0xC2, 0xE2, text.as_bytes()).is_some()
 }
 
 #[cfg(test)]

@@ -9,8 +9,7 @@
 
 use std::io::{self, Write};
 
-use etcd_log::json_line::OneLine;
-use memchr::{memchr, memchr3};
+use etcd_log::json_line::Escapes;
 use serde::Serialize;
 use serde_json::ser::{CharEscape, Formatter, Serializer};
 
@@ -27,38 +26,29 @@ pub(in crate::api) fn to_vec(value: &impl Serialize) -> Vec<u8> {
 
 /// Appends what [`to_vec`] returns.
 pub(super) fn append(out: &mut Vec<u8>, value: &impl Serialize) {
-    let mut serializer = Serializer::with_formatter(out, OneLine(GoFormatter));
+    let mut serializer = Serializer::with_formatter(out, GoFormatter(Escapes::LineBreaksAndMarkup));
     value.serialize(&mut serializer).expect("a line is plain data");
 }
 
 /// Appends a value with exactly the escapes of the etcd of 2013.
 pub(super) fn append_as_in_2013(out: &mut Vec<u8>, value: &impl Serialize) {
-    let mut serializer = Serializer::with_formatter(out, GoFormatter);
+    let mut serializer = Serializer::with_formatter(out, GoFormatter(Escapes::OfGo));
     value.serialize(&mut serializer).expect("a body is plain data");
 }
 
 const HEX: [u8; 16] = *b"0123456789abcdef";
 
 /// Escapes text as Go did.
-struct GoFormatter;
+struct GoFormatter(Escapes);
 
 impl Formatter for GoFormatter {
+    #[inline]
     fn write_string_fragment<W: ?Sized + Write>(
         &mut self,
         writer: &mut W,
         fragment: &str,
     ) -> io::Result<()> {
-        if !needs_check(fragment.as_bytes()) {
-            return writer.write_all(fragment.as_bytes());
-        }
-        let mut written = 0;
-        for (at, text) in fragment.match_indices(['<', '>', '&', '\u{2028}', '\u{2029}']) {
-            writer.write_all(&fragment.as_bytes()[written..at])?;
-            let code = text.chars().next().map_or(0, u32::from);
-            write!(writer, "\\u{code:04x}")?;
-            written = at + text.len();
-        }
-        writer.write_all(&fragment.as_bytes()[written..])
+        self.0.write(writer, fragment)
     }
 
     fn write_char_escape<W: ?Sized + Write>(
@@ -82,12 +72,6 @@ impl Formatter for GoFormatter {
             }
         }
     }
-}
-
-/// Returns whether there may be characters to escape, besides those that every JSON writer escapes.
-fn needs_check(bytes: &[u8]) -> bool {
-    // U+2028 and U+2029 begin with E2 in UTF-8, which is rare in European text.
-    memchr3(b'<', b'>', b'&', bytes).is_some() || memchr(0xE2, bytes).is_some()
 }
 
 #[cfg(test)]
