@@ -300,7 +300,8 @@ mod tests {
 
     #[test]
     fn written_line_has_the_fields_of_a_recorded_batch() {
-        let (time, digest) = (LogTime(1), Digest(5));
+        let time = LogTime(1);
+        let digest = Digest(5);
         let entry = Some(RaftIndex(2));
         let check = Check { entry, index: Index(3), event: EventNumber(4), time, digest };
         for check in [None, Some(check)] {

@@ -298,8 +298,8 @@ fn fits_packed(batch: &Batch) -> bool {
         && batch.commands.iter().map(Command::size).sum::<usize>() <= Command::MAX_BYTES
 }
 
-/// Returns whether the log can store a batch as JSON. It lacks the escapes of [`crate::json_line`], so that may be shorter
-/// than the line.
+/// Returns whether the log can store a batch as JSON. That JSON may be shorter than the line, since it lacks the
+/// escapes of [`crate::json_line`].
 fn fits_unpacked(batch: &Batch) -> bool {
     serde_json::to_vec(batch).is_ok_and(|json| json.len() <= UNPACKED_LINE_BYTES)
 }

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! The holder of the key also takes a place, so that these clients wait for it. It does not wait in
-//! the queue: a place makes `/x` a directory, so that nobody could create the key. For the same
+//! the queue: a place makes `/x` a directory, which prevents the creation of the key. For the same
 //! reason, the place is removed before the key, and renewed before it.
 
 use std::time::Duration;
